@@ -854,6 +854,10 @@ BACKUP_LATE_MS: Final = 2 * 3_600_000  # the first one of a large cluster takes 
 VOLUMES_MAX: Final = 1000  # of a cluster: the leader looks through them at each heartbeat
 VOLUMES_PER_JOB_MAX: Final = 16  # each is a mount, and is checked whenever the job is placed
 VOLUME_WAITERS_QUEUED_MAX: Final = 4  # of equal jobs; each handover looks at these, and one starts
+VOLUME_FOLDERS_MAX: Final = 1000  # kept ones of a volume; each is a full copy on a worker
+VOLUME_FOLDERS_REPORTED_MAX: Final = 5000  # by one worker: the names enter the log when it joins
+VOLUME_SNAPSHOT_EVERY_MS_MIN: Final = 10_000  # the volume's jobs need time between two
+BACKUP_VOLUMES_NAMED_MAX: Final = 50  # of those that a backup lacks; the others are counted
 VOLUME_SNAPSHOTS_MAX: Final = 10  # of one volume; each is a full copy, so the oldest goes
 
 # --- secrets ----------------------------------------------------------------------------------

@@ -50,7 +50,9 @@ _TABLE: Final = {
     "cas=store_cas incr=store_incr sadd=store_sadd srem=store_srem smembers=store_smembers",
     "locks": "list=list_locks hold=lock",
     "volumes": "list=list_volumes delete=delete_volume snapshot=snapshot_volume "
-    "snapshots=_volume_snapshots restore=restore_volume",
+    "snapshots=_volume_snapshots restore=restore_volume schedule=_schedule_snapshots "
+    "unschedule=_unschedule_snapshots folders=_volume_folders adopt=_adopt_folder "
+    "delete_folder=_delete_folder",
     "workers": "list=list_workers launch=launch_workers cordon=_cordon uncordon=_uncordon "
     "drain=_drain shutdown=_shutdown bar=_bar_worker unbar=_unbar_worker",
     "pools": "list=list_pools set=set_pool delete=remove_pool",

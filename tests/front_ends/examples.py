@@ -64,6 +64,8 @@ LISTED = {
     "notes list": RUNS[0],
     "services history": "web",
     "volumes snapshots": "x",
+    "volumes folders": "x",
+    "volumes schedule": ["x --every 1h", "x --cron @daily"],
 }
 
 COMMANDS = {
@@ -142,6 +144,7 @@ ROUTES = {
     "POST /services/{name}/scale": [
         {"{name}": one, "min": 1, "max": 9, "cpu": 70} for one in ("web", "api")
     ],
+    "PUT /volumes/{name}/schedule": [{"every_ms": 3_600_000}, {"cron": "@daily"}],
     "PUT /cluster/backups": [{"to": "/x", "every_ms": 3_600_000}, {"to": "/x", "cron": "@daily"}],
     "PUT /storage/location": [
         {"location": "s3://bucket/x", "access_key": "x", "secret": "X"},

@@ -55,7 +55,15 @@ def listed():
 
 SHOWN, QUERIED, CONDITIONAL, LOCAL = listed()
 VOLUME = SimpleNamespace(
-    name="x", state="", worker_name="", run="", snapshots=[], snapshot_error=""
+    name="x",
+    state="",
+    worker_name="",
+    run="",
+    snapshots=[],
+    snapshot_error="",
+    schedule=None,
+    folders=[],
+    problem="",
 )
 CROSS_CHECKED = 3  # the first examples; later ones only serve the arguments that they name
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")  # see `_no_open_files`

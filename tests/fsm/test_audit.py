@@ -129,6 +129,7 @@ def test_every_order_of_a_client_is_either_told_or_left_out_on_purpose() -> None
         "pipeline.stage", "pipeline.apply",  # each step of a batch has its own entry
         "trigger.reject",  # sent by masters
         "volume.report", "volume.finish_snapshot", "volume.forget_folders",  # sent by workers
+        "volume.report_idle",
         "attempt.lend", "attempt.recall", "attempt.suspend",
         "attempt.emit", "run.keep_open",
     }  # fmt: skip

@@ -22,6 +22,7 @@ import titan.fsm.coordination.locks
 import titan.fsm.effects
 import titan.fsm.propagation.pending
 import titan.fsm.sharing.claims
+import titan.fsm.volumes.folders
 import titan.master.leader.elections
 from tests.sim import calls, open_runs
 from tests.sim.disk import HostDisk
@@ -266,6 +267,19 @@ def empty_volumes() -> None:
     titan.exec.volumes.archive.unpack = lambda *_given, **_named: None
 
 
+def hasty_restores() -> None:
+    """Restores that do not wait for the old writer."""
+    open_runs.FIRST_SEED = 0
+    titan.fsm.volumes.folders.holds_back = lambda _state, _kept: False
+
+
+def tidy_restores() -> None:
+    """Restores that remove the old folder."""
+    open_runs.FIRST_SEED = 0
+    folders = titan.fsm.volumes.folders
+    folders.keep = lambda state, _key, kept: folders.discard(state, kept.folder)
+
+
 def stale_routes() -> None:
     """Workers that keep the routes that their jobs came with."""
     open_runs.FIRST_SEED = 0
@@ -327,6 +341,8 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         unfenced_commits,
         shared_volumes,
         empty_volumes,
+        hasty_restores,
+        tidy_restores,
         stale_routes,
         eager_sweeps,
         stale_results,
@@ -347,5 +363,6 @@ FAULTS: Final[dict[str, tuple[str, ...]]] = {
 DIRECTED: Final[dict[str, str]] = {
     "no-insistence": "tests/master/test_leadership.py",
     "shared-volumes": "tests/exec/test_volumes.py",
+    "hasty-restores": "tests/sched/test_volume_writers.py",
     "uncommitted-members": "tests/master/test_members.py",
 }

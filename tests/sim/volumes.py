@@ -1,5 +1,7 @@
 """I19: a volume has one writer at a time, and a job finds in it what the last one left, or a snapshot.
 
+Writers in different folders overlap only after a user has allowed two writers, and a folder that a job has
+written to disappears only when a user deletes it.
 Each job appends its attempt to a file of the volume. Draws from a source of its own.
 """
 
@@ -7,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import os
 import random
 from collections.abc import Iterator
@@ -17,7 +20,7 @@ from tests.sim import open_runs
 from tests.sim.children import Execution
 from titan.api.base import ClientCommand
 from titan.api.runs import SubmitRun
-from titan.api.volumes import RestoreVolume, SnapshotVolume
+from titan.api.volumes import AdoptFolder, DeleteFolder, RestoreVolume, SnapshotVolume
 from titan.errors import TitanError
 from titan.ids import JobId, RunId, new_run_id
 from titan.sdk.async_client import AsyncClient
@@ -42,10 +45,12 @@ class Volumes:
         self._left: dict[Path, str] = {}
         self._versions: set[str] = set()  # all that jobs have left
         self._may_be_restored = False
+        self._two_allowed_s = math.inf  # when a user first accepted that risk
+        self._deleted: set[str] = set()  # names of folders
         world.executions.on_working.append(self._work)
 
     async def tend(self, name: str, client: AsyncClient) -> None:
-        """Now and then: submit jobs, take a snapshot or restore one."""
+        """Now and then: submit jobs, take or restore a snapshot, or adopt or delete a folder."""
         if self._orders >= _ORDERS_MAX or self._rng.random() >= 0.08:
             return
         self._orders += 1
@@ -56,11 +61,19 @@ class Volumes:
 
     def _order(self) -> ClientCommand:
         kind = self._rng.random() if self._versions else 1.0
-        if kind < 0.4:
-            return SnapshotVolume(name=_NAME, stop=kind < 0.3)
-        if kind < 0.7:
+        if kind < 0.3:
+            return SnapshotVolume(name=_NAME, stop=kind < 0.25)
+        if kind < 0.6:
             self._may_be_restored = True
-            return RestoreVolume(name=_NAME, stop=True)
+            if allow := kind < 0.35:
+                self._two_allowed_s = min(self._two_allowed_s, self._world.loop.time())
+            return RestoreVolume(name=_NAME, stop=True, allow_two_writers=allow)
+        if kind < 0.7 and len(self._left) > 1:
+            folder = self._rng.choice(list(self._left)).parent.name
+            if kind < 0.66:
+                return AdoptFolder(name=_NAME, folder=folder, stop=True)
+            self._deleted.add(folder)
+            return DeleteFolder(name=_NAME, folder=folder)
         self.runs[run := new_run_id()] = None
         volumes = (VolumeSpec(name=_NAME, path="data"),)
         jobs = tuple(
@@ -88,6 +101,7 @@ class Volumes:
         self._versions.add(text)
         self._writers.setdefault(folder, []).append(execution)
         file.write_text(text)
+        _witness(folder).touch()
         for path in (file, folder):
             os.utime(path, (1, 1))  # snapshots carry modification times
 
@@ -114,3 +128,18 @@ class Volumes:
                 self._world.happened("volume handed over")
                 if earlier.ended_s is not None and earlier.ended_s > later.started_s:
                     yield f"I19 a volume had two writers: {earlier} and {later}"
+        everywhere = itertools.chain.from_iterable(self._writers.values())
+        in_order = sorted(everywhere, key=lambda one: one.started_s)
+        for earlier, later in itertools.combinations(in_order, 2):
+            overlaps = earlier.ended_s is not None and earlier.ended_s > later.started_s
+            if overlaps and later.started_s < self._two_allowed_s:
+                yield f"I19 a volume had two writers without consent: {earlier} and {later}"
+        for folder in self._left:
+            is_asked = folder.parent.name in self._deleted
+            if not (folder / "log").exists() and _witness(folder).exists() and not is_asked:
+                yield f"I19 the folder {folder.parent.name} was removed unasked"
+
+
+def _witness(folder: Path) -> Path:
+    """A file beside the volume's folder, which a fault that empties the disk removes with it."""
+    return folder.parents[1] / f"written {folder.parent.name}"

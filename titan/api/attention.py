@@ -25,6 +25,7 @@ class AttentionKind(enum.StrEnum):
     CERTIFICATE = "certificate"
     WORKER = "worker"
     SERVICE = "service"
+    VOLUME = "volume"
     APPROVAL = "approval"
     BUDGET = "budget"
     DEADLOCK = "deadlock"
@@ -52,8 +53,8 @@ class GetAttention(Query, frozen=True, kw_only=True, tag="attention"):
 class AttentionItem(msgspec.Struct, frozen=True, kw_only=True):
     """One thing that needs attention. `command` and the dashboard path `link` act on it or explain it.
 
-    `kind` is master, disk, storage, bucket, certificate, worker, service, approval, budget, deadlock,
-    crash_loop, no_worker, pool, backup, trigger, schedule, channel or failure;
+    `kind` is master, disk, storage, bucket, certificate, worker, service, volume, approval, budget,
+    deadlock, crash_loop, no_worker, pool, backup, trigger, schedule, channel or failure;
     later releases may add more. `since_ms` is 0 if unknown; for a failure, pool, backup,
     trigger or schedule, it is the time of the latest error. `count` is the number of a pipeline's
     failed runs, of which `run` is the newest, or of a service's crashing replicas.

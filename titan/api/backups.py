@@ -11,6 +11,16 @@ from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.spec.messages import msg
 from titan.spec.version_gates import Since
+from titan.spec.versions import Since8
+
+
+class VolumeGap(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume whose current data a backup lacks. It has the snapshot of `snapshot_ms`, or none if 0."""
+
+    since: ClassVar[int] = 8
+    namespace: str
+    name: str
+    snapshot_ms: int
 
 
 class PlanBackups(ClientCommand, frozen=True, kw_only=True, tag="backup.plan"):
@@ -54,6 +64,8 @@ class NoteBackup(Command, frozen=True, kw_only=True, tag="backup.note"):
     left_out: tuple[str, ...] = ()  # digests of some that no master has
     left_out_count: int = 0
     problem: str = ""
+    volume_gaps: Since8[tuple[VolumeGap, ...]] = ()  # the first ones
+    volume_gap_count: Since8[int] = 0
 
 
 class SetRecoveryKey(ClientCommand, frozen=True, kw_only=True, tag="backup.recovery_key"):
@@ -111,3 +123,5 @@ class BackupPlanView(msgspec.Struct, frozen=True, kw_only=True):
     failed_ms: int  # when it last went wrong
     failures: int  # since it last went well
     last_error: str = ""  # at `failed_ms`; kept after a backup has succeeded
+    volume_gaps: tuple[VolumeGap, ...] = ()  # the first ones; outside `default`, only the caller's
+    volume_gap_count: int = 0

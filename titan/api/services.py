@@ -135,7 +135,7 @@ class ServiceView(msgspec.Struct, frozen=True, kw_only=True):
     run: RunId
     run_name: str
     state: str  # of its job
-    health: str  # starting, healthy, unhealthy, crash-loop
+    health: str  # starting, healthy, unhealthy, crash-loop, disconnected
     address: str  # host:port where it listens, or listened last; "" before its first start
     worker: WorkerId
     reason: str

@@ -35,6 +35,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
     policy: Since7[WorkerPolicy | None] = None
     lost_after_ms: Since7[int | None] = None  # default for its jobs; None: by their run time
     ends_ms: Since7[int] = 0  # when its time limit makes it interrupt its jobs; 0: never
+    folders: Since8[tuple[str, ...] | None] = None  # of volumes, on its disk; None: not reported
 
 
 class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
@@ -234,7 +235,7 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
     outdated: bool = False  # its release is older than the master's
     policy: WorkerPolicy | None = None  # None: it accepts any job
     disconnected_ms: int = 0  # since when it is restarting or disconnected
-    lost_at_ms: int = 0  # when the last of its jobs stops waiting for it
+    lost_at_ms: int = 0  # when the last of its jobs stops waiting for it; 0: never
     ends_ms: int = 0  # when its time limit makes it interrupt its jobs and leave; 0: never
 
 

@@ -128,6 +128,7 @@ class LeaderHandler:
             ports=self._config.service_ports,
             lost_after_ms=self._config.lost_after_ms,
             time_left_ms=self.time_left_ms(),
+            folders=self._parts.volumes.folders(),
         )
 
     def heartbeat(self) -> Heartbeat:
@@ -199,7 +200,7 @@ class LeaderHandler:
                 self._renewal.follow(message.authorities, within_s=message.within_ms / 1000)
             return
         if isinstance(message, VolumeTasks):
-            self._parts.volumes.carry_out(message)
+            self._parts.volumes.carry_out(message, is_pending=self._core.is_pending)
             return
         if isinstance(message, KeepResults):
             self._parts.transient.keep(message)

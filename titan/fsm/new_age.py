@@ -10,22 +10,23 @@ from __future__ import annotations
 
 from titan.fsm.files import objects
 from titan.fsm.state.model import State
+from titan.spec.version_gates import Since
 
 _PLAN_AGAIN = (
     "this cluster was restored: schedule backups again (use another destination in a drill)"
 )
-_MARGIN = 10**9  # above numbers that a wrong clock has drawn
+MARGIN = 10**9  # above numbers that a wrong clock has drawn
 
 
 def beginning(state: State, *, now_ms: int) -> int:
     """The number that the new age begins with: also the term and the index of the restored log."""
     given = max(state.index, state.epoch, state.next_attempt, state.last_token, state.next_signal)
-    return max(now_ms * 1000, state.now_ms * 1000, given + _MARGIN)
+    return max(now_ms * 1000, state.now_ms * 1000, given + MARGIN)
 
 
 def is_later(epoch: int, *, than: int) -> bool:
     """Whether `epoch` is of a cluster that was restored after the one with the other."""
-    return epoch - than >= _MARGIN // 2
+    return epoch - than >= MARGIN // 2
 
 
 def begin(state: State, *, at: int, adopts_pools: bool = False) -> None:
@@ -38,3 +39,8 @@ def begin(state: State, *, at: int, adopts_pools: bool = False) -> None:
         pool.is_detached = not adopts_pools and pool.provider != "local"  # that is this machine
     for plan in state.backups.values():
         plan.next_ms, plan.failures, plan.problem = 0, plan.failures + 1, _PLAN_AGAIN
+    if state.version >= Since.KEPT_FOLDERS:  # jobs may have created and used volumes since
+        for volume in state.volumes.values():
+            volume.is_idle = False
+        for worker in state.workers.values():
+            worker.is_awaited = worker.reports_folders and not (worker.ephemeral or worker.is_gone)

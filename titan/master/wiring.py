@@ -42,6 +42,7 @@ from titan.master.leader.replicas import ReplicaController
 from titan.master.leader.services import LeaderService
 from titan.master.leader.transient import ResultCollector
 from titan.master.leader.version_upgrade import VersionUpgrade
+from titan.master.leader.volumes import SnapshotScheduler
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.logs.packs import LogPacker
 from titan.master.membership.audit_notes import AuditNotes
@@ -280,6 +281,7 @@ class Master:
             BlobMover(term, self.blobs.objects, self.blobs),
             BundleScanner(term, self.blobs),
             ResultCollector(term),
+            SnapshotScheduler(term, now_ms),
             RoutePublisher(term),
             TraceExporter(term, self.traces),
         ]

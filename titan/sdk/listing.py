@@ -54,7 +54,15 @@ LISTS: Final = {
     "store list": Rows(),
     "locks list": Rows(names=("name",)),
     "volumes list": Rows(
-        states=("available", "in_use", "snapshotting", "unavailable", "missing", "pending"),
+        states=(
+            "available",
+            "in_use",
+            "snapshotting",
+            "unavailable",
+            "missing",
+            "pending",
+            "undecided",
+        ),
         names=("name",),
     ),
     "volumes snapshots": Rows(time="created_ms", is_oldest_first=True),

@@ -2384,17 +2384,28 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().snapshot_volume(name, stop=stop, timeout=timeout))
 
-    def restore_volume(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
+    def restore_volume(
+        self, name: str, *, snapshot: int = 0, stop: bool = False, allow_two_writers: bool = False
+    ) -> int:
         """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
 
-        The next job that uses the volume gets that content, on any worker. `stop` stops the job that
-        uses it now, which starts again. Raises `NotFound`, `Conflict`.
+        The next job that uses the volume gets that content, on any worker, and the old folder is kept.
+        `stop` stops the job that uses it now, which starts again. `allow_two_writers` accepts that the
+        last writer may still be running on an offline worker. Raises `NotFound`, `Conflict`.
         """
-        return self._call(self._there().restore_volume(name, snapshot=snapshot, stop=stop))
+        return self._call(
+            self._there().restore_volume(
+                name, snapshot=snapshot, stop=stop, allow_two_writers=allow_two_writers
+            )
+        )
 
-    def delete_volume(self, name: str) -> None:
-        """Deletes a volume and its snapshots. Raises `NotFound`, or `Conflict` while a job uses it."""
-        self._call(self._there().delete_volume(name))
+    def delete_volume(self, name: str, *, allow_two_writers: bool = False) -> None:
+        """Deletes a volume with its snapshots and replaced folders.
+
+        `allow_two_writers` is as for `restore_volume`. Raises `NotFound`, or `Conflict` while a job
+        uses it.
+        """
+        self._call(self._there().delete_volume(name, allow_two_writers=allow_two_writers))
 
     # --- transport/session.py ---------------------------------------------------------------------
 

@@ -5,16 +5,22 @@ from __future__ import annotations
 from typing import Final
 
 from titan.api.volumes import (
+    AdoptFolder,
+    DeleteFolder,
     DeleteVolume,
+    FolderView,
     ListVolumes,
     RestoreVolume,
+    ScheduleSnapshots,
     SnapshotVolume,
+    UnscheduleSnapshots,
     VolumeSnapshot,
     VolumeView,
 )
-from titan.errors import Conflict, NotFound, TimedOut
+from titan.errors import Conflict, NotFound, TimedOut, UserError
 from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
+from titan.spec.backups import why_not_times
 from titan.spec.durations import Duration, seconds_of
 
 _POLL_S: Final = 0.2
@@ -29,9 +35,16 @@ class VolumesApi(ClientCore):
 
     async def _volume_snapshots(self, name: str) -> list[VolumeSnapshot]:
         """Returns a volume's snapshots, oldest first. Raises `NotFound`."""
+        return list((await self._volume(name)).snapshots)
+
+    async def _volume_folders(self, name: str) -> list[FolderView]:
+        """Returns a volume's current folder, then its replaced and unknown ones. Raises `NotFound`."""
+        return list((await self._volume(name)).folders)
+
+    async def _volume(self, name: str) -> VolumeView:
         for one in await self.list_volumes():
             if one.name == name:
-                return list(one.snapshots)
+                return one
         raise NotFound(f"volume '{name}' not found")
 
     async def snapshot_volume(
@@ -61,15 +74,80 @@ class VolumesApi(ClientCore):
                 raise TimedOut(f"the snapshot of volume '{name}' is not finished yet")
         raise Conflict(f"volume '{name}' was deleted during its snapshot")
 
-    async def restore_volume(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
+    async def _schedule_snapshots(
+        self,
+        name: str,
+        *,
+        every: Duration | None = None,
+        cron: str = "",
+        timezone: str = "",
+        stop: bool = False,
+    ) -> None:
+        """Takes a snapshot of a volume at the interval `every` or at the times of `cron`.
+
+        `stop` stops a service for each snapshot, which a service requires. Jobs are waited for.
+        Raises `NotFound`, `UserError`.
+        """
+        if cron and (problem := why_not_times(cron, timezone=timezone)):
+            raise UserError(problem)
+        every_ms = int((seconds_of(every, "every") or 0) * 1000)
+        await self._write(
+            ScheduleSnapshots(name=name, every_ms=every_ms, cron=cron, timezone=timezone, stop=stop)
+        )
+
+    async def _unschedule_snapshots(self, name: str) -> bool:
+        """Ends a volume's scheduled snapshots. Returns whether it had a schedule. Raises `NotFound`."""
+        return bool(await self._write(UnscheduleSnapshots(name=name)))
+
+    async def restore_volume(
+        self, name: str, *, snapshot: int = 0, stop: bool = False, allow_two_writers: bool = False
+    ) -> int:
         """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
 
-        The next job that uses the volume gets that content, on any worker. `stop` stops the job that
-        uses it now, which starts again. Raises `NotFound`, `Conflict`.
+        The next job that uses the volume gets that content, on any worker, and the old folder is kept.
+        `stop` stops the job that uses it now, which starts again. `allow_two_writers` accepts that the
+        last writer may still be running on an offline worker. Raises `NotFound`, `Conflict`.
         """
-        number: int = await self._write(RestoreVolume(name=name, snapshot=snapshot, stop=stop))
+        number: int = await self._write(
+            RestoreVolume(
+                name=name, snapshot=snapshot, stop=stop, allow_two_writers=allow_two_writers
+            )
+        )
         return number
 
-    async def delete_volume(self, name: str) -> None:
-        """Deletes a volume and its snapshots. Raises `NotFound`, or `Conflict` while a job uses it."""
-        await self._write(DeleteVolume(name=name))
+    async def _adopt_folder(
+        self,
+        name: str,
+        folder: str = "",
+        *,
+        empty: bool = False,
+        stop: bool = False,
+        allow_two_writers: bool = False,
+    ) -> str:
+        """Makes a folder the volume's content, by default its only unknown one. Returns its name.
+
+        With `empty`, the volume starts empty instead. Its other folders are kept. `stop` and
+        `allow_two_writers` are as for `restore_volume`. Raises `NotFound`, `Conflict`, `UserError`.
+        """
+        adopted: str = await self._write(
+            AdoptFolder(
+                name=name,
+                folder=folder,
+                empty=empty,
+                stop=stop,
+                allow_two_writers=allow_two_writers,
+            )
+        )
+        return adopted
+
+    async def _delete_folder(self, name: str, folder: str) -> None:
+        """Deletes a replaced or unknown folder of a volume. Raises `NotFound`, `UserError`."""
+        await self._write(DeleteFolder(name=name, folder=folder))
+
+    async def delete_volume(self, name: str, *, allow_two_writers: bool = False) -> None:
+        """Deletes a volume with its snapshots and replaced folders.
+
+        `allow_two_writers` is as for `restore_volume`. Raises `NotFound`, or `Conflict` while a job
+        uses it.
+        """
+        await self._write(DeleteVolume(name=name, allow_two_writers=allow_two_writers))

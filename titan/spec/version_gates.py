@@ -138,6 +138,7 @@ class Since:
     REPEATED_ENROLLMENT: Final = 8  # a master that asks again does not use its token twice
     REPLACED_SERVICES: Final = 8  # a service records that a newer version took over
     SET_NAMESPACES: Final = 8  # setting a namespace's share or quotas creates it
+    KEPT_FOLDERS: Final = 8  # a volume's old folders stay, and its writer outlasts a partition
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

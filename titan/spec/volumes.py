@@ -9,7 +9,12 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from titan.limits import VOLUMES_PER_JOB_MAX
+from titan.limits import (
+    CRON_CHARS_MAX,
+    DURATION_MS_MAX,
+    VOLUME_SNAPSHOT_EVERY_MS_MIN,
+    VOLUMES_PER_JOB_MAX,
+)
 from titan.spec import values
 from titan.spec.manifest import is_inside
 from titan.spec.model import JobSpec, VolumeSpec
@@ -66,6 +71,19 @@ def persistent(spec: JobSpec) -> list[str]:
 def is_name(name: str) -> bool:
     """Whether a volume can have this name."""
     return re.fullmatch(_NAME, name) is not None
+
+
+def why_not_schedule(*, every_ms: int, cron: str, timezone: str) -> str:
+    """What is wrong with the times of snapshots, apart from the text of `cron` and `timezone`."""
+    if bool(every_ms) == bool(cron):
+        return "specify either an interval or a cron expression"
+    if every_ms and not VOLUME_SNAPSHOT_EVERY_MS_MIN <= every_ms <= DURATION_MS_MAX:
+        return f"the interval must be between {VOLUME_SNAPSHOT_EVERY_MS_MIN // 1000} s and 10 years"
+    if timezone and not cron:
+        return "a time zone applies only to a cron expression"
+    if max(len(cron), len(timezone)) > CRON_CHARS_MAX:
+        return f"a cron expression can have at most {CRON_CHARS_MAX} characters"
+    return ""
 
 
 def problem_of(spec: JobSpec) -> str:

@@ -33,7 +33,7 @@ from titan.wire.messages import GetStorage, MasterInfo, Read, ReadDone
 TIMEOUT_S: Final = 5.0
 RECENT_MS: Final = 86_400_000  # an error that has ended is a note for this long
 _STATES: Final = {
-    **dict.fromkeys(("disk", "certificate", "service"), WRONG),
+    **dict.fromkeys(("disk", "certificate", "service", "volume"), WRONG),
     **dict.fromkeys(("master", "bucket", "worker", "pool", "crash_loop", "schedule"), NOTE),
 }
 T = TypeVar("T")
@@ -192,6 +192,13 @@ def _backups(plans: Iterable[BackupPlanView], *, now_ms: int) -> Iterator[Findin
             found = f"{found}, without {one.left_out_count} files that are missing on all masters"
         elif one.last_error:
             found += "; " + output.last_error("", error=one.last_error, at_ms=one.failed_ms)
+        if unsaved := [gap.name for gap in one.volume_gaps if not gap.snapshot_ms]:
+            yield Finding(
+                f"volumes in backups to {one.to}",
+                NOTE,
+                f"missing, because they have no snapshot: {', '.join(unsaved)}",
+                "titan volumes schedule NAME --every 1d",
+            )
         yield judged(
             f"backups to {one.to}",
             found,

@@ -14,6 +14,7 @@ import click
 from titan.atomic_files import replacing
 from titan.cli import ask, output
 from titan.cli.operate import recovery_key
+from titan.cli.operate.scheduled_backups import volumes_lacking
 from titan.cli.options import client_options, json_option
 from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import ConnectionLost, NotFound, TitanError, UserError
@@ -175,6 +176,8 @@ def restore(
             f"detached pools, which start and end no workers: {', '.join(made.pools)}; if the "
             "original cluster is gone, restore with --adopt-pools, or run `titan pools set` for each"
         )
+    if words := volumes_lacking(made.volume_gaps):
+        output.say(f"the backup {words}\ntheir folders on surviving workers are used as they are")
     _report_keys(made, data)
     output.say(f"start it: titan master --listen {listen} --data {shlex.quote(str(data))}")
 
@@ -220,6 +223,8 @@ async def _back_up(where: str, *, keep: int | None) -> None:
             f"{', '.join(one[:12] for one in lost[:5])}{' …' if len(lost) > 5 else ''}",
             err=True,
         )
+    if words := volumes_lacking(contents.volume_gaps):
+        output.say(f"this backup {words}", err=True)
     if keep is not None and (gone := await asyncio.to_thread(place.trim, keep)):
         output.say(f"older backups deleted: {gone}")
 

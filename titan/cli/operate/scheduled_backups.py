@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
 import msgspec
 
-from titan.api.backups import BackupPlanView
+from titan.api.backups import BackupPlanView, VolumeGap
+from titan.api.rules import counted
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import recovery_key
 from titan.cli.options import client_options
 from titan.errors import UserError
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import MIB
 from titan.spec import durations
 from titan.spec.backups import read_options
@@ -113,6 +116,9 @@ def show() -> None:
         ],
         empty="no scheduled backups; enable them: titan cluster backups set --to DIR --every 6h",
     )
+    for one in found:
+        if words := volumes_lacking(one.volume_gaps, count=one.volume_gap_count):
+            output.say(f"the last backup to {one.to} {words}")
 
 
 @backups.command("disable")
@@ -139,7 +145,10 @@ def off(*, place: str) -> None:
 def how_it_goes(plan: BackupPlanView) -> str:
     """In one line: when the last one was made, or what is wrong."""
     last = f"last backup {output.ago(plan.done_ms)} ago" if plan.done_ms else "none yet"
-    return "; ".join(filter(None, (last, plan.problem or left_out(plan))))
+    gaps = (
+        f"lacks data of {counted(plan.volume_gap_count, 'volume')}" if plan.volume_gap_count else ""
+    )
+    return "; ".join(filter(None, (last, plan.problem or left_out(plan), gaps)))
 
 
 def left_out(plan: BackupPlanView) -> str:
@@ -149,6 +158,23 @@ def left_out(plan: BackupPlanView) -> str:
     named = ", ".join(digest[:12] for digest in plan.left_out)
     rest = " …" if plan.left_out_count > len(plan.left_out) else ""
     return f"skipped {plan.left_out_count} files that are missing on all masters: {named}{rest}"
+
+
+def volumes_lacking(gaps: Sequence[VolumeGap], *, count: int = 0) -> str:
+    """Which volumes a backup lacks, of `count` if there are more than `gaps`; "" if none."""
+    if not gaps:
+        return ""
+    lines = [
+        f"  {one.name}{'' if one.namespace == DEFAULT_NAMESPACE else f' in {one.namespace}'}: "
+        + (
+            f"changes since its snapshot of {output.ago(one.snapshot_ms)} ago"
+            if one.snapshot_ms
+            else "all data, because it has no snapshot"
+        )
+        for one in gaps
+    ]
+    lines += [f"  and {count - len(gaps)} more"] if count > len(gaps) else []
+    return "\n".join(("lacks data of these volumes (see titan volumes schedule):", *lines))
 
 
 def _when(plan: BackupPlanView) -> str:

@@ -130,9 +130,10 @@ def _show_wait(worker: WorkerView) -> None:
         in_words(max(1000, round(span_ms, -3)))
         for span_ms in (now_ms - worker.disconnected_ms, worker.lost_at_ms - now_ms)
     )
-    output.say(
-        f"\n{worker.name or worker.id} has been {worker.state} for {away}; its jobs wait up to {left} more"
-    )
+    wait = f"its jobs wait up to {left} more"
+    if not worker.lost_at_ms:
+        wait = "services with volumes stay on it: see titan volumes"
+    output.say(f"\n{worker.name or worker.id} has been {worker.state} for {away}; {wait}")
     output.say(f"  to reschedule them now: titan workers shutdown --now {worker.id}")
 
 

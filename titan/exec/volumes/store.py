@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
-from titan.api.volumes import FinishSnapshot, ForgetFolders, ReportVolumes
+from titan.api.volumes import FinishSnapshot, ForgetFolders, ReportIdleFolder, ReportVolumes
 from titan.atomic_files import sync_folder
 from titan.errors import TitanError, Unavailable
 from titan.exec.blobs.download import download
@@ -29,11 +29,12 @@ from titan.exec.volumes import archive, mounts
 from titan.exec.volumes.caches import CacheVolumes
 from titan.exec.volumes.mounts import Mount
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, WorkerId
+from titan.limits import VOLUME_FOLDERS_REPORTED_MAX
 from titan.spec import namespaces
 from titan.spec.model import JobSpec
 from titan.wire.in_threads import remove_file, undisturbed, uninterrupted
 from titan.wire.messages import RunAttempt
-from titan.wire.messages.volumes import SnapshotOrder, VolumeFolder, VolumeTasks
+from titan.wire.messages.volumes import IdleCheck, SnapshotOrder, VolumeFolder, VolumeTasks
 
 log = logging.getLogger(__name__)
 
@@ -177,8 +178,25 @@ class VolumeStore:
 
     # --- the leader's tasks -------------------------------------------------------------------
 
-    def carry_out(self, tasks: VolumeTasks) -> None:
+    def folders(self) -> tuple[str, ...] | None:
+        """Those on disk, except any that are being removed; None if the disk cannot be read."""
+        try:
+            names = sorted(path.name for path in self._root.iterdir())
+        except FileNotFoundError:
+            return ()
+        except OSError as error:
+            log.error("cannot list the volumes in %s: %s", self._root, error)
+            return None
+        found = [name for name in names if _FOLDER.fullmatch(name) and name not in self._tasks]
+        return tuple(found[:VOLUME_FOLDERS_REPORTED_MAX])
+
+    def carry_out(self, tasks: VolumeTasks, *, is_pending: Callable[[AttemptId], bool]) -> None:
         """Start those that are not under way. What fails is tried again when the leader repeats it."""
+        for check in tasks.checks:
+            if not is_pending(
+                check.writer
+            ):  # while it is prepared, it does not hold the folder yet
+                self._start(check, check.folder, functools.partial(self._report_idle, check))
         for order in tasks.snapshots:
             self._start(order, order.folder, functools.partial(self._snapshot, order))
         for folder in tasks.discarded:
@@ -197,6 +215,13 @@ class VolumeStore:
 
         if key not in self._tasks:
             self._tasks[key] = asyncio.create_task(run(), name=f"volume {folder}")
+
+    async def _report_idle(self, check: IdleCheck) -> None:
+        self._let_go(check)  # the next writer need not wait for the masters
+        idle = ReportIdleFolder(
+            worker=self._worker, key=check.key, folder=check.folder, writer=check.writer
+        )
+        await self._links.write(idle, attempt=_NO_ATTEMPT)
 
     async def _snapshot(self, order: SnapshotOrder) -> None:
         target, digest, error = self._scratch / f"{order.folder}.snapshot", Digest(""), ""

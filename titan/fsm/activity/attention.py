@@ -33,6 +33,7 @@ from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, Service
 from titan.fsm.triggers import views as triggers
+from titan.fsm.volumes import views as volumes
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.limits import (
     ATTENTION_CAUSE_CHARS_MAX,
@@ -123,6 +124,7 @@ def _conditions(state: State, live: list[Run], *, now_ms: int) -> Iterator[Findi
     yield from _crash_loops(live, now_ms=now_ms)
     yield from _services_down(live, now_ms=now_ms)
     yield from _workers(state, now_ms=now_ms)
+    yield from _volumes(state, now_ms=now_ms)
     yield from _buckets(state)
     yield from _channels(state)
     yield from _pools(state)
@@ -366,8 +368,20 @@ def _workers(state: State, *, now_ms: int) -> Iterator[Finding]:
         since_ms = worker.disconnected_ms
         if since_ms and worker.live and now_ms - since_ms >= ATTENTION_OUTAGE_MS:
             cause = "disconnected; its jobs wait for it until their `lost_after`"
+            if worker.is_overdue:
+                cause = "disconnected; services with volumes stay on it, and may still be serving"
             details = Details(worker.name or worker.id, cause, ("workers", "list"), "/cluster")
             yield _known(AttentionKind.WORKER, EVERY_NAMESPACE, since_ms, details)
+
+
+def _volumes(state: State, *, now_ms: int) -> Iterator[Finding]:
+    for key in volumes.all_keys(state):
+        found = volumes.problem_of(state, key)
+        is_brief = found and found.verb == "get" and now_ms - found.since_ms < ATTENTION_OUTAGE_MS
+        if found and not is_brief:
+            name = plain(key)
+            details = Details(name, found.text, ("volumes", found.verb, name), "/services")
+            yield _known(AttentionKind.VOLUME, namespace_of(key), found.since_ms, details)
 
 
 def _buckets(state: State) -> Iterator[Finding]:

@@ -59,7 +59,7 @@ def plan_backups(state: State, cmd: PlanBackups, at: Stamp) -> Outcome:
 
 _OF_THE_LAST = (
     *("done_ms", "name", "files", "new_files", "new_bytes", "left_out", "left_out_count"),
-    *("problem", "failed_ms", "failures", "last_error"),
+    *("problem", "failed_ms", "failures", "last_error", "volume_gaps", "volume_gap_count"),
 )
 
 
@@ -89,6 +89,7 @@ def note_backup(state: State, cmd: NoteBackup, at: Stamp) -> Outcome:
     plan.name, plan.files = cmd.name, cmd.files
     plan.new_files, plan.new_bytes = cmd.new_files, cmd.new_bytes
     plan.left_out, plan.left_out_count = cmd.left_out, cmd.left_out_count
+    plan.volume_gaps, plan.volume_gap_count = cmd.volume_gaps, cmd.volume_gap_count
     return turn.done()
 
 

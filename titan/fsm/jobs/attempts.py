@@ -284,6 +284,8 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
         _complete_rank(turn, attempt, cmd)
         return turn.done()
     detail = _clip(detail)
+    if job.features & Feature.VOLUME and not cmd.cause:
+        volume_claims.exited(state, run, job)
     _close(
         turn,
         attempt,

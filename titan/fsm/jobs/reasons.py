@@ -16,7 +16,7 @@ from titan.fsm.jobs.retry_policy import asks_first, policy_of
 from titan.fsm.pauses.standing import view_of
 from titan.fsm.propagation import pending
 from titan.fsm.services.deployments import is_held
-from titan.fsm.services.lifecycle import shown_health
+from titan.fsm.services.lifecycle import current_health, shown_health
 from titan.fsm.services.ports import refusal_everywhere
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.sharing.waiting import key_wait
@@ -225,7 +225,7 @@ def service_reason(state: State, run: Run, job: Job) -> str:
     """How a service stands while it runs, or why it has to wait; "" when it waits as any job does."""
     service = run.services[job.id]
     if job.live:
-        words = f"{shown_health(service)} at {service.address}"
+        words = f"{current_health(state, job, service)} at {service.address}"
         known = state.services.get(qualified(run.namespace, job.id))
         if known is not None and known.proven_ms and known.candidate == run.id:
             return msg(

@@ -24,6 +24,7 @@ _IS_INSIDE: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
     "attempts": lambda state, namespace, _key, row: has_run(state, namespace, row.run),
     "dead": lambda state, namespace, key, _row: has_run(state, namespace, key[0]),
     "notices": lambda _state, namespace, _key, row: namespace_of(row.channel) == namespace,
+    "kept_folders": lambda _state, namespace, key, _row: namespace_of(key) == namespace,
     "teams": lambda _state, namespace, key, _row: key == namespace,
     **dict.fromkeys(
         ("key_claims", "claimants"), lambda _state, namespace, _key, row: row.namespace == namespace

@@ -117,6 +117,13 @@ def left_worker(turn: Turn, service: Service, worker: WorkerId) -> None:
         turn.events.append(WorkerChanged(worker))
 
 
+def current_health(state: State, job: Job, service: Service) -> str:
+    """As `shown_health`, unless the last report is from a worker that has been cut off since."""
+    if job.live and state.workers[job.worker].is_overdue:
+        return "disconnected"
+    return shown_health(service)
+
+
 def shown_health(service: Service) -> str:
     """The health in one word for people."""
     if service.health == STARTING and service.quick_failures >= CRASH_LOOP_FAILURES:

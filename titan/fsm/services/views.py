@@ -18,7 +18,7 @@ from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import resolve, versions
 from titan.fsm.services.history import revision_of
-from titan.fsm.services.lifecycle import shown_health
+from titan.fsm.services.lifecycle import current_health, shown_health
 from titan.fsm.services.replicas import failed_replicas, live_replicas, name_of, wanted
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Service
@@ -48,7 +48,7 @@ def service_view(state: State, run: Run, job: Job) -> ServiceView:
         run=run.id,
         run_name=run.name,
         state=job.state.value,
-        health=shown_health(service),
+        health=current_health(state, job, service),
         address=service.address,
         worker=job.worker,
         reason=Reasons(state).of(run, job),

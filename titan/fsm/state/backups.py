@@ -6,7 +6,8 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.spec.versions import Since7
+from titan.api.backups import VolumeGap
+from titan.spec.versions import Since7, Since8
 
 
 class BackupPlan(msgspec.Struct, kw_only=True):
@@ -32,3 +33,5 @@ class BackupPlan(msgspec.Struct, kw_only=True):
     failed_ms: int = 0
     failures: int = 0
     last_error: Since7[str] = ""  # at `failed_ms`
+    volume_gaps: Since8[tuple[VolumeGap, ...]] = ()
+    volume_gap_count: Since8[int] = 0

@@ -68,7 +68,7 @@ from titan.fsm.state.tables import (
 )
 from titan.fsm.state.transient import HeldResult
 from titan.fsm.state.triggers import Trigger
-from titan.fsm.state.volumes import Volume
+from titan.fsm.state.volumes import KeptFolder, Volume
 from titan.fsm.state.waits import Loan, Suspension
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.budgets import BudgetSpec
@@ -298,6 +298,17 @@ class Worker(msgspec.Struct, kw_only=True):
     ends_ms: Since7[int] = 0  # when its time limit makes it interrupt its jobs; 0: never
     # From where it reaches the masters, if nobody gave it a `host`, which is then loopback.
     found_host: Since8[str] = ""
+    is_awaited: Since8[bool] = False  # it has not reported its folders since the cluster's restore
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether it is offline, and at most services that are tied to its volumes wait for it."""
+        return not self.online and bool(self.expired_ms or not self.disconnected_ms)
+
+    @property
+    def reports_folders(self) -> bool:
+        """Whether its release reports its volumes' folders, and when their processes have exited."""
+        return self.reads >= Since.KEPT_FOLDERS
 
     @property
     def is_gone(self) -> bool:
@@ -447,6 +458,7 @@ class State(msgspec.Struct, kw_only=True):
     trust: Trust = msgspec.field(default_factory=Trust)
     secrets: Annotated[dict[str, Secret], Table(CUSTOM, BY_NAME)] = {}
     volumes: Annotated[dict[str, Volume], Table(ROWS, BY_NAME)] = {}
+    kept_folders: Annotated[dict[str, list[KeptFolder]], Table(ROWS, BY_ROW)] = {}  # by volume
     certificates: Annotated[dict[str, Certificate], Table(ROWS, SHARED)] = {}  # by holder
     channels: Annotated[dict[str, Channel], Table(ROWS, BY_NAME)] = {}
     # by kind and object, oldest first

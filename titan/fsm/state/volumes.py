@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
-from titan.api.volumes import VolumeSnapshot
+from titan.api.volumes import SnapshotSchedule, VolumeSnapshot
 from titan.ids import AttemptId, WorkerId
+from titan.spec.versions import Since8
+
+REPLACED: Final = "replaced"  # by a user's choice
+UNKNOWN: Final = "unknown"  # a worker has it, and the cluster had no record of it
+DELETED: Final = "deleted"  # its writer may still be running
 
 
 class Folder(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,4 +39,20 @@ class Volume(msgspec.Struct, kw_only=True):
     is_snapshot_due: bool = False
     snapshot_error: str = ""
     restores: int = 0  # the snapshot that its next folder starts from
-    replaced: Folder | None = None  # kept until that restore has succeeded
+    replaced: Folder | None = None  # before version 8: kept until that restore has succeeded
+    is_idle: Since8[bool] = False  # no process of `writer` or an earlier attempt is left
+    schedule: Since8[SnapshotSchedule | None] = None
+
+
+class KeptFolder(msgspec.Struct, kw_only=True):
+    """A folder that is not its volume's current one: see `titan/fsm/volumes/folders.py`."""
+
+    since: ClassVar[int] = 8
+    folder: Folder
+    worker_name: str
+    state: str
+    since_ms: int
+    writer: AttemptId = AttemptId(0)  # the last one; 0 if unknown
+    is_idle: bool = True
+    allows_two_writers: bool = False  # a user has accepted that risk
+    needs_decision: bool = False  # it may have newer data than the volume, whose jobs wait

@@ -29,7 +29,7 @@ def holder(state: State, run: Run, job: JobId) -> HeldResult | None:
     """Return where the job's transient result is; None if it was dropped or its worker is gone."""
     held = state.held_results.get(run.id, {}).get(job)
     worker = None if held is None else state.workers.get(held.worker)
-    return None if worker is None or worker.is_gone else held
+    return None if worker is None or worker.is_overdue else held
 
 
 def missing_inputs(state: State, run: Run, job: Job) -> list[Job]:

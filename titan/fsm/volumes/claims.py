@@ -6,8 +6,10 @@ from titan.fsm.kernel.events import VolumeChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.volumes import Folder, Volume
-from titan.fsm.volumes.placement import keys_of
+from titan.fsm.volumes import folders
+from titan.fsm.volumes.placement import home_of, keys_of
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 
 def take(turn: Turn, run: Run, job: Job, *, attempt: Attempt, worker: Worker) -> None:
@@ -15,11 +17,11 @@ def take(turn: Turn, run: Run, job: Job, *, attempt: Attempt, worker: Worker) ->
     state, now_ms = turn.state, turn.at.now_ms
     for key in keys_of(run, job):
         volume = state.volumes.setdefault(key, Volume(created_ms=now_ms))
-        volume.writer, volume.used_ms = attempt.id, now_ms
+        volume.writer, volume.used_ms, volume.is_idle = attempt.id, now_ms, False
         volume.worker_name = worker.name or worker.id
         if not volume.is_placed:
-            discard(state, volume.folder)
-            name = f"{run.namespace}.{plain(key)}.{now_ms}-{attempt.id}"
+            folders.discard_unfinished(state, volume)
+            name = folders.Origin(run.namespace, plain(key), now_ms, attempt.id).folder
             volume.folder = Folder(worker=worker.id, name=name)
             turn.events.append(VolumeChanged(key))
 
@@ -35,7 +37,21 @@ def may_resume(state: State, run: Run, job: Job, attempt: Attempt) -> bool:
     return all(one and one.writer == attempt.id and not one.is_snapshot_due for one in found)
 
 
-def discard(state: State, folder: Folder | None) -> None:
-    """Have the worker remove a folder. Workers remove no other, whatever the state lacks."""
-    if folder is not None and (worker := state.workers.get(folder.worker)) is not None:
-        worker.discarded = (*worker.discarded, folder.name)
+def exited(state: State, run: Run, job: Job) -> None:
+    """The writer's processes have run and exited, so those of earlier writers have too."""
+    for key in keys_of(run, job) if state.version >= Since.KEPT_FOLDERS else ():
+        state.volumes[key].is_idle = True
+
+
+def worker_left(turn: Turn, worker: Worker) -> None:
+    """The worker has said that it runs nothing any more."""
+    state = turn.state
+    if state.version < Since.KEPT_FOLDERS:
+        return
+    for volume in state.volumes.values():
+        if home_of(volume) == worker.id:
+            volume.is_idle = True
+    for key, kept in list(state.kept_folders.items()):
+        for one in kept:
+            if one.folder.worker == worker.id and not one.is_idle:
+                folders.note_idle(turn, key, one)

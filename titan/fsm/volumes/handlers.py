@@ -1,16 +1,25 @@
-"""Snapshots, restores and deletions of volumes, and what workers report about them."""
+"""Snapshots, restores, adoptions and deletions of volumes, and what workers report about them."""
 
 from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from titan.api.volumes import (
+    AdoptFolder,
+    AdvanceSnapshots,
+    DeleteFolder,
     DeleteVolume,
     FinishSnapshot,
     ForgetFolders,
+    ReportIdleFolder,
     ReportVolumes,
     RestoreVolume,
+    ScheduleSnapshots,
+    SnapshotSchedule,
     SnapshotVolume,
+    UnscheduleSnapshots,
     VolumeSnapshot,
 )
 from titan.fsm.files import blob_refs
@@ -19,12 +28,14 @@ from titan.fsm.kernel.events import VolumeChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
-from titan.fsm.state.volumes import Folder, Volume
-from titan.fsm.volumes.claims import discard
-from titan.fsm.volumes.placement import home_of, is_missing, keys_of, writer_of
+from titan.fsm.state.volumes import DELETED, REPLACED, UNKNOWN, Folder, KeptFolder, Volume
+from titan.fsm.volumes import folders
+from titan.fsm.volumes.placement import home_of, is_missing, keys_of, unreachable_writer, writer_of
 from titan.ids import AttemptId
-from titan.limits import ERROR_TEXT_BYTES_MAX, VOLUME_SNAPSHOTS_MAX
+from titan.limits import ERROR_TEXT_BYTES_MAX, VOLUME_FOLDERS_MAX, VOLUME_SNAPSHOTS_MAX, VOLUMES_MAX
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
+from titan.spec.volumes import is_name, why_not_schedule
 
 _STOPPED: Final = "volume"  # the cause of an attempt that made way for a snapshot or a restore
 
@@ -64,6 +75,8 @@ def finish_snapshot(state: State, cmd: FinishSnapshot, at: Stamp) -> Outcome:
         return Applied(False)
     turn, blob = Turn(state, at), state.blobs.get(cmd.digest)
     volume.is_snapshot_due = False
+    if (plan := volume.schedule) and plan.every_ms:  # a slow snapshot must leave time for jobs
+        volume.schedule = replace(plan, next_ms=max(plan.next_ms, at.now_ms + plan.every_ms // 2))
     if blob is None:
         volume.snapshot_error = (
             cmd.error[: ERROR_TEXT_BYTES_MAX // 4] or "its archive was not stored"
@@ -82,7 +95,7 @@ def finish_snapshot(state: State, cmd: FinishSnapshot, at: Stamp) -> Outcome:
 
 @handles(RestoreVolume)
 def restore_volume(state: State, cmd: RestoreVolume, at: Stamp) -> Outcome:
-    """Untie the volume from its worker. The old folder stays until the new one is complete."""
+    """Untie the volume from its worker. The old folder is kept."""
     volume = state.volumes.get(cmd.name)
     if volume is None:
         return _unknown(cmd.name)
@@ -93,32 +106,100 @@ def restore_volume(state: State, cmd: RestoreVolume, at: Stamp) -> Outcome:
         which = f"snapshot {number}" if number else "snapshots"
         return Rejected("unknown_volume", f"volume '{cmd.name}' has no {which}{has}")
     turn = Turn(state, at)
-    if refusal := _stop_writer(turn, cmd.name, may_stop=cmd.stop):
+    if refusal := _why_no_room(state, cmd.name) or _make_way(turn, cmd, may_stop=cmd.stop):
         return refusal
-    if volume.is_placed:
-        volume.replaced, volume.folder = volume.folder, None
-    if volume.is_snapshot_due:
-        volume.is_snapshot_due, volume.snapshot_error = False, "the volume was restored first"
-    volume.is_placed, volume.missing_in = False, None
-    volume.writer, volume.restores = AttemptId(0), number
-    turn.events.append(VolumeChanged(cmd.name))
+    _untie(turn, cmd.name)
+    volume.restores = number
+    _decide(turn, cmd)
     return turn.done(number)
+
+
+@handles(AdoptFolder)
+def adopt_folder(state: State, cmd: AdoptFolder, at: Stamp) -> Outcome:
+    """Adopting the current folder changes no content, but ends the wait for a decision."""
+    key, turn = cmd.name, Turn(state, at)
+    chosen = _chosen(state, cmd)
+    if isinstance(chosen, Rejected):
+        return chosen
+    volume = state.volumes.get(key)
+    if volume is None and len(state.volumes) >= VOLUMES_MAX:
+        return Rejected("limit", f"there are {VOLUMES_MAX} volumes already")
+    kept = next((one for one in folders.kept_of(state, key) if one.folder == chosen), None)
+    if chosen is None or kept is not None:
+        refusal = _why_no_room(state, key) if kept is None else None
+        if refusal := refusal or _make_way(turn, cmd, may_stop=cmd.stop, adopted=kept):
+            return refusal
+        volume = state.volumes.setdefault(key, Volume(created_ms=at.now_ms))
+        _untie(turn, key)
+    if volume is not None and kept is not None:
+        folders.forget(state, key, kept.folder)
+        volume.folder, volume.is_placed, volume.worker_name = kept.folder, True, kept.worker_name
+        volume.writer, volume.is_idle, volume.used_ms = kept.writer, kept.is_idle, at.now_ms
+    _decide(turn, cmd)
+    return turn.done(chosen.name if chosen else "")
+
+
+def _chosen(state: State, cmd: AdoptFolder) -> Folder | Rejected | None:
+    """The folder to adopt; None for an empty one."""
+    key, known = cmd.name, folders.by_id(state, cmd.name)
+    if cmd.empty and cmd.folder:
+        return Rejected("invalid", "choose either a folder or an empty volume")
+    if key not in state.volumes and not known:
+        may_exist = is_name(plain(key)) and any(folders.awaited_workers(state))
+        if not (cmd.empty and (may_exist or folders.kept_of(state, key))):
+            return _unknown(key)
+    if cmd.empty:
+        return None
+    if cmd.folder:
+        return known.get(cmd.folder) or _unknown_folder(key, cmd.folder)
+    unknown = [one.folder for one in folders.kept_of(state, key) if one.state == UNKNOWN]
+    if len(unknown) != 1:
+        return Rejected("invalid", f"name the folder to adopt: titan volumes folders {plain(key)}")
+    return unknown[0]
+
+
+@handles(DeleteFolder)
+def delete_folder(state: State, cmd: DeleteFolder, at: Stamp) -> Outcome:
+    """The worker removes it when no process is left in it."""
+    folder = folders.by_id(state, cmd.name).get(cmd.folder)
+    if folder is None:
+        return _unknown_folder(cmd.name, cmd.folder)
+    kept = next((one for one in folders.kept_of(state, cmd.name) if one.folder == folder), None)
+    if kept is None:
+        why = f"that is the current folder of volume '{cmd.name}'; delete the volume instead"
+        return Rejected("invalid", why)
+    folders.delete(state, cmd.name, kept)
+    turn = Turn(state, at)
+    turn.events.append(VolumeChanged(cmd.name))
+    return turn.done(True)
 
 
 @handles(DeleteVolume)
 def delete_volume(state: State, cmd: DeleteVolume, at: Stamp) -> Outcome:
     """A job that names the volume afterwards gets a new, empty one."""
-    volume = state.volumes.get(cmd.name)
-    if volume is None:
-        return _unknown(cmd.name)
-    turn = Turn(state, at)
-    if refusal := _stop_writer(turn, cmd.name, may_stop=False):
+    key, turn = cmd.name, Turn(state, at)
+    volume = state.volumes.get(key)
+    if volume is None and not any(one.state == DELETED for one in folders.kept_of(state, key)):
+        if folders.kept_of(state, key):
+            see = f"titan volumes folders {plain(key)}"
+            return Rejected("invalid", f"volume '{key}' has only unknown folders; see {see}")
+        return _unknown(key)
+    if refusal := _make_way(turn, cmd, may_stop=False):
         return refusal
-    del state.volumes[cmd.name]
-    discard(state, volume.folder)
-    discard(state, volume.replaced)
-    blob_refs.release(turn, [one.digest for one in volume.snapshots])
-    turn.events.append(VolumeChanged(cmd.name))
+    if volume is not None:
+        if state.version >= Since.KEPT_FOLDERS:
+            folders.set_aside(turn, key, volume)
+        del state.volumes[key]
+        folders.discard(state, volume.folder)
+        folders.discard(state, volume.replaced)
+        blob_refs.release(turn, [one.digest for one in volume.snapshots])
+    for one in folders.kept_of(state, key):
+        one.allows_two_writers |= cmd.allow_two_writers
+        if one.state == UNKNOWN:  # nobody has chosen against it
+            one.needs_decision = True
+        else:
+            folders.delete(state, key, one)
+    turn.events.append(VolumeChanged(key))
     return turn.done(True)
 
 
@@ -134,7 +215,7 @@ def report_volumes(state: State, cmd: ReportVolumes, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     if not cmd.missing:
         for key in keys.values():
-            _place(state, state.volumes[key])
+            _place(turn, key)
             turn.events.append(VolumeChanged(key))
         return turn.done()
     if cmd.missing not in keys or not state.volumes[keys[cmd.missing]].is_placed:
@@ -155,8 +236,133 @@ def forget_folders(state: State, cmd: ForgetFolders, _: Stamp) -> Outcome:
     return Applied()
 
 
-def _place(state: State, volume: Volume) -> None:
-    discard(state, volume.replaced)
+@handles(ReportIdleFolder)
+def report_idle_folder(state: State, cmd: ReportIdleFolder, at: Stamp) -> Outcome:
+    """Has no effect if the folder has had another writer since."""
+    turn, folder = Turn(state, at), Folder(worker=cmd.worker, name=cmd.folder)
+    volume = state.volumes.get(cmd.key)
+    if volume and (volume.folder, volume.writer) == (folder, cmd.writer):
+        volume.is_idle = writer_of(state, volume) is None
+    for one in folders.kept_of(state, cmd.key):
+        if (one.folder, one.writer) == (folder, cmd.writer):
+            folders.note_idle(turn, cmd.key, one)
+    return turn.done()
+
+
+@handles(ScheduleSnapshots)
+def schedule_snapshots(state: State, cmd: ScheduleSnapshots, at: Stamp) -> Outcome:
+    """The leader computes the first time, because only it may use time zones."""
+    if problem := why_not_schedule(every_ms=cmd.every_ms, cron=cmd.cron, timezone=cmd.timezone):
+        return Rejected("invalid", problem)
+    volume = state.volumes.get(cmd.name)
+    if volume is None:
+        return _unknown(cmd.name)
+    if not cmd.stop and (service := _service_of(state, volume)):
+        return Rejected("invalid", _needs_stop(service))
+    volume.schedule = SnapshotSchedule(
+        every_ms=cmd.every_ms, cron=cmd.cron, timezone=cmd.timezone, stop=cmd.stop
+    )
+    volume.snapshot_error = ""
+    turn = Turn(state, at)
+    turn.events.append(VolumeChanged(cmd.name))
+    return turn.done()
+
+
+@handles(UnscheduleSnapshots)
+def unschedule_snapshots(state: State, cmd: UnscheduleSnapshots, at: Stamp) -> Outcome:
+    """Answers whether there was a schedule."""
+    volume = state.volumes.get(cmd.name)
+    if volume is None:
+        return _unknown(cmd.name)
+    turn, had_one = Turn(state, at), volume.schedule is not None
+    volume.schedule = None
+    turn.events.append(VolumeChanged(cmd.name))
+    return turn.done(had_one)
+
+
+@handles(AdvanceSnapshots)
+def advance_snapshots(state: State, cmd: AdvanceSnapshots, at: Stamp) -> Outcome:
+    """Only services are stopped: a job that takes longer than the interval would never finish."""
+    volume = state.volumes.get(cmd.key)
+    if volume is None or volume.schedule != cmd.schedule:
+        return Applied(False)
+    outcome: Outcome = Applied(events=(VolumeChanged(cmd.key),))
+    service = _service_of(state, volume)
+    if cmd.error:
+        volume.snapshot_error = cmd.error[: ERROR_TEXT_BYTES_MAX // 4]
+    elif cmd.schedule.next_ms and service and not cmd.schedule.stop:
+        volume.snapshot_error = _needs_stop(service)
+    elif cmd.schedule.next_ms:
+        outcome = snapshot_volume(state, SnapshotVolume(name=cmd.key, stop=bool(service)), at)
+    if not isinstance(outcome, Rejected):
+        volume.schedule = replace(cmd.schedule, next_ms=cmd.next_ms)
+    return outcome
+
+
+def _service_of(state: State, volume: Volume) -> str:
+    writer = writer_of(state, volume)
+    return writer.job if writer and writer.job in state.runs[writer.run].services else ""
+
+
+def _needs_stop(service: str) -> str:
+    return f"service '{service}' must be stopped for each snapshot: schedule them with --stop"
+
+
+def _make_way(
+    turn: Turn,
+    cmd: RestoreVolume | AdoptFolder | DeleteVolume,
+    *,
+    may_stop: bool,
+    adopted: KeptFolder | None = None,
+) -> Rejected | None:
+    """Take the volume from its writer, so that it can get other content."""
+    worker = unreachable_writer(turn.state, cmd.name, but=adopted)
+    if worker and not cmd.allow_two_writers:
+        why = (
+            f"worker {worker} is offline, and the last writer of volume '{cmd.name}' may still be "
+            "running there and accepting writes, which a replacement would not have"
+        )
+        return Rejected("writer_may_be_running", why)
+    if cmd.name not in turn.state.volumes:
+        return None
+    return _stop_writer(turn, cmd.name, may_stop=may_stop or bool(worker))
+
+
+def _why_no_room(state: State, key: str) -> Rejected | None:
+    if len(folders.kept_of(state, key)) < VOLUME_FOLDERS_MAX:
+        return None
+    why = f"volume '{key}' has {VOLUME_FOLDERS_MAX} old folders: titan volumes delete-folder"
+    return Rejected("limit", why)
+
+
+def _untie(turn: Turn, key: str) -> None:
+    volume = turn.state.volumes[key]
+    if turn.state.version >= Since.KEPT_FOLDERS:
+        folders.set_aside(turn, key, volume)
+    elif volume.is_placed:
+        volume.replaced, volume.folder = volume.folder, None
+    if volume.is_snapshot_due:
+        volume.is_snapshot_due, volume.snapshot_error = False, "the volume was restored first"
+    volume.is_placed, volume.missing_in = False, None
+    volume.writer, volume.restores = AttemptId(0), 0
+
+
+def _decide(turn: Turn, cmd: RestoreVolume | AdoptFolder) -> None:
+    """A user has chosen the volume's content. After a restore, unknown folders stay listed as such."""
+    for one in folders.kept_of(turn.state, cmd.name):
+        one.allows_two_writers |= cmd.allow_two_writers
+        one.needs_decision = False
+        if one.state == UNKNOWN and isinstance(cmd, AdoptFolder):
+            one.state = REPLACED
+    turn.events.append(VolumeChanged(cmd.name))
+
+
+def _place(turn: Turn, key: str) -> None:
+    state, volume = turn.state, turn.state.volumes[key]
+    if state.version >= Since.KEPT_FOLDERS:
+        folders.keep_replaced(turn, key, volume)
+        folders.forget(state, key, volume.folder)
+    folders.discard(state, volume.replaced)
     volume.is_placed, volume.restores, volume.replaced = True, 0, None
 
 
@@ -177,3 +383,7 @@ def _stop_writer(turn: Turn, key: str, *, may_stop: bool) -> Rejected | None:
 
 def _unknown(key: str) -> Rejected:
     return Rejected("unknown_volume", f"volume '{key[:200]}' not found")
+
+
+def _unknown_folder(key: str, folder: str) -> Rejected:
+    return Rejected("unknown_volume", f"volume '{key[:200]}' has no folder '{folder[:200]}'")

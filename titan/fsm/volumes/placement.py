@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
-from titan.fsm.state.volumes import Volume
+from titan.fsm.state.volumes import KeptFolder, Volume
+from titan.fsm.volumes import folders
 from titan.fsm.workers.policies import accepts
 from titan.ids import WorkerId
 from titan.limits import VOLUMES_MAX
 from titan.spec.namespaces import plain, qualified
+from titan.spec.version_gates import Since
 from titan.spec.volumes import persistent
+
+_RISK: Final = "--allow-two-writers"
 
 
 class Obstacle(NamedTuple):
@@ -65,12 +70,15 @@ def is_missing(state: State, volume: Volume) -> bool:
 def obstacle(state: State, run: Run, job: Job) -> Obstacle | None:
     """What keeps the job from its volumes, apart from room on their worker."""
     keys = keys_of(run, job)
+    for key in keys if state.kept_folders else ():
+        if found := of_folders(state, key):
+            return found
     known = {plain(key): state.volumes[key] for key in keys if key in state.volumes}
     placed = {name: volume for name, volume in known.items() if volume.is_placed}
     first = next(iter(placed), "")
     for name, volume in placed.items():
         if home_of(volume) != home_of(placed[first]):
-            remedy = f"titan volumes snapshot {name}, then titan volumes restore {name}"
+            remedy = f"titan volumes snapshot {name}, then titan volumes restore {name} --yes"
             return Obstacle(name, f"it is on another worker than volume '{first}'", remedy)
         if found := _of_worker(state, run, job, name=name, volume=volume):
             return found
@@ -85,19 +93,91 @@ def obstacle(state: State, run: Run, job: Job) -> Obstacle | None:
     new = [plain(key) for key in keys if key not in state.volumes]
     if new and len(state.volumes) + len(new) > VOLUMES_MAX:
         return Obstacle(new[0], f"there are {VOLUMES_MAX} volumes already", "titan volumes delete")
+    if new and (awaited := next(folders.awaited_workers(state), None)):
+        which = f"worker {awaited.name or awaited.id}"
+        why = f"{which} may have it, and has not connected since the cluster was restored"
+        remedy = f"starting {which}, or `titan volumes adopt {new[0]} --empty` to start empty"
+        return Obstacle(new[0], why, remedy)
     if not placed and not any(one.online and may_host(one) for one in state.workers.values()):
         why = "no worker that can hold it is online; ephemeral and outdated workers cannot"
         return Obstacle(plain(keys[0]), why, "a permanent worker")
     return None
 
 
+def of_folders(state: State, key: str) -> Obstacle | None:
+    """What the volume's other folders keep its jobs waiting for."""
+    name, kept = plain(key), folders.kept_of(state, key)
+    for one in kept:
+        if one.needs_decision:
+            why = f"worker {one.worker_name} has the unknown folder {one.folder.name}"
+            remedy = f"`titan volumes adopt {name} FOLDER`; see `titan volumes folders {name}`"
+            return Obstacle(name, f"{why}, which may hold its data", remedy)
+    for one in kept:
+        if not folders.holds_back(state, one):
+            continue
+        which = f"worker {one.worker_name}"
+        if folders.online_worker(state, one.folder):
+            return Obstacle(name, f"its previous writer on {which} has not exited yet")
+        why = f"its previous writer may still be running on {which}, which is offline"
+        remedy = f"reconnecting {which}, or if it is off, `{_repeated(state, key)} {_RISK}`"
+        return Obstacle(name, why, remedy)
+    return None
+
+
+def _repeated(state: State, key: str) -> str:
+    """The command that repeats the choice which has set a folder aside."""
+    name, volume = plain(key), state.volumes.get(key)
+    if volume is None:
+        return f"titan volumes delete {name} --yes"
+    if volume.restores:
+        return f"titan volumes restore {name} --snapshot {volume.restores} --yes"
+    current = next(iter(folders.by_id(state, key))) if volume.is_placed else "--empty"
+    return f"titan volumes adopt {name} {current} --yes"
+
+
+def unreachable_writer(state: State, key: str, *, but: KeptFolder | None = None) -> str:
+    """The name of an offline worker on which a writer of the volume may still be running, or ""."""
+    volume = state.volumes.get(key)
+    if state.version < Since.KEPT_FOLDERS:
+        return ""
+    is_open = volume is not None and volume.is_placed and not volume.is_idle
+    if is_open and volume and volume.folder and not folders.online_worker(state, volume.folder):
+        return volume.worker_name
+    for one in folders.kept_of(state, key):
+        is_offline = folders.online_worker(state, one.folder) is None
+        if is_offline and one is not but and folders.holds_back(state, one):
+            return one.worker_name
+    return ""
+
+
+def way_out(state: State, key: str) -> str:
+    """How to go on without the volume's folder."""
+    name, flags = plain(key), "--yes"
+    if unreachable_writer(state, key):
+        flags += f" {_RISK}"
+    if state.volumes[key].snapshots:
+        way = f"`titan volumes restore {name} {flags}` to continue from its latest snapshot"
+    else:
+        way = f"`titan volumes delete {name} {flags}` to start with an empty volume"
+    return f"if it is off, {way}" if _RISK in flags else way
+
+
+def is_pinned(state: State, attempt: Attempt) -> bool:
+    """Whether it is a service that no other worker can run until a user replaces its volume."""
+    run = state.runs[attempt.run]
+    job = run.jobs[attempt.job]
+    return (
+        state.version >= Since.KEPT_FOLDERS
+        and bool(job.features & Feature.VOLUME)
+        and job.id in run.services
+        and bool(worker_for(state, run, job))
+    )
+
+
 def _of_worker(state: State, run: Run, job: Job, *, name: str, volume: Volume) -> Obstacle | None:
     worker = state.workers.get(home_of(volume))
     which = f"worker {volume.worker_name} ({home_of(volume)})"
-    if volume.snapshots:
-        otherwise = f"`titan volumes restore {name}` to continue from its latest snapshot"
-    else:
-        otherwise = f"`titan volumes delete {name}` to start with an empty volume"
+    otherwise = way_out(state, qualified(run.namespace, name))
     if worker is None or not worker.online:
         remedy = f"starting that worker with its data directory, or {otherwise}"
         return Obstacle(name, f"it is on {which}, which is offline", remedy)

@@ -2,26 +2,57 @@
 
 from __future__ import annotations
 
-from typing import Final
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
-from titan.api.volumes import ListVolumes, VolumeView
+from titan.api.backups import VolumeGap
+from titan.api.volumes import FolderView, ListVolumes, VolumeView
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import State
-from titan.fsm.state.volumes import Volume
-from titan.fsm.volumes.placement import home_of, is_missing, keys_of, writer_of
+from titan.fsm.state.volumes import UNKNOWN, Volume
+from titan.fsm.volumes import folders
+from titan.fsm.volumes.placement import (
+    home_of,
+    is_missing,
+    keys_of,
+    of_folders,
+    unreachable_writer,
+    way_out,
+    writer_of,
+)
 from titan.ids import JobId, RunId
+from titan.spec.namespaces import MARK, namespace_of, plain, qualified
 
-STATES: Final = ("available", "in_use", "snapshotting", "unavailable", "missing", "pending")
+STATES: Final = (
+    "available",
+    "in_use",
+    "snapshotting",
+    "unavailable",
+    "missing",
+    "pending",
+    "undecided",
+)
+_ABSENT: Final = Volume(created_ms=0)  # stands for a volume of which only folders are known
 
 
 def list_volumes(state: State, query: ListVolumes) -> list[VolumeView]:
     """Answers `ListVolumes`."""
-    names = [query.name] if query.name else sorted(state.volumes)
-    return [_view(state, name, state.volumes[name]) for name in names if name in state.volumes]
+    keys = [qualified(state.namespace, query.name)] if query.name else all_keys(state)
+    return [_view(state, key) for key in keys if key in state.volumes or folders.listed(state, key)]
 
 
-def state_of(state: State, volume: Volume) -> str:
+def all_keys(state: State) -> list[str]:
+    """The qualified names of the volumes, and of those that have only other folders."""
+    own = (key if key[0] == MARK else qualified(state.namespace, key) for key in state.volumes)
+    return sorted(dict.fromkeys((*own, *state.kept_folders)))
+
+
+def state_of(state: State, key: str) -> str:
     """One word: see `VolumeView`."""
+    volume = state.volumes.get(key) or _ABSENT
+    is_undecided = any(one.needs_decision for one in folders.kept_of(state, key))
+    if is_undecided and writer_of(state, volume) is None:
+        return "undecided"
     if not volume.is_placed:
         return "pending"
     worker = state.workers.get(home_of(volume))
@@ -34,11 +65,69 @@ def state_of(state: State, volume: Volume) -> str:
     return "snapshotting" if volume.is_snapshot_due else "available"
 
 
-def _view(state: State, name: str, volume: Volume) -> VolumeView:
+class Problem(NamedTuple):
+    """What needs attention about a volume. `since_ms` is 0 if unknown."""
+
+    text: str
+    since_ms: int = 0
+    verb: str = "get"  # of `titan volumes`, to see more
+
+
+def problem_of(state: State, key: str) -> Problem | None:
+    """The most urgent one."""
+    volume, kept = state.volumes.get(key) or _ABSENT, folders.kept_of(state, key)
+    if (found := of_folders(state, key)) and found.remedy:
+        since_ms = max(one.since_ms for one in kept)
+        return Problem(f"its jobs wait: {found.why}; they need {found.remedy}", since_ms, "folders")
+    worker, which = state.workers.get(home_of(volume)), f"worker {volume.worker_name}"
+    is_needed = volume.schedule is not None or writer_of(state, volume) is not None
+    if volume.is_placed and is_needed and (worker is None or worker.is_overdue):
+        since_ms = (worker.disconnected_ms or worker.expired_ms) if worker else 0
+        return Problem(f"{which} is offline; reconnect it, or {way_out(state, key)}", since_ms)
+    if is_missing(state, volume):
+        return Problem(f"its folder is missing on {which}; put it back, or {way_out(state, key)}")
+    if volume.schedule is not None and volume.snapshot_error:
+        return Problem(f"its last snapshot failed: {volume.snapshot_error}", verb="snapshots")
+    for one in kept:
+        if one.state == UNKNOWN:
+            text = f"worker {one.worker_name} has the unknown folder {one.folder.name}"
+            return Problem(f"{text}; adopt or delete it", one.since_ms, "folders")
+    return None
+
+
+def backup_gaps(state: State) -> list[VolumeGap]:
+    """The volumes whose current data is in no snapshot, and so in no backup of this state."""
+    gaps = []
+    for key in all_keys(state):
+        volume = state.volumes.get(key) or _ABSENT
+        snapshot_ms = volume.snapshots[-1].created_ms if volume.snapshots else 0
+        is_newer = volume.is_placed and volume.used_ms >= snapshot_ms
+        if is_newer or any(one.needs_decision for one in folders.kept_of(state, key)):
+            gap = VolumeGap(namespace=namespace_of(key), name=plain(key), snapshot_ms=snapshot_ms)
+            gaps.append(gap)
+    return sorted(gaps, key=lambda one: one.snapshot_ms)
+
+
+def _folder_views(state: State, key: str, volume: Volume) -> Iterator[FolderView]:
+    kept = {one.folder: one for one in folders.listed(state, key)}
+    for name, folder in folders.by_id(state, key).items():
+        one, origin = kept.get(folder), folders.origin_of(folder.name)
+        yield FolderView(
+            name=name,
+            state=one.state if one else "current",
+            worker=folder.worker,
+            worker_name=one.worker_name if one else volume.worker_name,
+            created_ms=origin.created_ms if origin else 0,
+            since_ms=one.since_ms if one else 0,
+        )
+
+
+def _view(state: State, key: str) -> VolumeView:
+    volume, problem = state.volumes.get(key) or _ABSENT, problem_of(state, key)
     writer = writer_of(state, volume)
     return VolumeView(
-        name=name,
-        state=state_of(state, volume),
+        name=plain(key),
+        state=state_of(state, key),
         worker=home_of(volume),
         worker_name=volume.worker_name if volume.is_placed else "",
         run=writer.run if writer else RunId(""),
@@ -49,6 +138,10 @@ def _view(state: State, name: str, volume: Volume) -> VolumeView:
         pending_snapshot=volume.last_snapshot if volume.is_snapshot_due else 0,
         snapshot_error=volume.snapshot_error,
         restores=volume.restores,
+        folders=tuple(_folder_views(state, key, volume)),
+        schedule=volume.schedule,
+        problem=problem.text if problem else "",
+        unreachable_writer=unreachable_writer(state, key),
     )
 
 
@@ -60,6 +153,7 @@ def validate_volumes(state: State) -> None:
         for key in keys_of(run, job) if job.features & Feature.VOLUME else ():
             volume = state.volumes[key]
             assert volume.writer == attempt.id, f"{key} has two writers"
+            assert not volume.is_idle, f"{key} has a writer and counts as idle"
             assert volume.folder, f"{key} has no folder"
             assert volume.folder.worker == attempt.worker, f"{key} is on another worker"
     for key, volume in state.volumes.items():
@@ -67,3 +161,9 @@ def validate_volumes(state: State) -> None:
         assert volume.restores in (0, *numbers), f"{key} restores a snapshot that is gone"
         if volume.is_placed and volume.folder and (home := state.workers.get(volume.folder.worker)):
             assert volume.folder.name not in home.discarded, f"{key} is about to be removed"
+    for key, kept in state.kept_folders.items():
+        assert kept, f"{key} has an empty list of folders"
+        assert len({one.folder for one in kept}) == len(kept), f"{key} lists a folder twice"
+        for one in folders.listed(state, key):
+            if (home := state.workers.get(one.folder.worker)) is not None:
+                assert one.folder.name not in home.discarded, f"{key} is about to lose a folder"

@@ -24,6 +24,8 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.services import handlers as services
 from titan.fsm.state.model import State, Worker
+from titan.fsm.volumes import claims as volume_claims
+from titan.fsm.volumes import folders
 from titan.fsm.workers import adoption, lost_after, pools
 from titan.fsm.workers.policies import traits_of
 from titan.fsm.workers.resources import count_anew
@@ -89,6 +91,9 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
     worker.lost_after_ms = cmd.lost_after_ms
     worker.ends_ms = cmd.ends_ms
     worker.expired_ms = worker.disconnected_ms = worker.restart_ms = 0
+    worker.is_awaited = False
+    if cmd.folders is not None and not worker.ephemeral:
+        folders.take_inventory(turn, worker, cmd.folders)
     if worker.adoptable:
         adoption.adopt(turn, worker, holds=dict.fromkeys(cmd.holds))
     if cmd.launch:
@@ -160,9 +165,14 @@ def disconnect_worker(state: State, cmd: DisconnectWorker, at: Stamp) -> Outcome
             continue  # it ended as a consequence of an earlier loss
         if number not in running and cmd.restart_ms:
             attempts.release(turn, attempt, cause="retracted")
-        elif number not in running or lost_after.due_ms(state, attempt) <= at.now_ms:
+        elif (due_ms := lost_after.due_ms(state, attempt)) == lost_after.NEVER_MS:
+            continue
+        elif number not in running or due_ms <= at.now_ms:
             adoption.lose(turn, worker, attempt)
-    if worker.live or at.now_ms < worker.disconnected_ms + worker.restart_ms:
+    is_restarting = at.now_ms < worker.disconnected_ms + worker.restart_ms
+    if worker.live and not is_restarting and lost_after.are_all_pinned(state, worker):
+        worker.expired_ms, worker.restart_ms = worker.expired_ms or at.now_ms, 0
+    if worker.live or is_restarting:
         turn.events.append(WorkerChanged(worker.id))
     else:
         _expire(turn, worker, has_left=False)
@@ -201,6 +211,8 @@ def _expire(turn: Turn, worker: Worker, *, has_left: bool) -> None:
     turn.events.append(WorkerExpired(worker.id))
     for number in list(worker.live):
         attempts.release(turn, state.attempts[number], cause="left" if has_left else "lost")
+    if has_left:
+        volume_claims.worker_left(turn, worker)
     pools.worker_gone(turn, worker)
     if has_left and worker.ephemeral:
         del state.workers[worker.id]  # it was not to last: nobody waits for its return

@@ -6,9 +6,20 @@ from typing import Final
 
 import msgspec
 
-from titan.api.volumes import DeleteVolume, ListVolumes, RestoreVolume, SnapshotVolume, VolumeView
+from titan.api.volumes import (
+    AdoptFolder,
+    DeleteFolder,
+    DeleteVolume,
+    ListVolumes,
+    RestoreVolume,
+    ScheduleSnapshots,
+    SnapshotVolume,
+    UnscheduleSnapshots,
+    VolumeView,
+)
 from titan.master.http.derived import reads, writes
 from titan.master.http.endpoint import Page, ReadQuery
+from titan.spec.backups import why_not_times
 
 
 class SnapshotRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -18,14 +29,46 @@ class SnapshotRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RestoreRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`snapshot` 0 is the latest. `stop` stops the job that uses the volume, which starts again."""
+    """`snapshot` 0 is the latest. `stop` stops the job that uses the volume, which starts again.
+
+    `allow_two_writers` accepts that the last writer may still be running on an offline worker.
+    """
 
     snapshot: int = 0
     stop: bool = False
+    allow_two_writers: bool = False
+
+
+class AdoptRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Without `folder` or `empty`, the only unknown folder. The other fields are those of a restore."""
+
+    folder: str = ""
+    empty: bool = False
+    stop: bool = False
+    allow_two_writers: bool = False
+
+
+class SnapshotScheduleRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Either `every_ms` or `cron`. `stop` stops the volume's service for each snapshot."""
+
+    every_ms: int = 0
+    cron: str = ""
+    timezone: str = ""
+    stop: bool = False
+
+    def __post_init__(self) -> None:
+        if self.cron and (problem := why_not_times(self.cron, timezone=self.timezone)):
+            raise ValueError(problem)
+
+
+class DeleteVolumeQuery(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """`allow_two_writers` is that of a restore."""
+
+    allow_two_writers: bool = False
 
 
 class VolumeChange(msgspec.Struct, frozen=True):
-    """`snapshot` is the one that is being taken or restored; 0 after a deletion."""
+    """`snapshot` is the one that is being taken or restored; otherwise 0."""
 
     index: int
     snapshot: int = 0
@@ -39,5 +82,13 @@ ENDPOINTS: Final = (
     writes("POST", f"{_ONE}/restore", RestoreVolume, "Restore a volume from a snapshot",
            VolumeChange, body=RestoreRequest,
            result=lambda done: VolumeChange(done.index, done.value)),
-    writes("DELETE", _ONE, DeleteVolume, "Delete a volume", VolumeChange),
+    writes("PUT", f"{_ONE}/schedule", ScheduleSnapshots, "Schedule snapshots of a volume",
+           VolumeChange, body=SnapshotScheduleRequest),
+    writes("DELETE", f"{_ONE}/schedule", UnscheduleSnapshots,
+           "End the scheduled snapshots of a volume", VolumeChange),
+    writes("POST", f"{_ONE}/adopt", AdoptFolder, "Make a folder the content of a volume",
+           VolumeChange, body=AdoptRequest),
+    writes("DELETE", f"{_ONE}/folders/{{folder}}", DeleteFolder,
+           "Delete a replaced or unknown folder of a volume", VolumeChange),
+    writes("DELETE", _ONE, DeleteVolume, "Delete a volume", VolumeChange, query=DeleteVolumeQuery),
 )  # fmt: skip

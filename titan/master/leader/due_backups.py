@@ -24,8 +24,14 @@ from titan.consensus.api import Raft
 from titan.errors import TitanError, Unavailable, UserError
 from titan.fsm.secrets.reserved import BACKUPS
 from titan.fsm.state.backups import BackupPlan
+from titan.fsm.volumes.views import backup_gaps
 from titan.ids import Digest
-from titan.limits import BACKUP_RETRY_MS_FIRST, BACKUP_RETRY_MS_LAST, BACKUP_STILL_S
+from titan.limits import (
+    BACKUP_RETRY_MS_FIRST,
+    BACKUP_RETRY_MS_LAST,
+    BACKUP_STILL_S,
+    BACKUP_VOLUMES_NAMED_MAX,
+)
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.leader.services import LeaderService
 from titan.master.objects.bucket import Credentials
@@ -36,6 +42,7 @@ from titan.spec import secrets as references
 from titan.spec.backups import next_ms
 from titan.spec.objects import BucketSettings
 from titan.spec.stores import scrubbed, typed_options
+from titan.spec.versions import known_to
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +77,7 @@ class BackupScheduler(LeaderService):
     async def _make(self, plan: BackupPlan) -> None:
         began_ms, due_ms = self.now_ms(), plan.next_ms
         note = NoteBackup(to=plan.to, revision=plan.revision, next_ms=0)
+        gaps = backup_gaps(self.term.state)  # a later look could count a snapshot that it lacks
         try:
             files, answer = await self._back_up(plan, due_ms=due_ms)
             note = msgspec.structs.replace(
@@ -81,6 +89,8 @@ class BackupScheduler(LeaderService):
                 new_bytes=answer.new_bytes,
                 left_out=answer.lacking[:_LEFT_OUT_NAMED],
                 left_out_count=len(answer.lacking),
+                volume_gaps=tuple(gaps[:BACKUP_VOLUMES_NAMED_MAX]),
+                volume_gap_count=len(gaps),
             )
         except TitanError as error:
             problem = f"{error}; {error.hint}" if error.hint else str(error)
@@ -97,7 +107,7 @@ class BackupScheduler(LeaderService):
             pause_ms = Backoff(BACKUP_RETRY_MS_FIRST, cap=BACKUP_RETRY_MS_LAST).delay(plan.failures)
             again_ms = self.now_ms() + pause_ms
             note = msgspec.structs.replace(note, next_ms=again_ms, problem=problem)
-        await self.commit(note)
+        await self.commit(known_to(note, version=self.term.state.version))
 
     async def _back_up(self, plan: BackupPlan, *, due_ms: int) -> tuple[int, Answer]:
         """How many files the state names, and what became of it. Raises `TitanError`."""

@@ -405,7 +405,7 @@ class Leadership:
             elif worker in self._expiring:
                 continue
             elif (
-                not known.online and (due_ms := min(lost_after.dues_ms(self.state, known))) > now_ms
+                not known.online and (due_ms := lost_after.next_due_ms(self.state, known)) > now_ms
             ):
                 self.leases.defer(worker, until_ms=min(due_ms, now_ms + DISCONNECTED_CHECK_MS))
             else:

@@ -141,7 +141,7 @@ async def relay(
         and there.connection is not None
     ):
         return await pass_on(there.connection, message, channel)
-    if holder is None or holder.is_gone:
+    if holder is None or holder.is_overdue:
         raise NotFound(f"no worker holds blob {message.digest[:12]}…")
     raise Unavailable(f"worker {message.holder} is not connected")
 

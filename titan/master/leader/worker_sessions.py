@@ -126,6 +126,7 @@ class WorkerSession(Refusing):
         self.routes: ServiceRoutes | None = None  # the answer to that
         self.copies: dict[AttemptId, Manifest] = {}  # transient results that it gets from others
         self.joined_at = 0  # the cluster version at which they were last recorded
+        self.folders: tuple[str, ...] | None = None  # of its volumes, until they are recorded
 
     def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
         """A worker calls once: to register."""
@@ -253,7 +254,7 @@ class WorkerSessions:
         self._refuse_double(session, message)
         self._refuse_captured(message)
         session.worker, session.incarnation = message.worker, message.incarnation
-        session.reads = message.reads
+        session.reads, session.folders = message.reads, message.folders
         if message.time_left_ms is not None:
             left_ms = min(max(0, message.time_left_ms), DURATION_MS_MAX)
             session.ends_ms = self._leadership.now_ms() + left_ms
@@ -286,7 +287,11 @@ class WorkerSessions:
         policy, launch = message.policy, self._state.launches.get(message.launch)
         if launch is not None and launch.policy is not None:
             policy = launch.policy.narrowed(policy)
+        folders = None
+        if self._state.version >= Since.KEPT_FOLDERS:
+            folders, session.folders = session.folders, None  # a later join would repeat old news
         return JoinWorker(
+            folders=folders,
             worker=message.worker,
             incarnation=message.incarnation,
             name=message.name,
@@ -491,7 +496,7 @@ class WorkerSessions:
         if session.offers is not None and worker is not None and session.joined_at < version:
             session.joined_at, join = version, self._join(session, session.offers)
             recorded = worker.resources, worker.lost_after_ms, worker.ends_ms
-            if recorded != (join.resources, join.lost_after_ms, join.ends_ms):
+            if recorded != (join.resources, join.lost_after_ms, join.ends_ms) or join.folders:
                 self._insist(session, join)
         # At every heartbeat: a description from before the upgrade may be committed after a later one.
         if session.offers is not None and worker is not None and version >= NEW_WORKER:
@@ -500,6 +505,10 @@ class WorkerSessions:
                 self._describe(session, session.offers)
         if worker is not None and (tasks := volumes.tasks_for(self._state, worker)) is not None:
             self.tell(worker.id, tasks)
+            if session.folders:
+                session.folders = tuple(
+                    one for one in session.folders if one not in tasks.discarded
+                )
         if worker is not None and (message.building or session.is_building):
             session.is_building = self._record_builds(worker, message.building)
 

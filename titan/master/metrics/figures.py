@@ -19,7 +19,7 @@ from titan.fsm.services.replicas import wanted
 from titan.fsm.sharing import quotas
 from titan.fsm.sharing.views import waiting_for_keys
 from titan.fsm.state.model import State
-from titan.fsm.volumes.views import STATES, state_of
+from titan.fsm.volumes.views import STATES, all_keys, state_of
 from titan.fsm.workers.pool_views import phase_of
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.leader.leadership import Leadership
@@ -145,7 +145,7 @@ def pool_figures(state: State) -> Iterator[str]:
 
 def volume_figures(state: State) -> Iterator[str]:
     """Persistent volumes."""
-    counts = Counter(state_of(state, one) for one in state.volumes.values())
+    counts = Counter(state_of(state, key) for key in all_keys(state))
     rows = [line("titan_volumes", counts[name], {"state": name}) for name in STATES]
     yield family("titan_volumes", "gauge", "Persistent volumes by state.", rows)
 

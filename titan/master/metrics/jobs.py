@@ -226,9 +226,10 @@ def _disconnected(state: State) -> Iterator[str]:
     waiting = sum(len(worker.live) for worker in away)
     yield family(name, "gauge", "Running jobs on disconnected workers.", [line(name, waiting, {})])
     name = "titan_worker_lost_timestamp_seconds"
+    dues_ms = {one.id: lost_after.last_due_ms(state, one) for one in away}
     yield family(
         name, "gauge", "When the last job of a disconnected worker stops waiting for it.",
-        [line(name, max(lost_after.dues_ms(state, one)) // 1000, {"worker": one.id}) for one in away],
+        [line(name, ms // 1000, {"worker": worker}) for worker, ms in dues_ms.items() if ms],
     )  # fmt: skip
 
 

@@ -15,12 +15,14 @@ from pathlib import Path
 
 import msgspec
 
+from titan.api.backups import VolumeGap
 from titan.atomic_files import make_folder_durably, move_durably
 from titan.consensus import restore as consensus
 from titan.consensus.disk import OsDisk
 from titan.errors import UserError
 from titan.files.data_folders import KEYRING
 from titan.fsm import new_age
+from titan.fsm.volumes.views import backup_gaps
 from titan.ids import Digest
 from titan.master.membership.identity import IDENTITY_FILE, load_identity, save_identity
 from titan.master.state.replica import Replica
@@ -44,6 +46,7 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     keys_missing: str  # what cannot be used without more keys
     recovery_key: str  # the public key for which the backup holds its key ring
     is_whole: bool  # from a master's own directory, its log included
+    volume_gaps: tuple[VolumeGap, ...]
 
 
 class Contents(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +56,7 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True):
     index: int
     now_ms: int
     files: dict[Digest, int]
+    volume_gaps: tuple[VolumeGap, ...]
 
 
 def read(backup: Path) -> Contents:
@@ -66,6 +70,7 @@ def read(backup: Path) -> Contents:
         index=state.index,
         now_ms=state.now_ms,
         files={blob.digest: blob.size for blob in state.blobs.values()},
+        volume_gaps=tuple(backup_gaps(state)),
     )
 
 
@@ -106,6 +111,7 @@ def restore(
             shutil.copy(source / KEYRING, data / KEYRING)  # with its mode
         keys_missing = restore_keys(replica.state, data, keys or KeySources())
         index, written_ms = replica.state.index, replica.state.now_ms
+        gaps = tuple(backup_gaps(replica.state))
         begin = new_age.beginning(replica.state, now_ms=now_ms)
         new_age.begin(replica.state, at=begin, adopts_pools=adopts_pools)
         files = _take_files(source / "blobs", data / "blobs") if is_whole else 0
@@ -149,6 +155,7 @@ def restore(
         keys_missing=keys_missing,
         recovery_key=stored.recipient if (stored := replica.state.trust.keyring) else "",
         is_whole=is_whole,
+        volume_gaps=gaps,
     )
 
 

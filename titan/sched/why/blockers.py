@@ -13,7 +13,7 @@ from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.pauses.standing import pause_over, view_of
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.volumes.placement import obstacle
+from titan.fsm.volumes.placement import keys_of, obstacle, way_out
 from titan.fsm.waits.loans import QUOTA, why_not_back
 from titan.fsm.workers import lost_after
 from titan.ids import JobId
@@ -21,6 +21,7 @@ from titan.sched.explain_types import NOTHING, Binding, Remedy
 from titan.sched.planner import Planner
 from titan.sched.why.remedies import some
 from titan.spec.durations import in_words
+from titan.spec.namespaces import plain
 
 
 def unblocked(state: State, planner: Planner, run: Run, job: Job, *, now_ms: int) -> Binding:
@@ -148,11 +149,16 @@ def _disconnected(state: State, job: Job, *, now_ms: int) -> Binding:
         in_words(max(1000, round(span_ms, -3)))
         for span_ms in (now_ms - worker.disconnected_ms, lost_after.due_ms(state, attempt) - now_ms)
     )
-    return Binding(
-        "disconnected",
-        f"attempt {attempt.id} is on worker {worker.id}, {lost_after.state_of(worker)} for {away}; "
-        f"the job is rescheduled unless the worker returns within {left}",
+    text = (
+        f"attempt {attempt.id} is on worker {worker.id}, {lost_after.state_of(worker)} for {away}"
     )
+    if lost_after.due_ms(state, attempt) == lost_after.NEVER_MS:
+        key = keys_of(state.runs[attempt.run], job)[0]
+        text += f"; it may still be serving, and stays there with volume '{plain(key)}'"
+        remedy = f"reconnecting that worker, or {way_out(state, key)}"
+        return Binding("disconnected", text, Remedy(kind="volume", text=remedy))
+    text += f"; the job is rescheduled unless the worker returns within {left}"
+    return Binding("disconnected", text)
 
 
 def _unpaid(state: State, run: Run) -> Binding:

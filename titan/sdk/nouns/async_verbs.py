@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from titan.api.storage import StorageView
     from titan.api.teams import LimitsView, TeamView
     from titan.api.triggers import TrialView, TriggerView
-    from titan.api.volumes import VolumeSnapshot, VolumeView
+    from titan.api.volumes import FolderView, VolumeSnapshot, VolumeView
     from titan.api.workers import PoolView, WorkerView
     from titan.sched.explain_types import Why
     from titan.sdk.artifacts import JobFile
@@ -1784,9 +1784,13 @@ class AsyncVolumes:
         """Returns the persistent volumes by name, each with its worker, its job and its snapshots."""
         return selected("volumes list", await self._client.list_volumes(), limit=limit, state=state)
 
-    async def delete(self, name: str) -> None:
-        """Deletes a volume and its snapshots. Raises `NotFound`, or `Conflict` while a job uses it."""
-        await self._client.delete_volume(name=name)
+    async def delete(self, name: str, *, allow_two_writers: bool = False) -> None:
+        """Deletes a volume with its snapshots and replaced folders.
+
+        `allow_two_writers` is as for `volumes.restore`. Raises `NotFound`, or `Conflict` while a job
+        uses it.
+        """
+        await self._client.delete_volume(name=name, allow_two_writers=allow_two_writers)
 
     async def snapshot(
         self, name: str, *, stop: bool = False, timeout: Duration | None = None
@@ -1816,13 +1820,66 @@ class AsyncVolumes:
             until=until,
         )
 
-    async def restore(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
+    async def restore(
+        self, name: str, *, snapshot: int = 0, stop: bool = False, allow_two_writers: bool = False
+    ) -> int:
         """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
 
-        The next job that uses the volume gets that content, on any worker. `stop` stops the job that
-        uses it now, which starts again. Raises `NotFound`, `Conflict`.
+        The next job that uses the volume gets that content, on any worker, and the old folder is kept.
+        `stop` stops the job that uses it now, which starts again. `allow_two_writers` accepts that the
+        last writer may still be running on an offline worker. Raises `NotFound`, `Conflict`.
         """
-        return await self._client.restore_volume(name=name, snapshot=snapshot, stop=stop)
+        return await self._client.restore_volume(
+            name=name, snapshot=snapshot, stop=stop, allow_two_writers=allow_two_writers
+        )
+
+    async def schedule(
+        self,
+        name: str,
+        *,
+        every: Duration | None = None,
+        cron: str = "",
+        timezone: str = "",
+        stop: bool = False,
+    ) -> None:
+        """Takes a snapshot of a volume at the interval `every` or at the times of `cron`.
+
+        `stop` stops a service for each snapshot, which a service requires. Jobs are waited for.
+        Raises `NotFound`, `UserError`.
+        """
+        await self._client._schedule_snapshots(
+            name=name, every=every, cron=cron, timezone=timezone, stop=stop
+        )
+
+    async def unschedule(self, name: str) -> bool:
+        """Ends a volume's scheduled snapshots. Returns whether it had a schedule. Raises `NotFound`."""
+        return await self._client._unschedule_snapshots(name=name)
+
+    async def folders(self, name: str) -> builtins.list[FolderView]:
+        """Returns a volume's current folder, then its replaced and unknown ones. Raises `NotFound`."""
+        return await self._client._volume_folders(name=name)
+
+    async def adopt(
+        self,
+        name: str,
+        folder: str = "",
+        *,
+        empty: bool = False,
+        stop: bool = False,
+        allow_two_writers: bool = False,
+    ) -> str:
+        """Makes a folder the volume's content, by default its only unknown one. Returns its name.
+
+        With `empty`, the volume starts empty instead. Its other folders are kept. `stop` and
+        `allow_two_writers` are as for `volumes.restore`. Raises `NotFound`, `Conflict`, `UserError`.
+        """
+        return await self._client._adopt_folder(
+            name=name, folder=folder, empty=empty, stop=stop, allow_two_writers=allow_two_writers
+        )
+
+    async def delete_folder(self, name: str, folder: str) -> None:
+        """Deletes a replaced or unknown folder of a volume. Raises `NotFound`, `UserError`."""
+        await self._client._delete_folder(name=name, folder=folder)
 
     async def get(self, name: str) -> VolumeView:
         """Returns one of `list`, given its name. Raises `NotFound`."""

@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from titan.api.storage import StorageView
     from titan.api.teams import LimitsView, TeamView
     from titan.api.triggers import TrialView, TriggerView
-    from titan.api.volumes import VolumeSnapshot, VolumeView
+    from titan.api.volumes import FolderView, VolumeSnapshot, VolumeView
     from titan.api.workers import PoolView, WorkerView
     from titan.sched.explain_types import Why
     from titan.sdk.artifacts import JobFile
@@ -1867,9 +1867,13 @@ class Volumes:
             "volumes list", TitanClient.list_volumes(self._client), limit=limit, state=state
         )
 
-    def delete(self, name: str) -> None:
-        """Deletes a volume and its snapshots. Raises `NotFound`, or `Conflict` while a job uses it."""
-        TitanClient.delete_volume(self._client, name=name)
+    def delete(self, name: str, *, allow_two_writers: bool = False) -> None:
+        """Deletes a volume with its snapshots and replaced folders.
+
+        `allow_two_writers` is as for `volumes.restore`. Raises `NotFound`, or `Conflict` while a job
+        uses it.
+        """
+        TitanClient.delete_volume(self._client, name=name, allow_two_writers=allow_two_writers)
 
     def snapshot(
         self, name: str, *, stop: bool = False, timeout: Duration | None = None
@@ -1899,13 +1903,78 @@ class Volumes:
             until=until,
         )
 
-    def restore(self, name: str, *, snapshot: int = 0, stop: bool = False) -> int:
+    def restore(
+        self, name: str, *, snapshot: int = 0, stop: bool = False, allow_two_writers: bool = False
+    ) -> int:
         """Replaces a volume's content with a snapshot, by default the latest. Returns its number.
 
-        The next job that uses the volume gets that content, on any worker. `stop` stops the job that
-        uses it now, which starts again. Raises `NotFound`, `Conflict`.
+        The next job that uses the volume gets that content, on any worker, and the old folder is kept.
+        `stop` stops the job that uses it now, which starts again. `allow_two_writers` accepts that the
+        last writer may still be running on an offline worker. Raises `NotFound`, `Conflict`.
         """
-        return TitanClient.restore_volume(self._client, name=name, snapshot=snapshot, stop=stop)
+        return TitanClient.restore_volume(
+            self._client,
+            name=name,
+            snapshot=snapshot,
+            stop=stop,
+            allow_two_writers=allow_two_writers,
+        )
+
+    def schedule(
+        self,
+        name: str,
+        *,
+        every: Duration | None = None,
+        cron: str = "",
+        timezone: str = "",
+        stop: bool = False,
+    ) -> None:
+        """Takes a snapshot of a volume at the interval `every` or at the times of `cron`.
+
+        `stop` stops a service for each snapshot, which a service requires. Jobs are waited for.
+        Raises `NotFound`, `UserError`.
+        """
+        self._client._call(
+            self._client._there()._schedule_snapshots(
+                name=name, every=every, cron=cron, timezone=timezone, stop=stop
+            )
+        )
+
+    def unschedule(self, name: str) -> bool:
+        """Ends a volume's scheduled snapshots. Returns whether it had a schedule. Raises `NotFound`."""
+        return self._client._call(self._client._there()._unschedule_snapshots(name=name))
+
+    def folders(self, name: str) -> builtins.list[FolderView]:
+        """Returns a volume's current folder, then its replaced and unknown ones. Raises `NotFound`."""
+        return self._client._call(self._client._there()._volume_folders(name=name))
+
+    def adopt(
+        self,
+        name: str,
+        folder: str = "",
+        *,
+        empty: bool = False,
+        stop: bool = False,
+        allow_two_writers: bool = False,
+    ) -> str:
+        """Makes a folder the volume's content, by default its only unknown one. Returns its name.
+
+        With `empty`, the volume starts empty instead. Its other folders are kept. `stop` and
+        `allow_two_writers` are as for `volumes.restore`. Raises `NotFound`, `Conflict`, `UserError`.
+        """
+        return self._client._call(
+            self._client._there()._adopt_folder(
+                name=name,
+                folder=folder,
+                empty=empty,
+                stop=stop,
+                allow_two_writers=allow_two_writers,
+            )
+        )
+
+    def delete_folder(self, name: str, folder: str) -> None:
+        """Deletes a replaced or unknown folder of a volume. Raises `NotFound`, `UserError`."""
+        self._client._call(self._client._there()._delete_folder(name=name, folder=folder))
 
     def get(self, name: str) -> VolumeView:
         """Returns one of `list`, given its name. Raises `NotFound`."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from titan.ids import Digest
+from titan.ids import AttemptId, Digest
 from titan.wire.messages.base import Message
 
 
@@ -25,8 +25,17 @@ class SnapshotOrder(msgspec.Struct, frozen=True, kw_only=True):
     number: int
 
 
+class IdleCheck(msgspec.Struct, frozen=True, kw_only=True):
+    """A folder whose `writer` is not live; answered by `ReportIdleFolder` once it has exited."""
+
+    key: str
+    folder: str
+    writer: AttemptId
+
+
 class VolumeTasks(Message, frozen=True, kw_only=True, tag="worker.volume_tasks"):
     """Note. Repeated after each heartbeat until the worker has reported them as done."""
 
     snapshots: tuple[SnapshotOrder, ...] = ()
     discarded: tuple[str, ...] = ()  # folders to remove; answered by `ForgetFolders`
+    checks: tuple[IdleCheck, ...] = ()

@@ -318,6 +318,10 @@ Security:
   SIGN_IN_TRIES_ADDRESS_MAX: Failed logins per address
   VOLUMES_MAX: Number of persistent volumes
   VOLUMES_PER_JOB_MAX: Volumes of one job
+  VOLUME_FOLDERS_MAX: Replaced and unknown folders kept of one volume
+  VOLUME_FOLDERS_REPORTED_MAX: Volume folders that a worker reports when it connects
+  VOLUME_SNAPSHOT_EVERY_MS_MIN: Shortest interval between scheduled snapshots
+  BACKUP_VOLUMES_NAMED_MAX: Volumes that a scheduled backup names as incomplete
   VOLUME_SNAPSHOTS_MAX: Snapshots kept of one volume
   VOLUME_WAITERS_QUEUED_MAX: Equal jobs with the same volumes that the scheduler considers at once
   SECRETS_MAX: Number of secrets
