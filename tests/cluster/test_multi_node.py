@@ -144,16 +144,16 @@ async def test_a_crash_between_the_saves_of_two_ranks_resumes_both_from_the_same
         assert text == f"found {attempt - 1}.2 {rank}:{attempt - 1}.2\n"
 
 
-async def test_a_crash_before_the_first_save_of_one_rank_gives_the_right_result(pair, tmp_path):
+async def test_a_crash_before_the_first_save_of_one_rank_gives_the_right_result(reused, tmp_path):
     train = f"""
         r=$NODE_RANK n=$TITAN_ATTEMPT_NUMBER; cd $TITAN_CHECKPOINT_DIR
         echo $(cat state-$r 2>/dev/null) step | tee .new; [ $r$n = 11 ] || mv .new state-$r
         touch {tmp_path}/$n.$r; until [ -e {tmp_path}/$n.$((1 - r)) ]; do sleep 0.02; done; [ $n != 1 ]
     """
-    run = await pair.client.submit_dag("t", [TitanJob("t", command=train, nodes=2, retries=1)])
-    assert (await pair.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
+    run = await reused.client.submit_dag("t", [TitanJob("t", command=train, nodes=2, retries=1)])
+    assert (await reused.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
     for rank in (0, 1):
-        assert (await pair.client.fetch_logs("t", run, rank=rank)).splitlines()[0] == "step"
+        assert (await reused.client.fetch_logs("t", run, rank=rank)).splitlines()[0] == "step"
 
 
 CLASHING = """
