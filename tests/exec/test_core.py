@@ -10,6 +10,7 @@ from titan.exec.core import CONFIRMATION_PATIENCE_MS, STOP_SPREAD_MS
 from titan.exec.core_events import (
     Escalate,
     Forget,
+    GpuAwaited,
     Kill,
     RefuseLeader,
     Report,
@@ -156,6 +157,15 @@ def test_a_job_that_cannot_be_prepared_in_its_time_has_timed_out() -> None:
     assert isinstance(report, Report)
     assert (report.result.cause, report.result.exit_code) == ("timeout", -1)
     assert "still being prepared after 1s" in report.result.detail
+
+
+def test_waiting_for_a_gpu_spends_no_timeout() -> None:
+    core = CoreDriver(slots=1, grace_ms=500)
+    core(order(1, timeout_ms=1000))
+    core(GpuAwaited(attempt=1, is_over=False))
+    assert core.pass_time(5000) == []
+    core(GpuAwaited(attempt=1, is_over=True))
+    assert (core.pass_time(999), core.pass_time(1)) == ([], [Kill(1)])
 
 
 def test_a_time_out_counts_from_the_start_of_the_process() -> None:

@@ -10,7 +10,7 @@ from tests.sched.world import World
 from tests.sched.world import job as sched_job
 from titan.api.jobs import AssignAttempt
 from titan.fsm.kernel.outcomes import Applied, Rejected
-from titan.ids import JobId, WorkerId
+from titan.ids import JobId, RunId, WorkerId
 from titan.spec.gpu_shares import with_parts
 from titan.spec.values import resources
 
@@ -57,3 +57,49 @@ def test_what_is_taken_is_counted_anew_when_a_worker_offers_parts() -> None:
     machine.assign(run, "a")
     machine.join(resources=with_parts({"gpus": 1}))
     assert machine.state.workers[WorkerId("w1")].used == {"gpus": 1, "gpu_milli": 1000}
+
+
+def halves_on_both_cards(**fields: object) -> tuple[World, RunId]:
+    world = World()
+    world.join("w1", slots=8, **OFFERS)
+    half = resources({"gpus": HALF})
+    run = world.submit(*(sched_job(f"h{n}", resources=half, **fields) for n in range(4)))
+    world.plan()
+    world.end(run, "h0")
+    world.end(run, "h2")
+    return world, run
+
+
+@pytest.mark.parametrize("asked", [WHOLE, 0.75, {"memory_mb": 18_000}])
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_a_job_that_no_single_card_can_take_stays_pending(
+    asked: object, has_new_leader: bool
+) -> None:
+    world, halves = halves_on_both_cards()
+    if has_new_leader:
+        world.planner = world.rebuilt()
+    run = world.submit(sched_job("big", resources=resources({"gpus": asked})))
+    assert world.plan() == []
+    found = explain(world, run, "big")
+    assert (found.code, found.change.jobs, found.change.proven) == ("resources", ("h1",), True)
+    assert "do not add up" in found.text
+    world.submit(sched_job("late", resources=resources({"gpus": HALF})))
+    world.plan()
+    world.end(halves, "h1")
+    assert world.plan()[0] == ("big", "w1"), "later parts do not starve it"
+
+
+def test_the_worker_has_the_last_word_on_which_jobs_share_a_card() -> None:
+    world, halves = halves_on_both_cards()
+    world.submit(sched_job("big", resources=resources({"gpus": WHOLE})))
+    assert world.plan() == []
+    both = [world.live(halves, name).id for name in ("h1", "h3")]
+    assert world.planner.fleet.correct_cards(WorkerId("w1"), [[], both])
+    assert world.plan() == [("big", "w1")]
+
+
+def test_preemption_frees_a_whole_card() -> None:
+    world, _ = halves_on_both_cards(preemptible=True)
+    world.submit(sched_job("big", resources=resources({"gpus": WHOLE}), priority=9))
+    assert world.plan() == []
+    assert len(world.planner.preemptions(now_ms=world.now_ms)) == 1

@@ -78,12 +78,11 @@ def test_a_service_that_nobody_can_reach_says_so(world: World) -> None:
 
 
 def test_it_goes_elsewhere_rather_than_wait_for_its_worker(world: World) -> None:
-    host(world, "a", slots=1)
+    worker = host(world, "a", slots=1)
     run = world.submit(service("web"))
     world.plan()
     crash(world, run, "web")
-    world.submit(job("long"))
-    assert world.plan() == [("long", "a")]
+    world.set_mode(worker, "cordoned")
     host(world, "b")
     world.sleep(500)
     assert world.plan() == [("web", "b")]

@@ -1,4 +1,7 @@
-"""I14: at any moment, a job's reason and the leader's answer to `titan why` agree."""
+"""I14: at any moment, a job's reason and the leader's answer to `titan why` agree.
+
+I25: the leader keeps the capacity of every service that is between attempts, and no other.
+"""
 
 from __future__ import annotations
 
@@ -6,6 +9,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from tests.sched.agreement import disagreement
+from tests.sched.kept_capacity import wrongly_kept
 
 if TYPE_CHECKING:
     from tests.sim.world import World
@@ -22,6 +26,8 @@ def check_explanations(world: World) -> None:
         state, planner = term.state, term.planner
         if planner.fleet.reserved:
             world.happened("worker reserved")
+        if problem := wrongly_kept(state, planner):
+            world.violate(f"I25 {problem}")
         runs = (run for run in reversed(state.runs.values()) if not run.ended_ms)
         jobs = ((run, job) for run in runs for job in run.jobs.values() if not job.state.is_over)
         for run, job in islice(jobs, JOBS_ASKED_MAX):

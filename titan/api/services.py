@@ -84,6 +84,7 @@ class ReconcileServices(Command, frozen=True, kw_only=True, tag="service.reconci
     run: RunId
     idle: tuple[AttemptId, ...] = ()  # draining replicas without open connections
     counts: dict[JobId, int] = {}  # the autoscaler's choices
+    crowded: Since8[tuple[JobId, ...]] = ()  # replicas to replace on a worker that has fewer
 
 
 class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):

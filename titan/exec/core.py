@@ -22,6 +22,7 @@ from titan.exec.core_events import (
     Escalate,
     Event,
     Forget,
+    GpuAwaited,
     Instruction,
     Kill,
     OutputTooLarge,
@@ -105,6 +106,7 @@ class WorkerCore:
             LeaveNow: self._on_leave,
             Restarting: self._on_restarting,
             Adopted: self._on_adopted,
+            GpuAwaited: self._on_gpu_awaited,
             ProcessStarted: self._on_started,
             StartFailed: self._on_start_failed,
             ProcessEnded: self._on_ended,
@@ -356,6 +358,11 @@ class WorkerCore:
             self._stop_by_ms = None
 
     # --- what happens to processes ------------------------------------------------------------
+
+    def _on_gpu_awaited(self, event: GpuAwaited) -> None:
+        attempt = self._live.get(event.attempt)
+        if attempt is not None and attempt.phase is Phase.STARTING:
+            attempt.deadline_ms = self._deadline_ms(attempt) if event.is_over else None
 
     def _on_started(self, event: ProcessStarted) -> None:
         attempt = self._live.get(event.attempt)

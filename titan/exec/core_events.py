@@ -39,6 +39,14 @@ INTERRUPTED: Final = (
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
+class GpuAwaited:
+    """The attempt has begun to wait for a GPU that another one still has; with `is_over`, has got it."""
+
+    attempt: AttemptId
+    is_over: bool
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
 class ProcessStarted:
     """The attempt's process exists."""
 
@@ -162,6 +170,7 @@ Event = (
     | LeaveNow
     | Restarting
     | Adopted
+    | GpuAwaited
     | ProcessStarted
     | StartFailed
     | ProcessEnded

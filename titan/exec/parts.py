@@ -276,7 +276,7 @@ class WorkerParts:
         )
         idle = IdleProcesses()
         reservations = (
-            resources.GpuResource(self.cards, idle),
+            resources.GpuResource(self.cards, idle, feed),
             resources.AddressResource(self.addresses),
             resources.MemoryResource(self.cards, idle, self.resources.get("memory_mb", 0)),
         )

@@ -5,6 +5,8 @@ Never chooses a worker. `feed.py` does the same for the ready queue.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from titan.api.states import SUSPENDED
 from titan.fsm.kernel.events import (
     AttemptAssigned,
@@ -18,7 +20,7 @@ from titan.fsm.kernel.events import (
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, State
 from titan.fsm.workers.policies import is_selective
-from titan.ids import AttemptId, WorkerId
+from titan.ids import AttemptId, RunId, WorkerId
 from titan.limits import PREFILL_COVER_US
 from titan.sched.demand import need_of
 from titan.sched.feed import Feed
@@ -52,6 +54,7 @@ class Occupancy:
         returns: Returns,
         resumptions: Resumptions,
         in_flight: dict[JobKey, WorkerId],
+        service_ended: Callable[[RunId], None],
     ) -> None:
         self._state, self._fleet, self._queue = state, fleet, queue
         self._estimates, self._durations = estimates, durations
@@ -59,6 +62,7 @@ class Occupancy:
         self._retractions, self._preemptions = retractions, preemptions
         self._returns, self._resumptions = returns, resumptions
         self._in_flight = in_flight
+        self._service_ended = service_ended
         for worker in state.workers:
             self._count_afresh(worker)
         for attempt in state.attempts.values():
@@ -151,6 +155,7 @@ class Occupancy:
         run = self._state.runs.get(event.run)
         if run is not None and event.job in run.services:
             self._fleet.free_machine(event.worker)
+            self._service_ended(run.id)
         self._retractions.forget(event.attempt)
 
     def _stop_counting(self, key: JobKey, *, took_us: int = 0) -> None:

@@ -41,9 +41,8 @@ from titan.fsm.kernel.events import (
 from titan.fsm.pauses.standing import pause_over
 from titan.fsm.propagation import pending
 from titan.fsm.services.lifecycle import gives_up_on_port
-from titan.fsm.services.replicas import siblings
 from titan.fsm.sharing import rates
-from titan.fsm.sharing.quotas import has_quota
+from titan.fsm.sharing.quotas import has_quota, is_new_service
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.ids import AttemptId, JobId, RunId, WorkerId
@@ -52,10 +51,12 @@ from titan.sched.demand import Need
 from titan.sched.feed import Feed
 from titan.sched.hold import Hold, JobKey
 from titan.sched.occupancy import Occupancy
+from titan.sched.placing.kept import KeptCapacity
 from titan.sched.placing.locality import nearest
 from titan.sched.placing.placement import Placement
 from titan.sched.placing.preemption import Preemptions
 from titan.sched.placing.retraction import Retraction, Retractions
+from titan.sched.placing.services import ServicePlacement
 from titan.sched.placing.throttle import Throttle
 from titan.sched.placing.waiters import Resumptions, Returns
 from titan.sched.placing.warm import WarmProcesses
@@ -68,6 +69,7 @@ from titan.sched.reserving.reservations import Reservations
 from titan.sched.timing.critical_path import CriticalPaths
 from titan.sched.timing.durations import Durations, is_short
 from titan.sched.timing.estimates import Estimates
+from titan.sched.workers import filters
 from titan.sched.workers.fleet import Fleet, pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
 
@@ -97,10 +99,11 @@ class Planner:
             state, self.fleet, self.queue, self.reservations, self.quota_reservations
         )
         self.estimates.preempted = self._preemptions.asked
-        self._returns = Returns(state)
         self._resumptions = Resumptions(state)
         self._in_flight: dict[JobKey, WorkerId] = {}
         self._throttle = Throttle(state, self.queue, self.quota_reservations)
+        self._returns = Returns(state, self.fleet, self._throttle)
+        self.services = ServicePlacement(state, self.fleet, self._placement, self._in_flight)
         self._feed = Feed(
             *parts,
             intake=self._intake,
@@ -119,7 +122,9 @@ class Planner:
             returns=self._returns,
             resumptions=self._resumptions,
             in_flight=self._in_flight,
+            service_ended=self._on_service_ended,
         )
+        self.kept = KeptCapacity(state, self.fleet, self._throttle, self._in_flight)
         self._has_more = False
         self._now_ms = 0
         self._reactions = self._list_reactions()
@@ -145,10 +150,18 @@ class Planner:
             AttemptFinished: self._occupancy.on_finished,
             AttemptRevoked: self._occupancy.on_revoked,
             LoanChanged: self._occupancy.on_loan,
-            WorkerJoined: self._occupancy.on_worker,
-            WorkerChanged: self._occupancy.on_worker,
-            WorkerExpired: self._occupancy.on_worker,
+            WorkerJoined: self._on_worker,
+            WorkerChanged: self._on_worker,
+            WorkerExpired: self._on_worker,
         }
+
+    def _on_worker(self, event: WorkerJoined | WorkerChanged | WorkerExpired) -> None:
+        self._occupancy.on_worker(event)
+        self.services.review_soon()
+
+    def _on_service_ended(self, run: RunId) -> None:
+        self.kept.look_at(run)
+        self.services.review_soon()
 
     @classmethod
     def twin(cls, state: State, *, durations: Durations) -> Planner:
@@ -169,6 +182,8 @@ class Planner:
             reaction = self._reactions.get(type(event))
             if reaction is not None:
                 reaction(event)
+        if self.kept.watched:
+            self.kept.observe(events)
         if self._resumptions.topics:
             self._resumptions.observe(events)
         if not was_behind:
@@ -178,6 +193,8 @@ class Planner:
         """The worker is connected to this leader and has registered; it `reads` that version."""
         self.fleet.set_session(worker, is_up=True)
         self._deep.admit(worker, reads=reads)
+        self.services.awaited.pop(worker, None)
+        self.services.review_soon()
 
     def session_down(self, worker: WorkerId) -> None:
         """The worker's connection ended: it gets nothing, and keeps what it has until it expires."""
@@ -217,6 +234,9 @@ class Planner:
                 self.fleet.rest(command.worker, until_ms=self._now_ms + REFUSED_REST_MS)
         elif self._feed.volumes.waiting:
             self._feed.volumes.leave(*key)
+        if command.run in self.kept.watched:
+            self.kept.look_at(command.run)
+            self.kept.refresh()
 
     # --- what the leader asks ------------------------------------------------------------------
 
@@ -235,12 +255,15 @@ class Planner:
             self._feed.advance_turns(self.queue.turns)
         self.paths.advance()
         self._feed.take_in()
+        for name, deferred in self.services.advance(now_ms):
+            if (found := self._state.job(name, deferred)) is not None:
+                self._feed.enqueue(self._state.runs[name], found)
         if self._returns.line and (self._state.teams or self._returns.over_quota):
             for attempt in self._returns.check_quotas():
                 self._occupancy.count_loan(self._state.attempts[attempt])
         self.fleet.end_rests(now_ms)
+        proposals = self._place_heirs(limit) if self.kept.heirs else []
         self._wake_lanes()
-        proposals: list[AssignAttempt] = []
         self._has_more = False
         stale = 0
         while len(proposals) < limit:
@@ -339,6 +362,8 @@ class Planner:
             rests.append(eased_ms)
         if self.reservations.by_lane or self.quota_reservations.by_team:
             rests.append(self.reservations.review_at_ms)
+        if self.services.deferred:
+            rests.append(self.services.review_at_ms)
         if self._feed.time_needs.is_on and self.queue:
             rests.append(self._feed.time_needs.review_at_ms)
         return min(rests, default=None)
@@ -352,9 +377,9 @@ class Planner:
 
     def lacks_quota(self, run: Run, job: Job) -> bool:
         """Whether the job does not fit its quota beside proposals and tasks that want to go on."""
-        is_service = job.id in run.services
+        is_service = is_new_service(self._state, run, job)
         return not self._throttle.fits_quota(
-            run.namespace, ranks.total_demand(job), is_service=is_service
+            run.namespace, (run.id, job.id), ranks.total_demand(job), is_service=is_service
         )
 
     def first_for_volumes(self) -> Iterator[ReadyJob]:
@@ -399,21 +424,67 @@ class Planner:
             return None
         return run, job
 
+    def _place_heirs(self, limit: int) -> list[AssignAttempt]:
+        """Jobs for which capacity is kept go first, wherever they stand in their lanes."""
+        proposals: list[AssignAttempt] = []
+        for key in list(self.kept.heirs):
+            job = self._state.job(*key)
+            queued = None if job is None else self.queue.find(job.seq)
+            if job is None or queued is None or key not in self.kept.heirs:
+                continue
+            run, (entry, lane) = self._state.runs[key[0]], queued
+            if len(proposals) >= limit or not self._may_start(lane, run, job):
+                continue
+            with self.kept.given_to(key):
+                load = self._choose_for_heir(lane, entry, run, job)
+            if load is not None:
+                proposals.append(self._assign(lane, entry, run, job, loads=[load]))
+        return proposals
+
+    def _may_start(self, lane: Lane, run: Run, job: Job) -> bool:
+        if job.nodes > 1 or not is_ready(job) or self._is_limited(run, job):
+            return False
+        if self._state.unsettled and pending.is_closed(self._state, run.id):
+            return False
+        has_volume = job.features & Feature.VOLUME
+        return not has_volume or self._feed.volumes.demand_of(run, job) == lane.need.demand
+
+    def _choose_for_heir(
+        self, lane: Lane, entry: ReadyJob, run: Run, job: Job
+    ) -> WorkerLoad | None:
+        """Where it is kept, even on a reserved worker; unless another has room and fewer replicas."""
+        homes = self.kept.homes((run.id, job.id), lane.need)
+        if not lane.is_of_services:
+            pinned = pinned_load(self.fleet, lane)
+            return next((one for one in homes if pinned in (None, one)), None)
+        ports = self._state.ports
+        home = next((one for one in homes if not filters.lacks_port(one, lane.port, ports)), None)
+        if home is not None and not self.services.has_sibling(run, job, home):
+            return home
+        load = self.services.choose(lane, entry, run=run, job=job)
+        if load is not None and self.fleet.reserved:
+            self.reservations.placed(lane, entry, (load,))
+        return load or home
+
     def _place_head(self, lane: Lane, run: Run, job: Job) -> AssignAttempt | None:
         """Place the lane's most urgent job, or park the lane when there is no room for it."""
         head = self.queue.head(lane)
-        is_rated = job.features & Feature.RATED
         typical_us = self.estimates.prefill_us(run, job)
         peers: list[WorkerLoad] = []
         if lane.need.nodes > 1:
             peers = self._placement.choose_ranks(lane, head)
             load = peers.pop(0) if peers else None
+        elif lane.is_of_services:
+            load = self.services.choose(lane, head, run=run, job=job)
+            if (run.id, job.id) in self.services.deferred:
+                self._feed.drop(head)
+                self.reservations.head_left(lane)
+                return None
         else:
             near = nearest(self._state, run, job)
             if is_warm := job.features & Feature.WARM:
                 near = self._warm.idle(run, job) + near
-            apart = siblings(run, job) if lane.is_of_services else ()
-            load = self._placement.choose(lane, head, typical_us=typical_us, near=near, apart=apart)
+            load = self._placement.choose(lane, head, typical_us=typical_us, near=near)
             if is_warm and load is not None:
                 self._warm.placed(run, job, load.id)
         if load is None and lane.port > 0 and gives_up_on_port(self._state, run, job):
@@ -426,6 +497,19 @@ class Planner:
             self.reservations.placed(lane, head, (load, *peers))
         if self.quota_reservations.by_team:
             self.quota_reservations.placed(run.namespace, lane, head)
+        return self._assign(lane, head, run, job, loads=[load, *peers], typical_us=typical_us)
+
+    def _assign(
+        self,
+        lane: Lane,
+        head: ReadyJob,
+        run: Run,
+        job: Job,
+        *,
+        loads: list[WorkerLoad],
+        typical_us: int | None = None,
+    ) -> AssignAttempt:
+        load, is_rated = loads[0], job.features & Feature.RATED
         self.queue.discard(head.seq)
         self._deep.placed(head, load, typical_us=typical_us)
         hold = Hold((head.run, head.job), lane.need, is_short(typical_us), lane.prefers == load.id)
@@ -436,7 +520,15 @@ class Planner:
             self.queue.turns.charge(
                 hold, load.id, queued_ms=(typical_us or 0) / 1000 if is_queued else 0
             )
-        return self._propose(load, hold, peers=peers)
+        if run.id not in self.kept.watched:
+            return self._propose(load, hold, peers=loads[1:])
+        self._in_flight[hold.job] = (
+            load.id
+        )  # what is kept for it goes first, with its part of a GPU
+        self.kept.look_at(run.id)
+        self.kept.refresh()
+        self.services.proposed(hold.job)
+        return self._propose(load, hold, peers=loads[1:])
 
     def propose(
         self, key: JobKey, load: WorkerLoad, need: Need, *, run_name: str, is_pinned: bool = False

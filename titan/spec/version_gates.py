@@ -132,6 +132,7 @@ class Since:
     DETACHED_POOLS: Final = 8  # a restored pool launches nothing until it is set again
     SIZES: Final = 8  # an expression for `memory` or `output` can come to a size such as 4GiB
     REASONS: Final = 8  # more changes have a reason, and join tokens have a name
+    SERVICE_CAPACITY: Final = 8  # services keep their quota and spread, and free what they starve
     SECRET_HINT: Final = 8  # the reason of a job without its secret names --pipeline
     FOUND_HOSTS: Final = 8  # a worker without --advertise is reached where it connects from
     UNHEARD_TROUBLE: Final = 8  # trouble that no channel wants is kept too, for its age

@@ -1,9 +1,10 @@
 """Which job has which GPU. A job is shown its own cards by an environment variable, as Slurm does it.
 
 The worker alone decides: it knows when a card is really free, also while no master leads, and whoever
-leads next hears of it by the next heartbeat. The planner sees to it that no more is asked for than there
-is; a job may still have to wait for the card of one that is being killed, or for a whole one while others
-share it. Where more `gpus` are declared than there are cards, jobs share them.
+leads next hears of it by the next heartbeat. The planner follows these choices
+(`titan/sched/workers/cards.py`). A job may still have to wait, for the card of one that is being killed or
+after a choice that the planner did not foresee, and spends no timeout on that. Where more `gpus` are
+declared than there are cards, jobs share them.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
+from titan.exec.core_events import Event, GpuAwaited
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.call_values import CallValues, large_values
 from titan.exec.handover.records import Record
@@ -47,6 +48,7 @@ class GpuResource(Resource[Execution]):
 
     cards: GpuCards
     idle: IdleProcesses
+    feed: Callable[[Event], None]
 
     def acquire(self, execution: Execution) -> Wait | None:
         order = execution.order
@@ -60,7 +62,9 @@ class GpuResource(Resource[Execution]):
 
     async def _wait(self, execution: Execution) -> None:
         order = execution.order
+        self.feed(GpuAwaited(attempt=order.attempt, is_over=False))
         await self.cards.wait(order.attempt, order.spec, borrows=order.borrows_cards)
+        self.feed(GpuAwaited(attempt=order.attempt, is_over=True))
         self._show(execution)
 
     def _show(self, execution: Execution) -> None:

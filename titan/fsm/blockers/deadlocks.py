@@ -10,7 +10,18 @@ from typing import Final, NamedTuple
 
 from titan import limits
 from titan.api.blockers import BlockerKind, DeadlockMember, DeadlockView, ListDeadlocks
-from titan.fsm.blockers.graph import JOB, KEY, LOCK, RUN, Node, WaitGraph, node_of, suspects
+from titan.fsm.blockers.graph import (
+    JOB,
+    KEY,
+    LOCK,
+    ROOM,
+    RUN,
+    SERVED,
+    Node,
+    WaitGraph,
+    node_of,
+    suspects,
+)
 from titan.fsm.budgets import debits
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.state.model import State
@@ -93,7 +104,7 @@ def _describe(state: State, graph: WaitGraph, edges: _Edges, knot: list[Node]) -
     view = DeadlockView(
         run=RunId(youngest.scope),
         job=JobId(youngest.name),
-        text=_words(path),
+        text=_words(state, path),
         cycle=tuple(_member(graph, node) for node in members[: limits.DEADLOCK_MEMBERS_MAX]),
         may_time_out=any(_may_time_out(state, graph, node) for node in knot),
     )
@@ -160,12 +171,16 @@ def _may_time_out(state: State, graph: WaitGraph, node: Node) -> bool:
     return 0 < decode_spec(job).timeout_ms != DEFAULT_TIMEOUT_MS
 
 
-def _words(path: list[Node]) -> str:
+def _words(state: State, path: list[Node]) -> str:
     """`deadlock: 'a' waits for lock 'l' held by 'b', which waits for 'a'`."""
     is_one_run = len({node.scope for node in path if node.type in (JOB, RUN)}) == 1
-    steps, resource = [], ""
+    steps, resource, namespace = [], "", state.runs[RunId(path[0].scope)].namespace
     for node in (*path, path[0]):
-        if node.type == RUN:
+        if node.type == SERVED:
+            continue
+        if node.type in (JOB, RUN) and state.runs[RunId(node.scope)].namespace != namespace:
+            name = "a job of another namespace"
+        elif node.type == RUN:
             name = f"run {node.scope}"
         elif node.type == JOB:
             name = f"'{node.name}'" if is_one_run else f"'{node.name}' of run {node.scope}"
@@ -180,6 +195,8 @@ def _words(path: list[Node]) -> str:
 
 
 def _resource(node: Node) -> str:
+    if node.type == ROOM:
+        return "room on a worker"
     if node.type == KEY:
         return f"concurrency key '{node.name}'"
     return f"lock '{plain(node.name)}'" if node.type == LOCK else f"the quota of {node.scope}"

@@ -84,7 +84,7 @@ def limit_blockers(
     state: State, run: Run, job: Job, *, now_ms: int, beside: Uncommitted = _NOTHING
 ) -> Iterator[Blocker]:
     """The quota and the rate limits that have no room for the job."""
-    team = quotas.team_for(state, run.namespace, is_service=job.id in run.services)
+    team = quotas.team_for(state, run.namespace, is_service=quotas.is_new_service(state, run, job))
     if team is not None and team.quota:
         scarce = quotas.lacking(team, total_demand(job), beside=beside.quota.get(run.namespace))
         if scarce:

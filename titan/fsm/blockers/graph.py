@@ -1,13 +1,13 @@
 """The wait-for graph: which jobs and runs cannot end until others do. Pure, and never used by apply.
 
-A job, key, lock or quota can make progress as soon as *any* of its successors can. A run ends only when
-*all* of its jobs do. Whatever is unknown or beyond the search's bound counts as able to make progress, so
-a deadlock can be found late, but is not invented.
+A job, key, lock, quota or room on a worker can make progress as soon as *any* of its successors can. A run,
+and so a service with `lifetime: run`, ends only when *all* of its jobs do. Whatever is unknown or beyond
+the search's bound counts as able to make progress, so a deadlock can be found late, but is not invented.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from itertools import islice
 from typing import Final, NamedTuple
 
@@ -15,12 +15,16 @@ from titan import limits
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.states import JobState
 from titan.fsm.blockers.find import awaited_locks, first_blocker, key_blocker, unfinished_parents
+from titan.fsm.blockers.room import holders_of_room, is_permanent
+from titan.fsm.jobs.ranks import total_demand
+from titan.fsm.services.capacity import ends_with_run
 from titan.fsm.sharing import quotas
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.sharing import WHOLE_RUN
 from titan.fsm.waits.awaited import has_happened, waits_of
 from titan.fsm.waits.loans import QUOTA, why_not_back
+from titan.fsm.workers.policies import traits_of
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import qualified
 from titan.spec.sharing import counted
@@ -29,6 +33,8 @@ JOB: Final = "job"
 RUN: Final = "run"
 KEY: Final = "key"
 LOCK: Final = "lock"
+ROOM: Final = "room"  # on any worker, for jobs like the one that it names
+SERVED: Final = "served"  # the jobs of a run that are no services
 _QUOTA: Final = "quota"
 _QUOTA_WITH_LOANS: Final = "service quota"  # a service cannot use what waiting tasks have lent
 _JOBS_PER_STEP: Final = (
@@ -60,6 +66,7 @@ class WaitGraph:
         self.steps_left: int = limits.CIRCLE_STEPS_MAX
         self.edges: dict[Node, list[Node]] = {}
         self.blockers: dict[Node, Blocker] = {}
+        self._rooms: dict[Hashable, Node] = {}
 
     def explore(self, start: Node) -> None:
         """Add what is reachable from the node, as far as the steps last."""
@@ -81,7 +88,7 @@ class WaitGraph:
             for other in successors:
                 waiters.setdefault(other, []).append(node)
         missing = {
-            node: len(successors) if node.type == RUN else 1
+            node: len(successors) if node.type in (RUN, SERVED) else 1
             for node, successors in self.edges.items()
             if successors
         }
@@ -108,38 +115,73 @@ class WaitGraph:
             return ()
         if node.type == RUN:
             return self._of_run(node, run)
-        job = run.jobs.get(JobId(node.name))
-        blocker = None if job is None else first_blocker(state, run, job)
-        if job is None or blocker is None:
+        if node.type == SERVED:
+            return self._unfinished(run, with_services=False)
+        if (job := run.jobs.get(JobId(node.name))) is None:
             return ()
+        if node.type == ROOM:
+            return [Node(JOB, one.run, one.job) for one in holders_of_room(state, run, job) or ()]
+        if (blocker := first_blocker(state, run, job)) is None:
+            return [Node(SERVED, run.id)] if _serves(run, job) else ()
         self.blockers[node] = blocker
+        if blocker.kind is BlockerKind.WORKER:
+            kind = job.demand, traits_of(run, job), job.nodes, job.id in run.services
+            return [self._rooms.setdefault(kind, Node(ROOM, run.id, job.id))]
         return _of_job(state, run, job, blocker)
 
     def _of_run(self, node: Node, run: Run) -> Iterable[Node]:
-        """A job that waits for its parents is left out: if it is stuck, so is one of its ancestors."""
         if blocker := key_blocker(self._state, run, WHOLE_RUN):
             self.blockers[node] = blocker
             return [Node(KEY, run.namespace, blocker.holder)] if blocker.holder else ()
-        has_quota = quotas.has_quota(self._state, run.namespace)
+        return self._unfinished(run, with_services=True)
+
+    def _unfinished(self, run: Run, *, with_services: bool) -> list[Node]:
+        """A job that waits for its parents is left out: if it is stuck, so is one of its ancestors.
+        Of the ready jobs with one demand, the last stands for all."""
         scanned = min(len(run.jobs), self.steps_left * _JOBS_PER_STEP // 4)
         self.steps_left -= scanned // _JOBS_PER_STEP
-        live = (
-            Node(JOB, run.id, job.id)
-            for job in islice(run.jobs.values(), scanned)
-            if job.state is JobState.RUNNING
-            or (job.state is JobState.PENDING and not job.waiting_for)
-            if has_quota or not is_ready(job) or job.features & Feature.VOLUME
-        )
-        return list(islice(live, limits.DEADLOCK_JOBS_PER_RUN_MAX))
+        live: dict[Hashable, JobId] = {}
+        for job in islice(run.jobs.values(), scanned):
+            if job.state not in (JobState.RUNNING, JobState.PENDING) or job.waiting_for:
+                continue
+            if with_services or job.id not in run.services or _is_awaited(run, job):
+                is_alike = is_ready(job) and not job.features & Feature.VOLUME
+                live[(job.demand, job.nodes, job.id in run.services) if is_alike else job.id] = (
+                    job.id
+                )
+            if len(live) >= limits.DEADLOCK_JOBS_PER_RUN_MAX:
+                break
+        return [Node(JOB, run.id, name) for name in live.values()]
+
+
+def _serves(run: Run, job: Job) -> bool:
+    """Whether it is a service that runs until its run's jobs have ended. They wait for it no longer."""
+    return bool(job.live) and ends_with_run(run, job.id) and run.services[job.id].released
+
+
+def _is_awaited(run: Run, service: Job) -> bool:
+    """Whether a job of the run cannot start before this service has."""
+    if service.live or run.services[service.id].released:
+        return False
+    children = (run.jobs[name] for name in service.children[: limits.DEADLOCK_JOBS_PER_RUN_MAX])
+    return any(
+        one.waiting_for and one.trigger == "all_success" and not one.state.is_over
+        for one in children
+    )
 
 
 def suspects(state: State) -> Iterator[Node]:
-    """Nodes of which every cycle has at least one: contended keys and locks, and waiting tasks."""
+    """Nodes of which every cycle has at least one: contended keys and locks, waiting tasks, and
+    services that end with their run."""
     for (namespace, name), key in state.concurrency_keys.items():
         if key.lines:
             yield Node(KEY, namespace, name)
     for attempt in state.attempts.values():
-        if attempt.lent is not None or attempt.claims:
+        if (
+            attempt.lent is not None
+            or attempt.claims
+            or (attempt.port and ends_with_run(state.runs[attempt.run], attempt.job))
+        ):
             yield Node(JOB, attempt.run, attempt.job)
     for run in state.runs.values():
         if run.suspended and not run.ended_ms:
@@ -169,9 +211,10 @@ def _of_job(state: State, run: Run, job: Job, blocker: Blocker) -> Iterator[Node
         if volume is not None and (writer := state.attempts.get(volume.writer)) is not None:
             yield Node(JOB, writer.run, writer.job)
     elif kind is BlockerKind.QUOTA:
-        yield Node(
-            _QUOTA_WITH_LOANS if job.id in run.services else _QUOTA, run.namespace, blocker.holder
-        )
+        most = state.teams[run.namespace].quota[blocker.holder]
+        if counted(total_demand(job).resources)[blocker.holder] <= most:  # else no end would help
+            is_new = quotas.is_new_service(state, run, job)
+            yield Node(_QUOTA_WITH_LOANS if is_new else _QUOTA, run.namespace, blocker.holder)
     elif kind is BlockerKind.RETURNING and why_not_back(state, state.attempts[job.live]) == QUOTA:
         yield Node(_QUOTA, run.namespace, quotas.lacking(state.teams[run.namespace], job.demand))
 
@@ -220,5 +263,6 @@ def _quota_holders(state: State, node: Node) -> Iterator[Node]:
         run = state.runs[attempt.run]
         counts = attempt.lent is None or node.type == _QUOTA_WITH_LOANS
         demand = run.jobs[attempt.job].demand
-        if counts and run.namespace == node.scope and node.name in counted(demand.resources):
+        holds = counts and run.namespace == node.scope and node.name in counted(demand.resources)
+        if holds and not is_permanent(state, attempt):
             yield Node(JOB, run.id, attempt.job)

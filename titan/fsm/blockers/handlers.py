@@ -14,9 +14,12 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.propagation import pending
 from titan.fsm.runs import added
+from titan.fsm.services.capacity import ends_with_run
 from titan.fsm.sharing import claims
-from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.sharing import WHOLE_RUN, KeyClaim
+from titan.fsm.state.watched import read_only
+from titan.spec.version_gates import Since
 
 DEADLOCK: Final = "deadlock"  # the cause of a revoked attempt
 
@@ -38,6 +41,13 @@ def break_deadlock(state: State, cmd: BreakDeadlock, at: Stamp) -> Outcome:
     if victim.kind is BlockerKind.CONCURRENCY:
         for claim in _doomed_claims(state, run, cmd.cycle):
             claims.fail(turn, claim, reason=reason)
+    elif starved := _starved(state, run, cmd.cycle):
+        for job in starved:
+            lifecycle.withdraw(turn, run, job)
+            lifecycle.end(turn, run, job, to=JobState.FAILED, reason=reason)
+            added.abandon(turn, run, job)
+        lifecycle.settle(turn, run, starved)
+        lifecycle.refresh_run(turn, run)
     else:
         _fail(turn, run, run.jobs[victim.job], reason=reason)
     return turn.done()
@@ -65,6 +75,26 @@ def _doomed_claims(state: State, run: Run, cycle: tuple[DeadlockMember, ...]) ->
     line = state.concurrency_keys[run.namespace, wanted.key].lines[wanted.limit]
     others = (state.key_claims[number] for number in line if number != own.number)
     return [own, *islice((one for one in others if one.run == run.id), limits.DEADLOCK_VICTIMS_MAX)]
+
+
+def _starved(state: State, run: Run, cycle: tuple[DeadlockMember, ...]) -> list[Job]:
+    """If a service of the victim's own run is in its way, all jobs that wait for the same must end."""
+    victim, last = cycle[0], cycle[-1]
+    if (
+        state.version < Since.SERVICE_CAPACITY
+        or victim.kind not in (BlockerKind.WORKER, BlockerKind.QUOTA)
+        or last.run != run.id
+        or not ends_with_run(run, last.job)
+    ):
+        return []
+    own = run.jobs[victim.job]
+    alike = (
+        job
+        for job in read_only(state.runs)[run.id].jobs.values()
+        if is_ready(job) and (job.demand, job.nodes) == (own.demand, own.nodes)
+        if job.id != own.id and job.id not in run.services
+    )
+    return [own, *(run.jobs[job.id] for job in islice(alike, limits.DEADLOCK_VICTIMS_MAX))]
 
 
 def _fail(turn: Turn, run: Run, job: Job, *, reason: str) -> None:

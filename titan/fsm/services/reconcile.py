@@ -68,6 +68,9 @@ def reconcile_services(state: State, cmd: ReconcileServices, at: Stamp) -> Outco
     for name, replicas in cmd.counts.items():
         if name in run.services and run.services[name].scale is not None:
             run.services[name].count = max(0, min(replicas, REPLICAS_MAX))
+    for name in cmd.crowded:
+        if name in run.services and run.services[name].of and run.jobs[name].live:
+            run.services[name].leaving_ms = run.services[name].leaving_ms or at.now_ms
     turn = Turn(state, at)
     found = next_steps(Facts(state, at.now_ms, frozenset(cmd.idle).__contains__), run)
     # Admitting may leave the run unsettled, and jobs are added to settled runs only.
@@ -95,6 +98,8 @@ def _apply(turn: Turn, step: Step) -> None:
         case Action.MOVE:
             run.services[job.id].out_ms = 0
             attempts.release(turn, turn.state.attempts[job.live], cause="drained")
+        case Action.STAY:
+            run.services[job.id].leaving_ms = 0
         case Action.END:
             end_service(turn, run, job, to=step.to, reason=step.reason)
         case Action.FAIL:

@@ -7,6 +7,8 @@ follow from the state alone, so a new leader continues where the last one stoppe
 from __future__ import annotations
 
 import enum
+import math
+from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
@@ -17,7 +19,8 @@ from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.replicas import Replica, failed_replicas, is_running, live_replicas, wanted
 from titan.fsm.state.model import Run, State
-from titan.ids import AttemptId, JobId
+from titan.ids import AttemptId, JobId, WorkerId
+from titan.spec.version_gates import Since
 
 
 class Action(enum.Enum):
@@ -28,6 +31,7 @@ class Action(enum.Enum):
     REMOVE = "take it out of rotation"
     HOLD = "stop its attempt, and start no other until it is admitted"
     MOVE = "restart it on another worker"
+    STAY = "stop waiting for its replacement on a less crowded worker"
     END = "end it"
     FAIL = "start rolling its run back"
     COMMIT = "make its run the current version"
@@ -74,6 +78,32 @@ def is_drained(facts: Facts, replica: Replica) -> bool:
 def in_removal_order(replicas: list[Replica]) -> list[Replica]:
     """Unhealthy ones first, then the newest. The declared job is the oldest."""
     return sorted(replicas, key=lambda one: (one.is_healthy, -one.job.seq))
+
+
+def surplus_of(state: State, replicas: list[Replica], *, count: int) -> list[Replica]:
+    """So many to remove: unhealthy ones, then the newest of the most crowded worker. Never the declared
+    job, which shares any crowded worker with one that can go."""
+    left = in_removal_order([one for one in replicas if not one.is_declared])
+    if state.version < Since.SERVICE_CAPACITY:
+        return left[:count]
+    crowds = Counter(one.job.worker for one in replicas if one.job.live)
+    found: list[Replica] = []
+    while left and len(found) < count:
+        at = min(range(len(left)), key=lambda n: (left[n].is_healthy, -_crowd(crowds, left[n])))
+        found.append(left.pop(at))
+        crowds[found[-1].job.worker] -= bool(found[-1].job.live)
+    return found
+
+
+def _crowd(crowds: Counter[WorkerId], replica: Replica) -> float:
+    return crowds[replica.job.worker] if replica.job.live else math.inf
+
+
+def _only_spreads(state: State, replica: Replica) -> bool:
+    """Whether a leaving replica could as well stay: its worker is not draining."""
+    worker = state.workers.get(replica.job.worker)
+    is_new = state.version >= Since.SERVICE_CAPACITY
+    return is_new and worker is not None and worker.mode != "draining"
 
 
 def can_add(state: State, run: Run) -> bool:
@@ -137,6 +167,8 @@ def _keep(facts: Facts, run: Run, name: JobId) -> Iterator[Step]:
             yield step(Action.MOVE, replica)
         elif is_drained(facts, replica):
             why = "its worker was drained" if replica.service.leaving_ms else "scaled down"
+            if replica.service.leaving_ms and _only_spreads(facts.state, replica):
+                why = "moved to a worker with fewer replicas"
             yield step(Action.END, replica, why)
     active = [one for one in live if not one.service.out_ms]
     leaving = [one for one in active if one.service.leaving_ms]
@@ -145,10 +177,12 @@ def _keep(facts: Facts, run: Run, name: JobId) -> Iterator[Step]:
     if can_add(facts.state, run):
         yield from [step(Action.ADD, declared)] * (count - len(staying) - failed)
     spare = sum(one.is_healthy for one in active) - count
-    surplus = in_removal_order([one for one in staying if not one.is_declared])
-    for replica in (*leaving, *surplus[: max(0, len(staying) - count)]):
+    surplus = surplus_of(facts.state, staying, count=max(0, len(staying) - count))
+    for replica in (*leaving, *surplus):
         since_ms = replica.service.leaving_ms
         is_late = since_ms and facts.now_ms - since_ms >= limits.REPLICA_MOVE_MS_MAX
-        if spare > 0 or not replica.is_healthy or is_late:
+        if is_late and spare <= 0 and _only_spreads(facts.state, replica):
+            yield step(Action.STAY, replica)
+        elif spare > 0 or not replica.is_healthy or is_late:
             spare -= replica.is_healthy
             yield step(Action.REMOVE, replica)

@@ -10,6 +10,7 @@ from titan.fsm.state.sharing import Team
 from titan.spec import portable
 from titan.spec.messages import SIZES, msg, quantity, resource_name
 from titan.spec.sharing import counted, written_amounts
+from titan.spec.version_gates import Since
 
 
 def has_quota(state: State, namespace: str) -> bool:
@@ -41,9 +42,16 @@ def team_for(state: State, namespace: str, *, is_service: bool) -> Team | None:
     return Team(share=team.share, quota=team.quota, used=used)
 
 
+def is_new_service(state: State, run: Run, job: Job) -> bool:
+    """The `is_service` of `team_for`. One that starts again takes back its own quota, not a loan."""
+    return job.id in run.services and not (
+        job.started_ms and state.version >= Since.SERVICE_CAPACITY
+    )
+
+
 def why_not(state: State, run: Run, job: Job) -> str:
     """Why the quota of its team keeps the job from starting; "" when it does not."""
-    team = team_for(state, run.namespace, is_service=job.id in run.services)
+    team = team_for(state, run.namespace, is_service=is_new_service(state, run, job))
     demand = total_demand(job)
     name = lacking(team, demand) if team is not None and team.quota else ""
     if team is None or not name:

@@ -473,7 +473,7 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     machine: str = ""  # whose ports `bound` is one of
     of: Since7[JobId] = JobId("")  # the declared job that this is a further replica of
     out_ms: Since7[int] = 0  # since when it gets no new connections; 0: it is in rotation
-    leaving_ms: Since7[int] = 0  # since when it waits on a draining worker for its replacement
+    leaving_ms: Since7[int] = 0  # since when it waits for its replacement on another worker
     # Of a declared job only.
     scale: Since7[ReplicasSpec | None] = None
     count: Since7[int] = 0  # the autoscaler's choice within `scale`

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
 from titan.api.waits import CountReturns, LendSlot
@@ -12,8 +13,8 @@ from titan.spec.gpu_shares import MILLI, taken
 QUOTA: Final = "quota"  # in place of a resource: its team has no room for it
 
 
-def why_not_back(state: State, attempt: Attempt) -> str:
-    """The resource that others still use; "" when the attempt may go on.
+def why_not_back(state: State, attempt: Attempt, *, kept: Sequence[Demand] = ()) -> str:
+    """The resource that others still use, or have `kept` on its worker; "" when the attempt may go on.
 
     What nobody else uses is free even where the worker offers less by now than the attempt began with.
     """
@@ -22,6 +23,9 @@ def why_not_back(state: State, attempt: Attempt) -> str:
     worker = state.workers[attempt.worker]
     others = [state.attempts[number] for number in worker.live if number not in worker.lenders]
     used = {**worker.used, "slots": sum(_demand(state, one).of("slots") for one in others)}
+    for demand in kept:
+        for name, amount in taken(demand.resources, worker.resources):
+            used[name] = used.get(name, 0) + amount
     totals = {**worker.resources, "slots": worker.slots}
     for name, amount in taken(_demand(state, attempt).resources, worker.resources):
         if amount and used.get(name) and used[name] + amount > totals.get(name, 0):

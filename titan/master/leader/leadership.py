@@ -387,6 +387,11 @@ class Leadership:
         for attempt in started:
             self.planner.started(attempt)
 
+    def on_cards(self, worker: WorkerId, cards: Sequence[Sequence[AttemptId]]) -> None:
+        """The worker reports the attempts on each of its GPUs."""
+        if self.planner is not None and self.planner.fleet.correct_cards(worker, cards):
+            self._schedule_plan()
+
     def let_rest(self, worker: WorkerId, rest_ms: int, *, why: str) -> None:
         """A worker cannot run anything for now, and says why."""
         assert self.planner is not None

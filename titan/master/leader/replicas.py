@@ -86,13 +86,23 @@ class ReplicaController(LeaderService):
         if state.version < Since.REPLICAS:
             return
         runs = active_runs(state)
-        counts = self._autoscale(runs, now_ms) if now_ms - self._sampled_ms >= _SAMPLE_MS else {}
+        is_sampled = now_ms - self._sampled_ms >= _SAMPLE_MS
+        counts = self._autoscale(runs, now_ms) if is_sampled else {}
         facts = Facts(state, max(now_ms, state.now_ms), self._is_idle)
         for run in runs:
-            if run.id not in self.tasks and (run.id in counts or next_steps(facts, run)):
+            crowded = self._crowded(run, now_ms) if is_sampled else ()
+            if run.id not in self.tasks and (run.id in counts or crowded or next_steps(facts, run)):
                 idle = tuple(filter(self._is_idle, sorted(_draining(state, run))))
-                command = ReconcileServices(run=run.id, idle=idle, counts=counts.get(run.id, {}))
+                command = ReconcileServices(
+                    run=run.id, idle=idle, crowded=crowded, counts=counts.get(run.id, {})
+                )
                 self.spawn(run.id, self.commit(command))
+
+    def _crowded(self, run: Run, now_ms: int) -> tuple[JobId, ...]:
+        planner = self.term.planner
+        if planner is None or self.term.state.version < Since.SERVICE_CAPACITY:
+            return ()
+        return planner.services.crowded(run, now_ms=now_ms)
 
     def _is_idle(self, attempt: AttemptId) -> bool:
         is_informed = self.now_ms() - self._began_ms >= _REPORTS_DUE_MS

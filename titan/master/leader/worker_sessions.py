@@ -484,6 +484,8 @@ class WorkerSessions:
     def on_heartbeat(self, session: WorkerSession, message: Heartbeat) -> None:
         """The worker lives."""
         self._leadership.on_heartbeat(session.worker, started=message.started)
+        if message.cards:
+            self._leadership.on_cards(session.worker, [one.attempts for one in message.cards])
         if message.rest_ms:
             self._leadership.let_rest(session.worker, message.rest_ms, why=message.trouble)
         self._leadership.fleet.heard(

@@ -21,6 +21,7 @@ from titan.sched.placing.deep_prefill import DeepPrefill
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
+from titan.sched.reserving.backfill import holds_of
 from titan.sched.reserving.reservations import Reservations
 from titan.sched.timing.durations import prefill_depth
 from titan.sched.workers import filters
@@ -57,17 +58,13 @@ class Placement:
         *,
         typical_us: int | None,
         near: Sequence[WorkerId] = (),
-        apart: Collection[JobKey] = (),
     ) -> WorkerLoad | None:
         """The worker for the job, or None when no usable worker has room for it.
 
         One of `near` gets it when it has a free slot: the job's files are there.
-        `apart`: the other replicas of a service, which is spread over workers.
         """
         self.gave_way = {}
         refuses = self._veto(lane, head)
-        if lane.is_of_services:
-            return self._spread(lane, head, refuses, apart=apart)
         if lane.prefers:
             pinned = pinned_load(self._fleet, lane)
             if pinned is not None:
@@ -99,16 +96,23 @@ class Placement:
     def _veto(self, lane: Lane, head: ReadyJob) -> Veto:
         return partial(self._reservations.refuses, lane, head)
 
-    def _spread(
-        self, lane: Lane, head: ReadyJob, refuses: Veto, *, apart: Collection[JobKey]
+    def choose_for_service(
+        self, lane: Lane, head: ReadyJob, *, apart: Collection[JobKey], starves: Veto
     ) -> WorkerLoad | None:
-        """The usual choice among the workers with the fewest replicas that have room."""
+        """The usual choice among the workers with room that have the fewest of the replicas `apart`."""
+        self.gave_way = {}
+        is_reserved = self._veto(lane, head)
+
+        def refuses(load: WorkerLoad) -> bool:
+            return starves(load) or is_reserved(load)
+
+        self.done()  # those set aside for another service may do for this one
         if not apart:
             return self._choose_for_service(lane, head, refuses)
+        if not self.has_room(lane):
+            return None
         counts = {
-            load.id: sum(
-                hold.job in apart for hold in (*load.held.values(), *load.proposed.values())
-            )
+            load.id: sum(hold.job in apart for _, hold in holds_of(load))
             for load in self._fleet.loads.values()
         }
 
@@ -142,6 +146,13 @@ class Placement:
                 bool(filters.lacks_port(load, lane.port, self._ports)) or refuses(load)
             ),
         )
+
+    def has_room(self, lane: Lane) -> bool:
+        """Whether any worker has room for the lane's jobs now, reserved or not."""
+        below = FULL if lane.need.slots else SATURATED + 1
+        found = self._open(lane).pick(lane.need, below=below, queued=False, veto=None)
+        self.done()
+        return found is not None
 
     def anyone(self, lane: Lane) -> WorkerLoad | None:
         """Some worker that takes work and is capable, whatever is free on it; by id."""

@@ -32,6 +32,8 @@ class Throttle:
         self._queue = queue
         self.reserved: dict[JobKey, tuple[str, Demand, list[rates.Cost]]] = {}
         self._amounts: dict[str, dict[str, int]] = {}  # of those, by team
+        self.kept: dict[str, dict[str, int]] = {}  # by services between attempts, by team
+        self._heirs: dict[JobKey, Demand] = {}  # who may use how much of that
         self._units: dict[WindowId, int] = {}
         self._alarms: list[tuple[int, WindowId]] = []  # a heap: when rates have room again
         self._alarm_ms: dict[WindowId, int] = {}
@@ -62,6 +64,27 @@ class Throttle:
                 self._units[cost.window] = left
             self.ease(cost.window)
 
+    def keep(self, amounts: dict[str, dict[str, int]], *, heirs: dict[JobKey, Demand]) -> None:
+        """Replace what services keep."""
+        for team in self.kept | amounts:
+            self._queue.ease(team)
+        self.kept, self._heirs = amounts, heirs
+
+    def _beside(self, team: str, job: JobKey, demand: Demand) -> dict[str, int]:
+        """What the job cannot have of the quota, beside what attempts use."""
+        found = self._amounts.get(team, {})
+        if team not in self.kept:
+            return found
+        own = self._heirs.get(job)
+        if own is not None and all(n <= own.of(name) for name, n in demand.resources):
+            return {}  # everybody else has left that much
+        found = dict(found)
+        for name, amount in self.kept[team].items():
+            found[name] = found.get(name, 0) + amount
+        if own is not None:
+            quotas.add(found, own, sign=-1)
+        return found
+
     def ease(self, window: WindowId) -> None:
         """The rate may have more room than before."""
         self._queue.eased.update(self._short.pop(window, {}))
@@ -74,7 +97,11 @@ class Throttle:
 
     def in_the_way(self, run: Run, job: Job, *, now_ms: int) -> Limit | None:
         """The limit that the job does not fit beside what is proposed: its rates before its quota."""
-        beside = Uncommitted(self._amounts, self._units)
+        amounts = self._amounts
+        if self.kept:
+            own = self._beside(run.namespace, (run.id, job.id), total_demand(job))
+            amounts = {run.namespace: own}
+        beside = Uncommitted(amounts, self._units)
         found = list(limit_blockers(self.state, run, job, now_ms=now_ms, beside=beside))
         if any(blocker.kind is BlockerKind.RATE for blocker in found):
             return self.limit_of(run, job)
@@ -138,8 +165,11 @@ class Throttle:
     def _has_room(self, lane: Lane, now_ms: int) -> bool:
         """When a rate has none, an alarm is set for the lane."""
         if isinstance(lane.limit, str):
-            fits = self.fits_quota(lane.limit, lane.need.total, is_service=lane.is_of_services)
-            return fits and not self._reservations.refuses(lane.limit, lane, self._queue.head(lane))
+            head = self._queue.head(lane)
+            fits = self.fits_quota(
+                lane.limit, (head.run, head.job), lane.need.total, is_service=lane.is_of_services
+            )
+            return fits and not self._reservations.refuses(lane.limit, lane, head)
         for cost in self._costs(lane):
             if at_ms := self._free_at_ms(cost, now_ms):
                 self._short.setdefault(cost.window, {})[lane] = None
@@ -149,10 +179,12 @@ class Throttle:
                 return False
         return True
 
-    def fits_quota(self, name: str, demand: Demand, *, is_service: bool) -> bool:
+    def fits_quota(self, name: str, job: JobKey, demand: Demand, *, is_service: bool) -> bool:
         """Whether the team has room for the demand beside what is reserved."""
         team = quotas.team_for(self.state, name, is_service=is_service)
-        return team is None or not quotas.lacking(team, demand, beside=self._amounts.get(name))
+        return team is None or not quotas.lacking(
+            team, demand, beside=self._beside(name, job, demand)
+        )
 
     def _costs(self, lane: Lane) -> list[rates.Cost]:
         head = self._queue.head(lane)

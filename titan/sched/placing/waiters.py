@@ -22,6 +22,8 @@ from titan.fsm.waits.awaited import has_happened, suspension_of
 from titan.fsm.waits.loans import why_not_back
 from titan.ids import AttemptId, WorkerId
 from titan.sched.hold import JobKey
+from titan.sched.placing.throttle import Throttle
+from titan.sched.workers.fleet import Fleet
 
 Topic = tuple[str, ...]
 _Amounts = dict[str, dict[str, int]]  # by team and resource
@@ -30,8 +32,8 @@ _Amounts = dict[str, dict[str, int]]  # by team and resource
 class Returns:
     """Attempts that want their slots back, in the order of asking."""
 
-    def __init__(self, state: State) -> None:
-        self._state = state
+    def __init__(self, state: State, fleet: Fleet, throttle: Throttle) -> None:
+        self._state, self._fleet, self._throttle = state, fleet, throttle
         self.line: dict[AttemptId, None] = {}
         self.over_quota: dict[AttemptId, None] = {}  # their slots stay lent meanwhile
         self._overtaken: dict[AttemptId, None] = {}  # lacked a slot when their quota had room
@@ -64,7 +66,8 @@ class Returns:
                 held_up.add(attempt.worker)
             elif self._fits_quota(number, taken):
                 is_behind = attempt.worker in held_up
-                lacking = "slots" if is_behind else why_not_back(self._state, attempt)
+                kept = [one.need.demand for one in self._fleet.kept.get(attempt.worker, ())]
+                lacking = "slots" if is_behind else why_not_back(self._state, attempt, kept=kept)
                 if lacking in ("", "slots"):
                     held_up.add(attempt.worker)
                 if lacking:
@@ -92,7 +95,7 @@ class Returns:
         return quotas.fits_again(self._state, attempt, beside=taken.get(team))
 
     def _proposed_amounts(self) -> _Amounts:
-        taken: _Amounts = {}
+        taken = {team: dict(amounts) for team, amounts in self._throttle.kept.items()}
         for number in self._proposed:
             if number in self.line:
                 self._count(number, taken)

@@ -23,8 +23,8 @@ class Lane:
     """Ready jobs that ask for exactly the same thing, so what one cannot have none can."""
 
     __slots__ = (
-        "ahead", "behind", "entered", "is_of_services", "key", "limit", "line", "need", "number",
-        "parked_in", "parked_with", "passed", "port", "prefers", "size",
+        "ahead", "avoids", "behind", "entered", "is_of_services", "key", "limit", "line", "need",
+        "number", "parked_in", "parked_with", "passed", "port", "prefers", "size",
     )  # fmt: skip
 
     def __init__(self, key: LaneKey, *, need: Need, number: int) -> None:
@@ -35,6 +35,9 @@ class Lane:
         self.port = key[2]  # that services must have; 0 when any will do
         # Services go where they were if there is room, else elsewhere; they never wait on a worker.
         self.is_of_services = self.port != NO_SERVICE
+        self.avoids: dict[
+            WorkerId, None
+        ] = {}  # there its head would starve jobs: `run_services.py`
         self.line: PriorityLine | FairLine = PriorityLine()  # with stale entries
         self.entered: ReadyJob | None = None  # the head it competes with
         self.size = 0  # live entries

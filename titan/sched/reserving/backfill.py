@@ -122,6 +122,6 @@ def how_to_pass(
 
 
 def holds_of(load: WorkerLoad) -> Iterator[tuple[AttemptId | None, Hold]]:
-    """The worker's attempts, and with None its proposals."""
+    """The worker's attempts, and with None its proposals and what services keep there."""
     yield from load.held.items()
-    yield from ((None, hold) for hold in load.proposed.values())
+    yield from ((None, hold) for hold in (*load.proposed.values(), *load.kept))

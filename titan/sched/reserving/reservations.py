@@ -28,7 +28,7 @@ from titan.sched.timing.estimates import Estimates, Remaining
 from titan.sched.workers import filters
 from titan.sched.workers.fleet import Fleet, pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
-from titan.spec.gpu_shares import taken
+from titan.spec.gpu_shares import MILLI, taken
 
 
 class Reservation(msgspec.Struct, eq=False):
@@ -276,7 +276,7 @@ class Reservations:
         others = chain(islice(members, first, None), islice(members, first))
         needs_port = lane.is_of_services or lane.need.nodes > 1
         for load in chain([near] if near else [], (one for one in others if one is not near)):
-            if load.is_closed or filters.too_small(load, lane.need):
+            if load.is_closed or filters.too_small(load, lane.need) or load.id in lane.avoids:
                 continue
             if not needs_port or not filters.lacks_port(load, max(0, lane.port), self._state.ports):
                 yield load
@@ -301,6 +301,8 @@ class Reservations:
             for name, amount in taken(need.demand.resources, load.totals)
             if amount
         }
+        if spare.get(MILLI, -1) >= 0 and filters.lacks_card(load, need):
+            spare[MILLI] = -1  # the sum suffices, but a job must leave one of the cards
         occupants = [
             Occupant(
                 hold.job,

@@ -38,6 +38,9 @@ def deadlocked(state: State, run: Run, job: Job) -> Binding | None:
     found = deadlock_of(state, run.id, job.id)
     if found is None:
         return None
+    if state.runs[found.run].namespace != run.namespace:
+        text = "deadlock: it waits for capacity that deadlocked jobs of another namespace hold"
+        return Binding("circle", text, Remedy(kind="cancel", text="cancelling one of them"))
     victim = f"'{found.job}'" if found.job else f"run {found.run}"
     if found.job and found.run != run.id:
         victim += f" of run {found.run}"

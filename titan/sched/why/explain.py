@@ -25,7 +25,7 @@ from titan.sched.pools.autoscale import POLICY, Standing, pool_lacks
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.volumes import is_tied
 from titan.sched.reserving.lineage import tasks_above
-from titan.sched.why import time_limits
+from titan.sched.why import services, time_limits
 from titan.sched.why.blockers import blocked, deadlocked, unblocked
 from titan.sched.why.remedies import amounts, candidates
 from titan.sched.why.reservations import with_other_reservations, with_own_reservation
@@ -35,6 +35,7 @@ from titan.sched.workers import filters
 from titan.sched.workers.fleet import pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
 from titan.spec.foreign_words import own_resource
+from titan.spec.gpu_shares import MILLI
 from titan.spec.messages import amount_of, quantity, resource_name
 
 _FILTERS = ("", "slots", "room", "closed", "size", "policy", "tags")  # closest match first
@@ -54,9 +55,10 @@ def why(
     if not found:
         binding = unblocked(state, planner, run, job, now_ms=now_ms)
         return _answer(run, job, _with_waiters(state, run, job, binding))
-    answer = _blocked(state, planner, run, job, found[0], now_ms=now_ms) or _for_worker(
-        state, planner, run, job, now_ms=now_ms, standings=standings
-    )
+    with planner.kept.given_to((run.id, job.id)):
+        answer = _blocked(state, planner, run, job, found[0], now_ms=now_ms) or _for_worker(
+            state, planner, run, job, now_ms=now_ms, standings=standings
+        )
     if answer.code == filters.TIME_LIMIT:
         found = (time_limits.BLOCKER, *found)
     answer = msgspec.structs.replace(answer, blockers=found)
@@ -97,6 +99,8 @@ def _for_worker(
     now_ms: int,
     standings: Mapping[str, Standing] | None,
 ) -> Why:
+    if waits := services.deferred(planner, run, job):
+        return _answer(run, job, waits)
     queued = planner.queue.find(job.seq)
     if queued is None and (first := planner.ahead_for_volume(run.id, job.id)):
         usable = [one for one in state.workers.values() if one.online and one.mode == "open"]
@@ -150,6 +154,7 @@ def _for_worker(
     if own := with_own_reservation(answer, planner, lane, now_ms=now_ms):
         return own
     answer = with_other_reservations(answer, state, planner, entry, lane)
+    answer = services.with_kept_room(answer, state, planner, need)
     takes_turns = planner.queue.turns is not None and answer.code in ("slots", "resources")
     return (
         Sharing(state, planner, run, job, now_ms=now_ms).with_turn(answer, entry, lane)
@@ -252,7 +257,9 @@ def _possible_circle(state: State, run: Run, job: Job, binding: Binding) -> str:
 
 
 def _service(planner: Planner, lane: Lane, ports: filters.Ports) -> Binding | None:
-    """What only services lack: a worker young enough, or their fixed port."""
+    """What only services lack: a worker young enough, their fixed port, or room for their run's jobs."""
+    if lane.avoids and lane.parked_in is not None:
+        return services.STARVES
     fit = [
         load
         for load in _loads(planner)
@@ -387,6 +394,8 @@ def _taken(usable: list[WorkerLoad], need: Need) -> Binding:
     amount = dict(need.others)[name]
     best = quantity(max(load.free_of(name) for load in usable), name)
     text = f"it needs {amount_of(amount, name)}; the most that is free on one worker is {best}"
+    if any(filters.lacks_card(load, need) and load.free[MILLI] > 0 for load in usable):
+        text += ", because parts of different GPUs do not add up"
     return Binding("resources", text)
 
 

@@ -15,10 +15,11 @@ from titan.sched.explain_types import Remedy
 from titan.sched.pools.autoscale import AT_MAX, Standing, offered, pool_lacks
 from titan.sched.ready.lane import LaneKey
 from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.reserving.backfill import holds_of
 from titan.sched.why.time_limits import about
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import WorkerLoad
-from titan.spec.gpu_shares import taken, with_parts
+from titan.spec.gpu_shares import MILLI, taken, with_parts
 from titan.spec.messages import amount_of
 from titan.spec.model import DEFAULT_CAPABILITY
 
@@ -103,9 +104,7 @@ def _frees(
 
 def _enough(need: Need, load: WorkerLoad, record: Worker) -> tuple[AttemptId, ...]:
     """Attempts whose end makes room, the oldest first; empty when proposals on their way are in the way."""
-    empty = WorkerLoad(record, serial=0, session=True, clock=load.clock)
-    for hold in (*load.held.values(), *load.proposed.values()):
-        empty.take(hold)
+    empty = load.with_only(record, (hold for _, hold in holds_of(load)))
     ends: list[AttemptId] = []
     for attempt, hold in load.held.items():
         if (hold.is_lent and not filters.kept_by_lenders(empty, need)) or not _helps(
@@ -127,6 +126,8 @@ def _helps(need: Need, load: WorkerLoad, held: Need) -> bool:
         return True
     asked = taken(need.others, load.totals)
     names = [name for name, amount in asked if amount > load.free.get(name, 0)]
+    if filters.lacks_card(load, need):
+        names.append(MILLI)
     return any(name in names for name, _ in taken(held.others, load.totals))
 
 

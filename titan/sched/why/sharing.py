@@ -22,6 +22,7 @@ from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.timing.estimates import Remaining, remaining
 from titan.sched.why.outlook import Outlook, first_free_ms, turn_words
 from titan.sched.why.reservations import COULD_DELAY, known_ms, when_free
+from titan.sched.why.services import kept_for
 from titan.spec.sharing import counted
 
 _RUNS_COMPARED_MAX: Final = 1000  # that ended last, to learn how long one of a pipeline takes
@@ -64,6 +65,10 @@ class Sharing:
             text = f"the free quota of {run.namespace} is reserved for '{first.job}' of run {first.run}"
             return self._answer("reserved", f"{text}, {COULD_DELAY}", self._more_quota())
         if self._planner.lacks_quota(run, job):
+            kept = self._planner.kept.of_team(run.namespace)
+            if other := next((one for one in kept if (run.id, job.id) not in one.heirs), None):
+                text = f"the free quota of {run.namespace} is {kept_for(state, other.owner, asking=run)}"
+                return self._answer("reserved", text, self._more_quota())
             text = (
                 f"the rest of the quota of {run.namespace} is reserved for jobs that resume or start "
                 "first"

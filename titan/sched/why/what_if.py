@@ -70,7 +70,7 @@ class WhatIf:
         twin.paths.share(real.paths)
         twin.fleet.sessions = dict(real.fleet.sessions)
         for load in real.fleet.loads.values():
-            copy = twin.fleet.replace(self._state.workers[load.id], dict(load.held))
+            copy = twin.fleet.replace(self._state.workers[load.id], dict(load.held), like=load)
             for hold in load.proposed.values():
                 twin.fleet.reserve(copy, hold)
             if load.rests_until_ms:

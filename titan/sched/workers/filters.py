@@ -93,7 +93,15 @@ def lacks_room(load: WorkerLoad, need: Need) -> str:
     for name, amount in asked:
         if amount > load.free.get(name, 0):
             return _asked(name, need)
-    return LENT if load.lenders and kept_by_lenders(load, need) else ""
+    if load.lenders and kept_by_lenders(load, need):
+        return LENT
+    return _asked(MILLI, need) if asked and load.cards and lacks_card(load, need) else ""
+
+
+def lacks_card(load: WorkerLoad, need: Need) -> bool:
+    """Whether no single GPU has enough left for the job, or too few are unused."""
+    asked, with_lent = taken(need.others, load.totals), need.borrows is not Borrows.ALL
+    return load.cards is not None and not load.cards.fits(asked, with_lent=with_lent)
 
 
 def kept_by_lenders(load: WorkerLoad, need: Need) -> str:

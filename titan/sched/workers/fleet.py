@@ -8,7 +8,7 @@ of one worker costs one index entry per shape it serves.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from titan.fsm.state.model import Demand, Worker
 from titan.ids import AttemptId, WorkerId
@@ -18,6 +18,7 @@ from titan.sched.hold import Hold, JobKey
 from titan.sched.ready.lane import Lane, LaneKey
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import FULL, OUT_OF_USE, Clock, WorkerLoad
+from titan.spec.gpu_shares import taken
 
 Veto = Callable[[WorkerLoad], bool]
 
@@ -96,22 +97,34 @@ class Fleet:
         self.roomy: dict[WorkerId, None] = {}  # open, with a free slot
         self.resting: dict[WorkerId, None] = {}
         self.reserved: dict[WorkerId, LaneKey] = {}  # kept by `reserving/reservations.py`
+        self.kept: dict[WorkerId, list[Hold]] = {}  # `placing/kept.py`; also of unknown workers
         self._pools: dict[Shape, Pool] = {}
         self._pools_of: dict[WorkerId, list[Pool]] = {}
         self._serial = 0
 
     # --- workers come, change and go ----------------------------------------------------------
 
-    def replace(self, worker: Worker, holds: dict[AttemptId, Hold]) -> WorkerLoad:
-        """Count a worker afresh from its record and what it holds; proposals in flight stay."""
+    def replace(
+        self, worker: Worker, holds: dict[AttemptId, Hold], *, like: WorkerLoad | None = None
+    ) -> WorkerLoad:
+        """Count a worker afresh from its record and what it holds; proposals in flight stay.
+
+        `like`: the same worker in another fleet.
+        """
         old = self.remove(worker.id)
         self._serial += 1
         load = WorkerLoad(
             worker, serial=self._serial, session=worker.id in self.sessions, clock=self.clock
         )
         load.set_depth(is_deep=worker.id in self.deep)
+        load.inherit_cards(like or old or load)
         for attempt, hold in holds.items():
             load.held[attempt] = hold
+            load.take(hold)
+        load.kept = list(self.kept.get(worker.id, ()) if like is None else like.kept)
+        if like is not None:
+            self.kept[worker.id] = list(load.kept)
+        for hold in load.kept:
             load.take(hold)
         if old is not None:
             load.started = {a: None for a in old.started if a in holds}
@@ -191,6 +204,8 @@ class Fleet:
     def reserve(self, load: WorkerLoad, hold: Hold) -> None:
         """Take room for a proposal."""
         load.proposed[hold.job] = hold
+        if load.cards is not None and hold.need.others:
+            load.cards.choose(hold.job, taken(hold.need.others, load.totals))
         load.take(hold)
         self._reindex(load)
 
@@ -239,6 +254,33 @@ class Fleet:
             load.give(hold)
             self._reindex(load)
             self.freed[worker] = None
+
+    def keep(self, worker: WorkerId, hold: Hold) -> None:
+        """Take room for a service that is between attempts."""
+        self.kept.setdefault(worker, []).append(hold)
+        if (load := self.loads.get(worker)) is not None:
+            load.kept.append(hold)
+            self.try_on(load, hold)
+
+    def stop_keeping(self, worker: WorkerId, hold: Hold) -> None:
+        """Undo `keep`."""
+        self.kept[worker].remove(hold)
+        if not self.kept[worker]:
+            del self.kept[worker]
+        if (load := self.loads.get(worker)) is not None:
+            load.kept.remove(hold)
+            self.take_off(load, hold)
+            self.freed[worker] = None
+
+    def correct_cards(self, worker: WorkerId, cards: Sequence[Sequence[AttemptId]]) -> bool:
+        """Take in which attempts the worker has on each of its GPUs; whether that was news."""
+        load = self.loads.get(worker)
+        if load is None or load.cards is None or load.cards.count != len(cards):
+            return False
+        jobs = [[load.held[one].job for one in card if one in load.held] for card in cards]
+        if is_news := load.cards.correct(jobs):
+            self.freed[worker] = None
+        return is_news
 
     def free_machine(self, worker: WorkerId) -> None:
         """A port came free on the worker's machine, which all workers there share."""

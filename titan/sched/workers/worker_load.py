@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from titan.fsm.state.model import Worker
@@ -11,7 +12,8 @@ from titan.limits import DEEP_PREFILL_PER_SLOT_MAX, PREFILL_PER_SLOT_MAX, PREFIL
 from titan.sched.hold import Hold, JobKey
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.volumes import tags_of
-from titan.spec.gpu_shares import GPUS, MILLI, WHOLE, taken
+from titan.sched.workers.cards import Cards
+from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE, taken
 
 FULL: Final = 1 << 20  # load of a worker whose slots are all taken and that queues nothing
 SATURATED: Final = 1 << 60  # load of a worker with every slot behind work not known to be short
@@ -29,6 +31,7 @@ class WorkerLoad:
 
     __slots__ = (
         "capabilities",
+        "cards",
         "clock",
         "count",
         "count_max",
@@ -36,6 +39,7 @@ class WorkerLoad:
         "free",
         "held",
         "id",
+        "kept",
         "lenders",
         "lent",
         "level",
@@ -71,6 +75,9 @@ class WorkerLoad:
         self.slots = worker.slots
         self.totals: dict[str, int] = worker.resources
         self.free: dict[str, int] = dict(worker.resources)
+        count = self.totals.get(GPUS, 0)
+        has_cards = count > 1 and self.totals.get(MILLI) == count * WHOLE
+        self.cards = Cards(count) if has_cards else None  # for a single one, the sum is exact
         self.mode = worker.mode
         self.online = worker.online
         self.session = session
@@ -87,6 +94,7 @@ class WorkerLoad:
         self.recalls = 0
         self.held: dict[AttemptId, Hold] = {}  # in order of assignment
         self.proposed: dict[JobKey, Hold] = {}  # proposals in flight
+        self.kept: list[Hold] = []  # by services between attempts
         self.started: dict[AttemptId, None] = {}  # what the worker said it has started
         self.level = OUT_OF_USE
         self.rooms: list[dict[int, Lane]] = []  # the parked lanes of each pool that it is in
@@ -134,7 +142,25 @@ class WorkerLoad:
     def free_of(self, name: str) -> int:
         """How much of a resource a job could have: of cards those that nobody shares."""
         free = self.free.get(name, 0)
+        if self.cards is not None and name in (GPUS, MILLI, MEMORY):
+            most = self.cards.most_free()
+            by_share = most[MILLI] * self.totals.get(MEMORY, 0) // self.totals[MILLI]
+            return min(free, most.get(name, by_share))
         return min(free, self.free[MILLI] // WHOLE) if name == GPUS and MILLI in self.free else free
+
+    def with_only(self, record: Worker, holds: Iterable[Hold]) -> WorkerLoad:
+        """A copy for a calculation, which counts these holds alone."""
+        copy = WorkerLoad(record, serial=0, session=True, clock=self.clock)
+        copy.count_max = self.count_max
+        copy.inherit_cards(self)
+        for hold in holds:
+            copy.take(hold)
+        return copy
+
+    def inherit_cards(self, other: WorkerLoad) -> None:
+        """Before any hold is counted: jobs are on the GPUs on which `other` knows them to be."""
+        if self.cards and other.cards and self.cards.count == other.cards.count:
+            self.cards.places = dict(other.cards.places)
 
     def take(self, hold: Hold) -> None:
         """Count a hold."""
@@ -145,6 +171,11 @@ class WorkerLoad:
         self._count(hold, sign=-1)
 
     def _count(self, hold: Hold, *, sign: int) -> None:
+        if self.cards is not None and hold.need.others:
+            if sign > 0:
+                self.cards.take(hold, taken(hold.need.others, self.totals))
+            else:
+                self.cards.give(hold)
         if hold.is_lent:
             self.lenders += sign
             for name, amount in taken(hold.need.demand.resources, self.totals):

@@ -236,6 +236,8 @@ Workers, pools and services:
   JOIN_SECRET_TOKEN_MS: Lifetime of a token in the Kubernetes join Secret
   FINGERPRINT_CHARS_MAX: Fingerprint of a deployed service
   REPLICAS_MAX: Replicas of a service
+  SERVICE_ELECTION_WAIT_MS: Time that a new leader waits for workers to reconnect before it places services
+  SERVICE_RUN_JOBS_MAX: Jobs of a service's run that are considered when it is placed
   REPLICA_DRAIN_MS_MIN: Time out of rotation before an idle replica is stopped
   WORKER_SHUTDOWN_TIMEOUT_S: Default wait for running jobs when a worker is shut down
   REPLICA_MOVE_MS_MAX: Time that a draining worker waits for a replica's replacement
@@ -402,6 +404,7 @@ Display and search:
   REHEARSED_MAX: Jobs and workers in those simulations
   CIRCLE_STEPS_MAX: Nodes and edges in one search for deadlocks
   DEADLOCK_GRACE_MS: Time that a deadlock lasts before it is alerted or broken
+  DEADLOCK_ABSENCE_MS: Time for which a worker that is gone still counts as capacity that could end a deadlock
   DEADLOCK_JOBS_PER_RUN_MAX: Jobs of one run that a search for deadlocks follows
   DEADLOCK_MEMBERS_MAX: Members listed for one deadlock
   DEADLOCK_VICTIMS_MAX: Further jobs of a run that fail at once to break a deadlock
