@@ -156,6 +156,10 @@ def program() -> str:
     return str(path)
 
 
+def _is_script(words: Sequence[str]) -> bool:
+    return bool(words) and words[0].endswith(".py")
+
+
 def spawn(
     arguments: Sequence[str],
     *,
@@ -168,6 +172,8 @@ def spawn(
 ) -> Fork | subprocess.Popen[bytes]:
     """Start `titan` in a session of its own: as a fork, unless `env` asks for another Python or Titan.
 
+    If the first argument is a `.py` file, Python runs that instead.
+
     Forks of one server share its hash seed, which would hide masters that diverge by the order of
     a set. So the digit at the end of a master's `name` chooses one of two servers.
     """
@@ -176,7 +182,7 @@ def spawn(
     if conditions != _USUAL_CONDITIONS and conditions not in _of_releases:
         lifeline = ["--die-with-parent", str(os.getpid())] if dies_with_tests else []
         return subprocess.Popen(
-            [sys.executable, "-m", MAIN, *words, *lifeline],
+            [sys.executable, *(() if _is_script(words) else ("-m", MAIN)), *words, *lifeline],
             stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr,
             env=env, cwd=cwd, start_new_session=True,
         )  # fmt: skip
@@ -349,6 +355,11 @@ def _main() -> None:
         try:
             if script := os.environ.pop(SCRIPT, ""):
                 runpy.run_path(script, run_name="__main__")
+            if _is_script(arguments):
+                sys.argv, script = arguments, Path(arguments[0]).absolute()
+                sys.path[0] = str(script.parent)
+                runpy.run_path(str(script), run_name="__main__")
+                sys.exit(0)
             main.main()
         except SystemExit as leaving:
             _leave(leaving.code)

@@ -13,13 +13,13 @@ from pathlib import Path
 from tests.cluster import forks
 from tests.cluster.cluster import written
 
-_PLAIN_COMMAND = re.compile(r'titan [\w\s"=:/.#-]+')
+_PLAIN_COMMAND = re.compile(r'(?:titan |python (?=\S+\.py\b))[\w\s"=:/.#-]+')
 
 
 def run_line(
     line: str, *, cwd: Path, env: Mapping[str, str], timeout_s: float, merges_stderr: bool = False
 ) -> tuple[int, str, str]:
-    """The exit code, stdout and stderr. A `titan` command that needs no shell starts as a fork."""
+    """The exit code, stdout and stderr. A `titan` command or a script that needs no shell is a fork."""
     with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
         how = {"stdout": out, "stderr": out if merges_stderr else err, "env": env, "cwd": cwd}
         if _PLAIN_COMMAND.fullmatch(line):

@@ -25,6 +25,7 @@ from typing import Any, Final
 import pytest
 import yaml
 
+from tests.cluster import forks
 from tests.cluster.cluster import NO_ENGINE, Cluster, Member
 from tests.examples.shell import run_line
 from tests.sizes import LONG
@@ -88,9 +89,7 @@ class Stage:
         if not programs.exists():
             programs.mkdir()
             (programs / "python").write_text(f'#!/bin/sh\nexec {sys.executable} "$@"\n')
-            (programs / "titan").write_text(
-                f'#!/bin/sh\nexec {sys.executable} -m titan.cli.main "$@"\n'
-            )
+            (programs / "titan").symlink_to(forks.program())
             for program in programs.iterdir():
                 program.chmod(0o755)
             (self.folder / "tmp").mkdir()
@@ -242,7 +241,19 @@ def small_wordcount(folder: Path) -> Path:
     return folder
 
 
-SMALLER: Final = {} if LONG else {"ci": small_repository, "wordcount": small_wordcount}
+def two_pages(folder: Path) -> Path:
+    """Each page is a job that imports the SDK."""
+    shutil.copytree(EXAMPLES / "fanout", folder / "examples/fanout")
+    (folder / "docs/concepts").mkdir(parents=True)
+    for page in PAGES:
+        shutil.copy(page, folder / "docs/concepts")
+    return folder
+
+
+PAGES: Final = sorted((ROOT / "docs/concepts").glob("*.md"))[: None if LONG else 2]
+SMALLER: Final = (
+    {} if LONG else {"ci": small_repository, "fanout": two_pages, "wordcount": small_wordcount}
+)
 
 
 @pytest.mark.parametrize("folder", [name for name in folders() if name not in ELSEWHERE])
@@ -269,13 +280,12 @@ def check_diamond(said: list[str]) -> None:
 
 @checks("fanout")
 def check_fanout(said: list[str]) -> None:
-    pages = sorted((ROOT / "docs/concepts").glob("*.md"))
     total = 0
-    for page in pages:
+    for page in PAGES:
         prose = re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)
         total += len(re.findall(r"[A-Za-z]+", prose))
         assert page.name in said[0]
-    assert said[0].endswith(f"{total} words in {len(pages)} pages\n")
+    assert said[0].endswith(f"{total} words in {len(PAGES)} pages\n")
 
 
 @checks("etl")

@@ -8,13 +8,14 @@ import os
 import re
 import shlex
 import subprocess
-import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from tests.cluster import forks
+from tests.cluster.cluster import CALM
 from tests.examples.shell import run_line
 from titan.cli.local import quiet_ports
 from titan.sdk import TitanClient
@@ -32,9 +33,9 @@ class Reader:
         self.folder, self.terminals = folder, terminals
         self.masters = f"127.0.0.1:{self.port}"
         env = {name: value for name, value in os.environ.items() if not name.startswith("TITAN_")}
-        env["PATH"] = f"{Path(sys.executable).parent}:{env['PATH']}"
+        env["PATH"] = f"{Path(forks.program()).parent}:{env['PATH']}"
         env["TITAN_MASTERS"] = self.masters
-        self.options = {"cwd": folder, "env": env}
+        self.options = {"cwd": folder, "env": CALM | env}
 
     def follow(self, page: Path) -> None:
         text = page.read_text().replace("8099", str(self.alert_port))

@@ -5,11 +5,12 @@ The back end uploads its caller's project, so the callers are in a folder of the
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import os
 from pathlib import Path
 
 import pytest
+
+from tests.examples.shell import run_line
 
 pytestmark = pytest.mark.usefixtures("client")
 
@@ -24,4 +25,5 @@ with joblib.parallel_config("titan"), joblib.Parallel(timeout=30) as outer:
 
 def test_a_loop_outlives_another_that_shares_its_back_end(tmp_path: Path) -> None:
     (tmp_path / "loops.py").write_text(TWO_LOOPS)
-    assert subprocess.call([sys.executable, "loops.py"], cwd=tmp_path) == 0
+    code, _, err = run_line("python loops.py", cwd=tmp_path, env=os.environ, timeout_s=90)
+    assert code == 0, err
