@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
 import os
 import time
-from collections.abc import AsyncIterator
 from pathlib import Path
 
-from tests.cluster.cluster import Cluster, kill, running, wait_until
+from tests.cluster.cluster import Cluster, kill, wait_until
 from titan.sdk import TitanJob
 
 
@@ -27,12 +25,6 @@ def job(source: str, folder: Path, **env: str) -> TitanJob:
     script = "import gc, os, time\ngc.disable()\n" + inspect.getsource(hold_once) + source
     given = {"FOLDER": os.fspath(folder), **env}
     return TitanJob("agent", script_content=script, env=given, lost_after=0, retries=0)
-
-
-@contextlib.asynccontextmanager
-async def three_masters(folder: Path) -> AsyncIterator[Cluster]:
-    async with running(Cluster(folder / "data", masters=3, workers=1, slots=1)) as cluster:
-        yield cluster
 
 
 async def held(folder: Path) -> str:

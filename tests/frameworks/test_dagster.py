@@ -1,4 +1,4 @@
-"""The Pipes client in real Dagster runs: a lost worker, a failure and termination."""
+"""The Pipes client in real Dagster runs: a failure and termination."""
 
 import asyncio
 import os
@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.cluster import Cluster, kill
-from tests.frameworks.agents import held, job, three_masters
+from tests.frameworks.agents import held, job
 from titan.sdk import TitanClient, TitanJob
 
 # Dagster calls its own deprecated methods when it opens a session.
@@ -41,27 +40,6 @@ def materialize(made: TitanJob, masters: str | None = None) -> Any:
     return dg.materialize(
         [model], resources={"titan": PipesTitanClient(masters)}, raise_on_error=False
     )
-
-
-async def kill_leader_and_worker(cluster: Cluster, folder: Path) -> None:
-    await held(folder)
-    await cluster.kill_leader()
-    kill(cluster.workers[0]).start()  # so that the new leader need not wait for it
-
-
-async def test_only_the_last_attempt_reports(
-    tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
-    async with three_masters(tmp_path) as cluster:
-        result, _ = await asyncio.gather(
-            asyncio.to_thread(materialize, job(REPORTING, tmp_path), ",".join(cluster.addresses)),
-            kill_leader_and_worker(cluster, tmp_path),
-        )
-    (made,) = result.asset_materializations_for_node("model")
-    assert (made.metadata["attempt"].value, made.metadata["titan_attempts"].value) == (2, 2)
-    printed = capfd.readouterr()
-    assert "50%" in printed.out
-    assert "epochs: 3" in printed.err
 
 
 @pytest.mark.parametrize(

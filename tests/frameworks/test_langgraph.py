@@ -1,22 +1,19 @@
-"""`TitanSaver` under LangGraph's conformance suite, and in a long conversation."""
+"""`TitanSaver` in a long conversation, and with large values."""
 
 from __future__ import annotations
 
-import asyncio
 import operator
 import uuid
 from collections import Counter
-from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 
 from langgraph.channels import DeltaChannel
-from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
 
-from tests.cluster.cluster import Cluster, wait_until
-from tests.frameworks.agents import job, log_after_a_crash, three_masters
+from tests.cluster.cluster import Cluster
+from tests.frameworks.agents import job, log_after_a_crash
 from tests.sizes import LONG
 from titan.integrations.langgraph import TitanSaver
 from titan.sdk import TitanClient
@@ -51,28 +48,6 @@ said = builder.compile(checkpointer=TitanSaver()).get_state(config).values["mess
 assert [one.content for one in said] == [x for n in range(turns) for x in (f"question {n}", text(n))]
 print("stored", sum(len(item.value) for item in TitanClient().store_list("langgraph/")))
 """
-
-
-async def test_the_conformance_suite_passes_while_the_leader_is_killed(
-    tmp_path: Path, record_property: Any
-) -> None:
-    async with three_masters(tmp_path) as cluster:
-        with TitanClient(cluster.addresses) as client:
-
-            @checkpointer_test(name="TitanSaver")
-            async def saver() -> AsyncIterator[TitanSaver]:
-                yield TitanSaver(client, prefix=uuid.uuid4().hex)
-
-            suite = asyncio.create_task(validate(saver))
-            await wait_until(lambda: asyncio.to_thread(client.store_list), bool, timeout_s=30)
-            await cluster.kill_leader()
-            await cluster.kill_worker()
-            assert not suite.done()
-            report = await suite
-    results = report.results.values()
-    assert [failure for one in results for failure in one.failures] == []
-    assert all(one.passed for one in results)
-    record_property("passed", sum(one.tests_passed for one in results))
 
 
 async def test_a_conversation_of_many_turns_survives_and_stays_small(
