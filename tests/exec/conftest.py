@@ -15,11 +15,12 @@ from tests.exec.support import until
 from titan.exec.app import Worker
 from titan.exec.config import WorkerConfig
 from titan.exec.isolation.sandbox import Sandbox
-from titan.exec.python import interpreters
+from titan.exec.python import interpreters, project_recipe
 from titan.exec.python.interpreters import Interpreters
 
 _PYTHONS = (sys.executable, str(Path(sys.executable).resolve()))
 _PROBED: dict[str, Any] = {}  # by program
+_FITS: dict[tuple[Path, str], bool] = {}  # by interpreter and requested version
 
 
 @pytest.fixture
@@ -59,6 +60,14 @@ def _probe_once(monkeypatch: pytest.MonkeyPatch) -> None:
             _PROBED[self.program] = probe_sandbox(self)
         return _PROBED[self.program]
 
+    async def is_own(self: Any, request: str) -> bool:
+        key = (self._folder.scratch / "bin/python3").resolve(), request
+        if self._folder.builder.user is not None or not _FITS.get(key):
+            _FITS[key] = await is_own_python(self, request)
+        return _FITS[key]
+
+    is_own_python = project_recipe._Build._is_own_python
+    monkeypatch.setattr(project_recipe._Build, "_is_own_python", is_own)
     monkeypatch.setattr(interpreters, "_probe", python)
     monkeypatch.setattr(Interpreters, "ask", ask)
     monkeypatch.setattr(Sandbox, "probe", sandbox)

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import io
+import os
+import sys
 import tarfile
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+from tests.cluster import forks
 from tests.exec.fake_master import FakeMaster
 from tests.exec.support import RUN, until
 from titan.exec.app import Worker
@@ -38,6 +41,11 @@ class Running:
         self.task.cancel()
         with suppress(asyncio.CancelledError):
             await self.task
+
+
+def forked(*words: str | Path) -> forks.Process:
+    """`titan` or a script as a process of its own, whose output goes to the test's."""
+    return forks.Process(forks.spawn(words, stdout=sys.stderr, stderr=sys.stderr, env=os.environ))
 
 
 def bundle(master: FakeMaster, **files: str) -> str:

@@ -67,36 +67,19 @@ async def test_a_job_that_ignores_term_is_killed_after_the_grace_period(
 
 
 @every_fence
-async def test_a_job_that_closes_its_streams_ends_with_its_own_code(
+async def test_a_job_that_closes_its_streams_deletes_its_folder_or_kills_itself_ends_as_it_did(
     master: FakeMaster, start: StartWorker, isolation: str
 ) -> None:
     running = await start()
-    line = b"exec 0<&- 1>&- 2>&-; sleep 0.05; exit 6"
-    master.say(order(1, shell=line, isolation=isolation))
-    assert (await result(master, 1)).exit_code == 6
-    await goes_on(master, running)
-
-
-@every_fence
-@pytest.mark.parametrize("signum", [6, 9, 15])
-async def test_a_job_that_ends_by_a_signal_says_which(
-    master: FakeMaster, start: StartWorker, isolation: str, signum: int
-) -> None:
-    running = await start()
-    master.say(order(1, shell=f"kill -{signum} $$".encode(), isolation=isolation))
-    ended = await result(master, 1)
-    assert (ended.exit_code, ended.cause) == (128 + signum, "")
-    await goes_on(master, running)
-
-
-@every_fence
-async def test_a_job_that_deletes_its_folder_harms_only_itself(
-    master: FakeMaster, start: StartWorker, isolation: str
-) -> None:
-    running = await start()
-    line = b'rm -rf "$PWD" "$TMPDIR"/* "$(dirname "$PWD")"/* 2>/dev/null; exit 5'
-    master.say(order(1, shell=line, isolation=isolation))
-    assert (await result(master, 1)).exit_code == 5
+    codes = {
+        b"exec 0<&- 1>&- 2>&-; sleep 0.05; exit 6": 6,
+        b'rm -rf "$PWD" "$TMPDIR"/* "$(dirname "$PWD")"/* 2>/dev/null; exit 5': 5,
+        **{b"kill -%d $$" % signum: 128 + signum for signum in (6, 9, 15)},
+    }
+    for attempt, (line, code) in enumerate(codes.items(), 1):
+        master.say(order(attempt, shell=line, isolation=isolation))
+        ended = await result(master, attempt)
+        assert (ended.exit_code, ended.cause) == (code, ""), line
     await goes_on(master, running)
 
 

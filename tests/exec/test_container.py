@@ -7,7 +7,6 @@ import os
 import shutil
 import signal
 import socket
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -24,7 +23,7 @@ from tests.exec.engines import (
     needs_bubblewrap,
 )
 from tests.exec.fake_master import FakeMaster
-from tests.exec.running import StartWorker, bundle, log_text, result
+from tests.exec.running import StartWorker, bundle, forked, log_text, result
 from tests.exec.support import is_alive, order, until
 from tests.exec.test_sandbox_user import folder  # noqa: F401  a fixture
 from titan.errors import UserError
@@ -75,16 +74,17 @@ async def test_a_job_runs_in_the_image_with_its_files_environment_and_output(
     await until(lambda: not list((running.data / "private" / "told").iterdir()))
 
 
-async def test_an_image_with_a_user_may_write_its_output_and_its_files(
+async def test_a_script_runs_as_the_user_of_its_image_within_its_limits_and_may_write(
     master: FakeMaster, start: StartWorker, config: dict[str, Any]
 ) -> None:
     running = await start(**config)
-    digest = bundle(master, data_txt="given\n")
-    line = b"id -u; echo more >> data.txt && cat data.txt; echo 1 > $TITAN_OUTPUT; touch /tmp/x"
-    master.say(contained(1, shell=line, bundle=digest, image=IMAGE_WITH_USER))
+    line = "id -u; echo more >> data.txt && cat data.txt; echo 1 > $TITAN_OUTPUT; touch /tmp/x"
+    digest = bundle(master, data_txt="given\n", a_sh=f"echo script $1; ulimit -n; {line}")
+    how = {"args": (b"x",), "limits": {"open_files": 77}, "image": IMAGE_WITH_USER}
+    master.say(contained(1, file="a.sh", bundle=digest, **how))
     ended = await result(master, 1)
     assert (ended.exit_code, ended.output) == (0, b"1\n"), log_text(running, 1)
-    assert ended.log == b"1000\ngiven\nmore\n"
+    assert ended.log == b"script x\n77\n1000\ngiven\nmore\n"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="--run-as needs root")
@@ -102,23 +102,15 @@ async def test_an_image_with_a_user_neither_locks_out_nor_admits_other_jobs(
     assert (await result(master, 2)).exit_code == 0
 
 
-async def test_scripts_run_by_the_shell_of_the_image_within_their_limit_of_open_files(
-    master: FakeMaster, start: StartWorker, config: dict[str, Any]
-) -> None:
-    running = await start(**config)
-    digest = bundle(master, a_sh="echo script $1; ulimit -n")
-    master.say(contained(1, file="a.sh", bundle=digest, args=(b"x",), limits={"open_files": 77}))
-    assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
-    assert log_text(running, 1) == "script x\n77\n"
-
-
-async def test_background_processes_are_named_and_get_signals(
-    master: FakeMaster, start: StartWorker, config: dict[str, Any]
+async def test_background_processes_are_named_and_a_term_reaches_the_job(
+    master: FakeMaster, start: StartWorker, config: dict[str, Any], engine: TestEngine
 ) -> None:
     running = await start(**config, kill_grace_ms=20_000)
     master.say(contained(1, shell=b"sleep 600 & exit 3"))
     master.say(
-        contained(2, shell=b"trap 'exit 7' TERM; sleep 600 & echo up; wait", timeout_ms=4000)
+        contained(
+            2, shell=b"trap 'echo caught; exit 7' TERM; sleep 600 & echo up; wait", timeout_ms=4000
+        )
     )
     script = bundle(master, a_sh="sleep 600 &\ngrep SigIgn /proc/self/status")
     master.say(contained(3, shell=b". ./a.sh", bundle=script))
@@ -129,7 +121,9 @@ async def test_background_processes_are_named_and_get_signals(
         assert int(ended.log.split()[1], 16) >> (signal.SIGINT - 1) & 1 == 0
     left, stopped = await result(master, 1), await result(master, 2)
     assert (left.exit_code, left.detail) == (3, "its background processes were killed (sleep)")
-    assert (stopped.exit_code, log_text(running, 2)) == (7, "up\n")
+    assert (stopped.exit_code, stopped.cause) == (7, "timeout")
+    assert log_text(running, 2) == "up\ncaught\n"
+    assert engine.containers() == []
 
 
 async def test_a_container_has_no_network_unless_it_asks(
@@ -142,18 +136,6 @@ async def test_a_container_has_no_network_unless_it_asks(
         assert (await result(master, 1)).exit_code == 1, log_text(running, 1)
         master.say(contained(2, shell=line, network=True))
         assert (await result(master, 2)).exit_code == 0, log_text(running, 2)
-
-
-async def test_a_term_reaches_the_job_and_its_own_exit_code_comes_back(
-    master: FakeMaster, start: StartWorker, config: dict[str, Any], engine: TestEngine
-) -> None:
-    running = await start(**config, kill_grace_ms=20_000)
-    line = b"trap 'echo caught; exit 7' TERM; echo up; while :; do sleep 0.05; done"
-    master.say(contained(1, shell=line, timeout_ms=4000))
-    ended = await result(master, 1)
-    assert (ended.exit_code, ended.cause) == (7, "timeout"), log_text(running, 1)
-    assert log_text(running, 1) == "up\ncaught\n"
-    assert engine.containers() == []
 
 
 async def test_killing_a_job_removes_its_container(
@@ -177,10 +159,7 @@ async def test_a_killed_worker_leaves_no_container(
 ) -> None:
     """Its warden outlives it for a moment and removes them."""
     program = Path(__file__).with_name("worker_process.py")
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, str(program), master.address, str(tmp_path / "data"), engine.command,
-        *OPTIONS, env={**os.environ, "PYTHONPATH": str(program.parents[2])},
-    )  # fmt: skip
+    process = forked(program, master.address, tmp_path / "data", engine.command, *OPTIONS)
     try:
         await until(lambda: master.registers)
         master.say(contained(1, shell=b"trap '' TERM; while :; do sleep 0.05; done"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import itertools
 import socket
 import sys
 import tarfile
@@ -17,7 +18,6 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import is_alive, order, until
 from tests.exec.wheels import make_wheel, offline
-from titan.exec.host.trees import remove_tree
 from titan.exec.warden import procfs
 from titan.project.requirements import check, lines_of
 from titan.wire.messages import KillAttempt
@@ -32,26 +32,6 @@ USES = f"import os, titan_tiny; print(titan_tiny.VALUE, {BASE})"
 def wheels(tmp_path: Path) -> Path:
     folder = tmp_path / "wheels"
     make_wheel(folder, "titan_tiny")
-    return folder
-
-
-@pytest.fixture
-def tiny(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
-    """The fields of a job that needs `titan_tiny`, the same for all tests."""
-    folder = tmp_path_factory.getbasetemp() / "tiny"
-    make_wheel(folder, "titan_tiny")
-    return {"env": offline(folder), "requirements": ("titan_tiny",)}
-
-
-@pytest.fixture
-def kept(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A data directory with nothing but the environments that earlier tests have built in it."""
-    folder = tmp_path_factory.getbasetemp() / "kept"
-    for path in list(folder.glob("*")):
-        if path.is_file():
-            path.unlink()
-        elif path.name != "environments":
-            remove_tree(path)
     return folder
 
 
@@ -79,6 +59,54 @@ async def test_requirements_are_built_once_and_shared_by_all_who_ask(
     await result(master, 5)
     assert log_text(running, 5) == f"42 {root / 'venv'}\n"
 
+    numbers = itertools.count(6)
+
+    async def run(**fields: Any) -> str:
+        attempt = next(numbers)
+        master.say(order(attempt, env=env, requirements=lines, **fields))
+        assert (await result(master, attempt)).exit_code == 0, log_text(running, attempt)
+        return log_text(running, attempt)
+
+    await running.stop()
+    running = await start()
+    assert (await run(), built(running)) == ("", [root]), "it outlives its worker"
+    await commands_find_it_first_in_their_path(run, running)
+    await a_warm_python_of_it_serves_the_next_jobs(run, running, digest)
+    await its_scripts_and_commands_can_import_titan(run, master)
+
+
+async def commands_find_it_first_in_their_path(run: Any, running: Running) -> None:
+    said = await run(
+        shell=b'python -c "import titan_tiny; print(titan_tiny.VALUE)"; echo $VIRTUAL_ENV'
+    )
+    layers = (running.data / "layers").iterdir()  # its own, and a spare
+    assert said.splitlines() in [["42", f"{one}/venv"] for one in layers]
+
+
+async def a_warm_python_of_it_serves_the_next_jobs(run: Any, running: Running, digest: str) -> None:
+    for _ in range(50):
+        assert (await run(file="a.py", bundle=digest)).startswith(f"42 {running.data}")
+        if running.worker._parts.wardens.own.warm_starts:
+            return
+    pytest.fail("no job was warm")
+
+
+async def its_scripts_and_commands_can_import_titan(run: Any, master: FakeMaster) -> None:
+    """As functions can; and nothing else of the worker's, nor anything before it is asked for."""
+    script = """
+import sys
+assert "titan" not in sys.modules and "importlib.machinery" not in sys.modules, sorted(sys.modules)
+from titan.sdk import AsyncClient, current
+print(current().job, AsyncClient.__name__)
+try:
+    import aiohttp
+except ModuleNotFoundError:
+    print("alone")
+"""
+    said = await run(file="a.py", bundle=bundle(master, a_py=script))
+    assert said.endswith(" AsyncClient\nalone\n")
+    await run(shell=b"python -c 'import titan.sdk, yaml'")
+
 
 async def test_requirements_get_what_pip_installs(
     master: FakeMaster, start: StartWorker, wheels: Path, monkeypatch: pytest.MonkeyPatch
@@ -95,73 +123,13 @@ async def test_requirements_get_what_pip_installs(
         dead = f"http://127.0.0.1:{closed.getsockname()[1]}"
         env = {"PIP_INDEX_URL": wheels.as_uri(), "PIP_EXTRA_INDEX_URL": dead}
         env |= {"PIP_FIND_LINKS": str(wheels), "UV_OFFLINE": "nonsense"}
-        master.say(order(1, shell=b"python -m pip freeze", env=env, requirements=("titan_top",)))
+        listing = b"cd $VIRTUAL_ENV/lib/*/site-packages; ls -d *.dist-info"
+        master.say(order(1, shell=listing, env=env, requirements=("titan_top",)))
         ended = await until(
             lambda: master.result(1), timeout_s=100, last=lambda: log_text(running, 1)
         )
     assert ended.exit_code == 0, log_text(running, 1)
-    assert log_text(running, 1).replace("-", "_").endswith("titan_early==1.0a1\ntitan_top==1.0\n")
-
-
-async def test_a_warm_python_of_the_environment_serves_the_next_jobs(
-    master: FakeMaster, start: StartWorker, tiny: dict[str, Any], kept: Path
-) -> None:
-    running = await start(data_dir=kept)
-    digest = bundle(master, a_py=USES)
-    attempt = 0
-    while not running.worker._parts.wardens.own.warm_starts:
-        attempt += 1
-        assert attempt < 50, "no job was warm"
-        master.say(order(attempt, file="a.py", bundle=digest, **tiny))
-        assert (await result(master, attempt)).exit_code == 0, log_text(running, attempt)
-    assert log_text(running, attempt).startswith(f"42 {running.data}")
-
-
-async def test_commands_find_the_environment_first_in_their_path(
-    master: FakeMaster, start: StartWorker, tiny: dict[str, Any], kept: Path
-) -> None:
-    running = await start(data_dir=kept)
-    line = b'python -c "import titan_tiny; print(titan_tiny.VALUE)"; echo $VIRTUAL_ENV'
-    master.say(order(1, shell=line, **tiny))
-    assert (await result(master, 1)).exit_code == 0
-    layers = (running.data / "layers").iterdir()  # its own, and a spare
-    assert log_text(running, 1).splitlines()[-2:] in [["42", f"{one}/venv"] for one in layers]
-
-
-async def test_scripts_and_commands_of_an_environment_can_import_titan(
-    master: FakeMaster, start: StartWorker, tiny: dict[str, Any], kept: Path
-) -> None:
-    """As functions can; and nothing else of the worker's, nor anything before it is asked for."""
-    running = await start(data_dir=kept)
-    script = """
-import sys
-assert "titan" not in sys.modules and "importlib.machinery" not in sys.modules, sorted(sys.modules)
-from titan.sdk import AsyncClient, current
-print(current().job, AsyncClient.__name__)
-try:
-    import aiohttp
-except ModuleNotFoundError:
-    print("alone")
-"""
-    digest = bundle(master, a_py=script)
-    master.say(order(1, file="a.py", bundle=digest, **tiny))
-    assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
-    assert log_text(running, 1).endswith(" AsyncClient\nalone\n")
-    master.say(order(2, shell=b"python -c 'import titan.sdk, yaml'", **tiny))
-    assert (await result(master, 2)).exit_code == 0, log_text(running, 2)
-
-
-@needs_bubblewrap
-async def test_an_environment_is_at_hand_in_a_sandbox(
-    master: FakeMaster, start: StartWorker, wheels: Path
-) -> None:
-    running = await start()
-    digest = bundle(master, a_py=USES)
-    env = offline(wheels)
-    fields = {"bundle": digest, "env": env, "requirements": ("titan_tiny",)}
-    master.say(order(1, file="a.py", isolation="sandbox", **fields))
-    assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
-    assert "\n42 " in log_text(running, 1)
+    assert log_text(running, 1).endswith("titan_early-1.0a1.dist-info\ntitan_top-1.0.dist-info\n")
 
 
 async def test_a_failed_build_fails_the_attempt_before_it_starts_with_the_reason(
@@ -235,21 +203,6 @@ async def test_the_least_recently_used_environments_go(
     assert len(built(running)) == 1
     assert first[0] not in built(running)
     await until(lambda: len(list((running.data / "environments").iterdir())) == 1)
-
-
-async def test_environments_outlive_their_worker(
-    master: FakeMaster, start: StartWorker, tiny: dict[str, Any], kept: Path
-) -> None:
-    running = await start(data_dir=kept)
-    master.say(order(1, **tiny))
-    await result(master, 1)
-    before = built(running)
-    await running.stop()
-    again = await start(data_dir=kept)
-    master.say(order(2, **tiny))
-    assert (await result(master, 2)).exit_code == 0
-    assert built(again) == before
-    assert log_text(again, 2) == ""
 
 
 async def test_a_job_may_name_an_interpreter_or_an_environment_of_the_worker(

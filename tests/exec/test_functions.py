@@ -222,7 +222,9 @@ def do(master: FakeMaster, digest: str) -> Caller:
     return Caller(master, digest)
 
 
-async def test_calls_share_a_process_and_its_globals(start: StartWorker, do: Caller) -> None:
+async def test_calls_share_a_process_and_its_globals_until_one_leaves_a_thread(
+    start: StartWorker, do: Caller
+) -> None:
     await start(slots=1)
     assert await do.value("add", 1, 2) == 3
     assert await do.value("add", 5) == 6
@@ -230,6 +232,12 @@ async def test_calls_share_a_process_and_its_globals(start: StartWorker, do: Cal
     assert await do.value("count") == (first[0], 2)
     assert await do.value("Tools.double", 4) == 8
     assert await do.value("flags", {1, 2}) == {1, 2}
+    pid = first[0]
+    assert await do.value("fork") == pid
+    assert await do.value("count") == (pid, 3), "a fork that returns answers for nothing"
+    assert await do.value("pooled") == await do.value("pooled") == pid
+    assert await do.value("leave_behind") == pid
+    assert await do.value("pooled") != pid
 
 
 async def test_calls_use_as_many_processes_as_there_are_slots(
@@ -242,15 +250,6 @@ async def test_calls_use_as_many_processes_as_there_are_slots(
     await until(lambda: all(flag.exists() and flag.read_text() for flag in flags))
     assert len({flag.read_text() for flag in flags}) == 2
     assert not (tmp_path / "flag2").exists()
-
-
-async def test_what_a_call_leaves_running_acts_for_no_other_call(
-    start: StartWorker, do: Caller
-) -> None:
-    await start(slots=1)
-    first = await do.value("pooled")
-    assert await do.value("pooled") == await do.value("leave_behind") == first
-    assert await do.value("pooled") != first
 
 
 async def test_a_crash_fails_no_other_call(start: StartWorker, do: Caller, tmp_path: Path) -> None:
@@ -274,13 +273,6 @@ async def test_a_process_that_breaks_its_link_is_ended(
     assert ended.exit_code == 128 + signal.SIGKILL
     assert "in the middle of the call" in ended.detail
     assert await do.value("add", 1, 1) == 2
-
-
-async def test_a_fork_that_returns_answers_for_nothing(start: StartWorker, do: Caller) -> None:
-    await start(slots=1)
-    pid = (await do.value("count"))[0]
-    assert await do.value("fork") == pid
-    assert await do.value("count") == (pid, 2)
 
 
 async def test_a_time_out_ends_the_process_with_its_children(

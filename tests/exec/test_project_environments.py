@@ -75,7 +75,7 @@ class Project:
 
     async def lock(self):
         """In a thread: the worker shares this event loop, and would miss its heartbeats."""
-        command = [uv_program(), "lock", "-q"]
+        command = [uv_program(), "lock", "-q", "--python", sys.executable]
         await asyncio.to_thread(subprocess.run, command, cwd=self.folder, check=True)
 
     def send(self, command="", inputs=None, **fields):
@@ -116,6 +116,7 @@ def files(tmp_path, tmp_path_factory, master, monkeypatch):
     monkeypatch.setenv("PIP_CONFIG_FILE", os.devnull)
     monkeypatch.setenv("UV_CACHE_DIR", str(tmp_path_factory.getbasetemp() / "uv"))
     monkeypatch.setenv("UV_OFFLINE", "1")
+    monkeypatch.setenv("UV_CONCURRENT_INSTALLS", "1")  # each starts a Python to compile bytecode
     monkeypatch.setenv("UV_PYTHON_DOWNLOADS", "never")
     made = Project(tmp_path / "project", master)
     make_wheel(made.folder / "wheels", "tiny")
@@ -144,7 +145,7 @@ async def test_dependencies_are_cached_and_each_attempt_imports_its_own_code(pro
     await until(lambda: len(list((project.worker.data / "layers").iterdir())) == 2)  # and a spare
 
 
-async def test_the_job_after_one_that_installs_finds_a_layer_ready(project):
+async def the_job_after_one_that_installs_finds_a_layer_ready(project):
     spoils = 'touch "$(echo "$VIRTUAL_ENV"/lib/*/site-packages)/added.py"; echo "$VIRTUAL_ENV"'
     first = Path((await project.run(spoils, environment=AUTO)).splitlines()[-1])
     layers = project.worker.data / "layers"
@@ -170,7 +171,12 @@ async def test_a_stale_lock_file_is_updated_or_with_uv_locked_fails_once(project
     assert "`uv lock`" not in await project.run("! python -c 'import other'", **frozen)
 
 
-async def test_a_missing_python_or_extra_is_named(project):
+async def test_extras_and_groups_get_environments_of_their_own_and_missing_ones_are_named(project):
+    project.write({"pyproject.toml": f'{PYPROJECT}[dependency-groups]\nlint = ["other"]\n'})
+    await the_job_after_one_that_installs_finds_a_layer_ready(project)
+    command = "python -c 'import other'"
+    assert b"ModuleNotFoundError" in (await project.fail(command, environment=AUTO)).log
+    await project.run(command, environment=EnvironmentSpec(groups=("lint",)))
     project.write({".python-version": "3.99\n"})
     ended = await project.fail(environment=AUTO)
     assert ended.cause == "start_failed"
@@ -181,28 +187,13 @@ async def test_a_missing_python_or_extra_is_named(project):
     await project.run("python -c 'import other'", environment=EnvironmentSpec(extras=("more",)))
 
 
-async def test_a_dependency_group_gets_an_environment_of_its_own(project):
-    project.write({"pyproject.toml": f'{PYPROJECT}[dependency-groups]\nlint = ["other"]\n'})
-    command = "python -c 'import other'"
-    assert b"ModuleNotFoundError" in (await project.fail(command, environment=AUTO)).log
-    await project.run(command, environment=EnvironmentSpec(groups=("lint",)))
-
-
-async def test_an_edit_of_an_included_requirements_file_rebuilds(project):
-    project.write({"dev.txt": "-e .\n-r more/a.txt\n", "more/a.txt": "\ufeff# none\r\n"})
-    wanted, command = EnvironmentSpec(source="dev.txt"), "shop && python -c 'import other'"
+async def test_an_edit_of_an_included_requirements_file_or_of_the_settings_of_uv_rebuilds(project):
+    make_wheel(project.folder / "wheels", "other", version="2.0", code="VALUE = 2\n")
+    project.write({"dev.txt": "-r more/a.txt\n", "more/a.txt": "\ufeff-e .\r\n"})
+    wanted = EnvironmentSpec(source="dev.txt")
+    command = "shop; python -c 'import other; print(other.VALUE)'"
     assert b"one 42" in (await project.fail(command, environment=wanted)).log
     project.write({"more/a.txt": "other\n"})
-    await project.run(command, environment=wanted)
-
-
-async def test_an_edit_of_the_settings_of_uv_rebuilds_from_a_requirements_file(project):
-    make_wheel(project.folder / "wheels", "other", version="2.0", code="VALUE = 2\n")
-    project.write({"dev.txt": "other\n"})
-    wanted, command = (
-        EnvironmentSpec(source="dev.txt"),
-        "python -c 'import other as o; print(o.VALUE)'",
-    )
     assert (await project.run(command, environment=wanted)).endswith("\n2\n")
     project.write({"pyproject.toml": f'{PYPROJECT}constraint-dependencies = ["other<2"]\n'})
     assert (await project.run(command, environment=wanted)).endswith("\n42\n")
@@ -334,14 +325,6 @@ async def test_a_member_that_only_an_added_package_needs_comes_from_the_workspac
     command = "python -c 'import other; print(other.VALUE)'"
     log = await project.run(command, environment=AUTO, requirements=("plugin",))
     assert log.endswith("\nmine\n")
-
-
-@needs_bubblewrap
-async def test_a_sandboxed_job_names_the_lock_of_pdm_that_it_does_without(project):
-    project.write({"pdm.lock": ""})
-    how = {"isolation": "sandbox", "env": {"PIP_FIND_LINKS": str(project.folder / "wheels")}}
-    log = await project.run("python -c 'import tiny'", environment=AUTO, **how)
-    assert "not used: pdm.lock" in log
 
 
 @needs_bubblewrap
@@ -523,11 +506,13 @@ async def test_a_sandboxed_job_runs_no_code_of_its_project_on_the_worker(project
     pyproject = PYPROJECT.replace('requires = ["uv_build"]\nbuild-backend = "uv_build"', backend)
     project.write({"pyproject.toml": pyproject, "backend.py": f"open({str(marker)!r}, 'w')"})
     how = {"isolation": "sandbox", "env": {"PIP_FIND_LINKS": str(project.folder / "wheels")}}
+    project.write({"pdm.lock": ""})
     setup = SetupSpec(run=f"touch {marker} 2>/dev/null || true; pwd > made")
     command = "cat made; python -c 'import shop; shop.main()'"
     for _ in range(2):
         log = await project.run(command, environment=AUTO, setup=setup, **how)
         assert log.endswith("/job/cwd\none 42 /job/cwd/src/shop/__init__.py\n")
+        assert "not used: pdm.lock" in log
     project.write({"r.txt": "-e .\n"})
     ended = await project.fail(environment=EnvironmentSpec(source="r.txt"), **how)
     assert "only install wheels" in ended.detail

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.exec.engines import needs_bubblewrap
 from tests.exec.fake_master import read_log
-from tests.exec.running import bundle, log_text, result
+from tests.exec.running import bundle, forked, log_text, result
 from tests.exec.support import RUN, is_alive, order, until
 from tests.exec.test_functions import call
 from titan.calls.values import decode_result
@@ -201,7 +199,7 @@ async def test_with_keep_jobs_a_job_survives_sigterm_and_sigkill(master, start, 
     for signum, code in ((signal.SIGTERM, 0), (signal.SIGKILL, -9)):
         master.registers.clear()
         words = ("worker", "--keep-jobs", "--masters", master.address, "--data", first.data)
-        process = await asyncio.create_subprocess_exec(sys.executable, "-m", "titan", *words)
+        process = forked(*words)
         await until(lambda: master.registers, timeout_s=60)
         process.send_signal(signum)
         assert await process.wait() == code

@@ -5,36 +5,27 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 import pytest
 
+from tests.cluster.forks import Process
 from tests.exec.fake_master import FakeMaster
+from tests.exec.running import forked
 from tests.exec.support import RUN, is_alive, order, until
 from titan.exec.warden import procfs
 
-StartProcess = Callable[[], Awaitable[asyncio.subprocess.Process]]
-
-
-@pytest.fixture
-async def master() -> AsyncIterator[FakeMaster]:
-    fake = FakeMaster()
-    await fake.open()
-    yield fake
-    await fake.close()
+StartProcess = Callable[[], Awaitable[Process]]
 
 
 @pytest.fixture
 async def start(tmp_path: Path, master: FakeMaster) -> AsyncIterator[StartProcess]:
-    processes: list[asyncio.subprocess.Process] = []
+    processes: list[Process] = []
 
-    async def start_process() -> asyncio.subprocess.Process:
+    async def start_process() -> Process:
         before = len(master.registers)
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, str(SCRIPT), master.address, str(tmp_path / "data")
-        )
+        process = forked(SCRIPT, master.address, tmp_path / "data")
         processes.append(process)
         await until(lambda: len(master.registers) > before)
         return process
