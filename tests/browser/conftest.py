@@ -27,10 +27,11 @@ if TYPE_CHECKING:
 WAIT_MS = 60_000  # Chromium renders in software, which is slow on a busy machine
 FRUGAL = (
     "--disable-site-isolation-trials",
-    "--renderer-process-limit=1",
-    "--js-flags=--no-flush-bytecode --single-threaded-gc --min-semi-space-size=32",
+    "--single-process",
+    # Optimized code goes with its page, before it has paid for its compilation.
+    "--js-flags=--no-flush-bytecode --single-threaded-gc --min-semi-space-size=32"
+    " --no-maglev --max-optimized-bytecode-size=0",
     "--force-gpu-mem-available-mb=0",  # pages are laid out and hit-tested, but get no pixels
-    "--disable-frame-rate-limit",  # no 60 Hz clock that ticks while a frame waits for the CPU
 )
 
 
