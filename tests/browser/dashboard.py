@@ -87,3 +87,11 @@ async def change(cluster: Cluster, method: str, path: str, body: Any = None) -> 
         found = await answer.json()
         assert answer.status == 200, found
         return found
+
+
+async def foreign(page: Page) -> list[str]:
+    """Elements that no page of ours makes; beside a mark, the editor has an empty image of its own."""
+    found: list[str] = await page.locator(
+        "#main img:not(.cm-widgetBuffer), #main script"
+    ).evaluate_all("found => found.map((each) => each.outerHTML)")
+    return found

@@ -203,9 +203,9 @@ async def test_an_old_run_is_found_by_filter_scrolling_and_ctrl_k(
     job, labels = {"id": "settle", "command": "true"}, {"team": "data & 10%25", "env": "prod"}
     old = await save_and_run(cluster, "invoices", job, labels=labels)
     await cluster.client.submit_dag("draft", [TitanJob("a", command="true")], "old-book")
-    await fill(cluster, runs=200)  # the table holds 160 at a time
+    await fill(cluster, runs=170)  # the table holds 160 at a time
     await visit(page, cluster, "/runs")
-    await shown(page, ".run-count", "202 runs")
+    await shown(page, ".run-count", "172 runs")
     await page.locator(".run-table").press("End")
     await shown(page, ".run-table", "invoices")
     assert await page.locator(".run-table tr").count() < 50

@@ -9,13 +9,17 @@ import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
+import aiohttp
 import pytest
 
 from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
 from titan.cli.local import quiet_ports
 from titan.sdk import AsyncClient
 from titan.security import certificates
+
+# ruff: noqa: F811 - fixtures
 
 pytestmark = [
     pytest.mark.cluster,
@@ -126,14 +130,15 @@ async def proxy(folder: Path, *words: str, port: int) -> AsyncIterator[None]:
         await process.wait()
 
 
-@pytest.mark.parametrize(("kind", "below"), [(nginx, ""), (caddy, "/titan")])
-async def test_people_sign_in_and_see_changes_through_a_proxy(
-    kind: object,
+@asynccontextmanager
+async def behind(
+    kind: Any,
     below: str,
-    machines: Machines,  # noqa: F811
+    *,
+    machines: Machines,
     monkeypatch: pytest.MonkeyPatch,
-    tab,
-) -> None:
+) -> AsyncIterator[tuple[str, AsyncClient]]:
+    """The public URL of a master that knows eve, and an admin's client."""
     if shutil.which(kind.__name__) is None:
         pytest.skip(f"there is no {kind.__name__}: apt-get install {kind.__name__}")
     ((port, http), (outside, _)) = quiet_ports(2)
@@ -149,9 +154,45 @@ async def test_people_sign_in_and_see_changes_through_a_proxy(
     async with (
         AsyncClient(address) as client,
         kind(machines.folder, port=outside, master=f"127.0.0.1:{http}"),
-        tab as page,  # closed first: a proxy waits for open streams
     ):
         await client.set_user("eve", role="submitter", password="correct horse")
+        yield url, client
+
+
+async def test_nginx_passes_on_pages_sessions_writes_and_streams(
+    machines: Machines,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with (
+        behind(nginx, "", machines=machines, monkeypatch=monkeypatch) as (url, _),
+        aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(ssl=False),
+            headers={"Origin": url, "X-Titan-Request": "1"},
+            raise_for_status=True,
+        ) as browser,
+    ):
+        page = await (await browser.get(f"{url}/keys")).text()
+        script = re.search(r"assets/index-[^\"]+\.js", page)
+        assert script, page
+        assert await (await browser.get(f"{url}/{script[0]}")).read()
+        login = {"name": "eve", "password": "correct horse"}
+        await (await browser.post(f"{url}/api/v1/session", json=login)).read()
+        assert (await (await browser.get(f"{url}/api/v1/session")).json())["name"] == "eve"
+        async with browser.get(f"{url}/api/v1/stream?keys=mine") as stream, asyncio.timeout(30):
+            await stream.content.readline()  # a proxy that buffers would hold it back
+            await (await browser.put(f"{url}/api/v1/store/mine", json={"value": "seen"})).read()
+            await stream.content.readuntil(b'"seen"')
+
+
+async def test_people_sign_in_and_see_changes_below_a_path_of_caddy(
+    machines: Machines,
+    monkeypatch: pytest.MonkeyPatch,
+    tab,
+) -> None:
+    async with (
+        behind(caddy, "/titan", machines=machines, monkeypatch=monkeypatch) as (url, client),
+        tab as page,  # closed first: a proxy waits for open streams
+    ):
         asked: list[str] = []
         page.on("request", lambda request: asked.append(request.url))
         await page.goto(f"{url}/keys")

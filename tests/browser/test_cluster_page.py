@@ -34,7 +34,6 @@ async def test_every_master_serves_the_dashboard_and_takes_over_its_pages(
 ) -> None:
     await what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_the_page(cluster, page)
     await the_masters_fit_a_phone(page)
-    await two_tabs_do_not_overwrite_each_others_draft(cluster, page)
     await a_page_goes_on_at_another_master_without_a_reload(cluster, page)
 
 
@@ -51,13 +50,8 @@ async def what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_the_p
 
     leader = await cluster.leader()
     follower = next(member for member in cluster.masters if member is not leader)
-    for member in (leader, follower):  # a follower asks the leader, and passes the orders on
-        await page.goto(f"http://{member.http}/cluster")
-        queue = await shown(page, ".queues li", "no worker offers GPU")
-        assert await queue.locator(".number").inner_text() == "3"
-        await shown(page, ".depths li", "1 held")
-        await shown(page, ".worker-card", "just now")
-        await shown(page, ".worker-card dd", "CPU")
+    await page.goto(f"http://{follower.http}/cluster")  # it asks the leader, and passes orders on
+    await what_waits_is_shown(page)
     await shown(page, ".recent li", run)
 
     await (
@@ -92,6 +86,14 @@ async def what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_the_p
     assert await page.get_by_role("button", name="worker-2").count() == 0
 
 
+async def what_waits_is_shown(page: Page) -> None:
+    queue = await shown(page, ".queues li", "no worker offers GPU")
+    assert await queue.locator(".number").inner_text() == "3"
+    await shown(page, ".depths li", "1 held")
+    await shown(page, ".worker-card", "just now")
+    await shown(page, ".worker-card dd", "CPU")
+
+
 async def the_masters_fit_a_phone(page: Page) -> None:
     await page.set_viewport_size(PHONE)
     await shown(page, ".status", "3 of 3 masters up")
@@ -99,40 +101,22 @@ async def the_masters_fit_a_phone(page: Page) -> None:
     await page.set_viewport_size(DESKTOP)
 
 
-async def two_tabs_do_not_overwrite_each_others_draft(cluster: Cluster, page: Page) -> None:
-    url = f"{base(cluster)}/dags/new?draft=shared"
-    await page.goto(url)
-    await page.get_by_role("button", name="Start empty").click()
-    await page.get_by_role("button", name="Task").click()
-    await shown(page, "[role=status]", "draft saved")
-    other = await page.context.new_page()
-    await other.goto(f"{base(cluster, 1)}/dags/new?draft=shared")
-    await other.locator(".react-flow__node[data-id=task]").wait_for()
-    await other.get_by_role("button", name="Task").click()
-    await shown(other, "[role=status]", "draft saved")
-    await page.get_by_role("button", name="Task").click()
-    await page.get_by_role("button", name="Task").click()
-    await shown(page, "[role=alert]", "changed in another tab")
-    await page.get_by_role("button", name="Use theirs").click()
-    await page.locator(".react-flow__node[data-id=task-3]").wait_for(state="detached")
-    await page.locator(".react-flow__node[data-id=task-2]").wait_for()
-    await other.close()
-
-
 async def a_page_goes_on_at_another_master_without_a_reload(cluster: Cluster, page: Page) -> None:
     killed = cluster.data / "killed"
     command = (
         f"seq -f 'line %g' 10; until test -e {killed}; do sleep 0.1; done; "
-        "for n in $(seq 11 60); do echo line $n; sleep 0.1; done"
+        "for n in $(seq 11 5 60); do seq -f 'line %g' $n $((n + 4)); sleep 0.5; done"
     )
     jobs: list[dict[str, Any]] = [{"id": "talks", "command": command}]
-    jobs += [{"id": f"j{n}", "command": "sleep 0.2", "depends_on": ["talks"]} for n in range(5)]
-    run = await deploy(cluster, write_pipeline(cluster.data / "live.yaml", jobs))
+    jobs += [{"id": f"j{n}", "command": "true", "depends_on": ["talks"]} for n in range(2)]
     leader = await cluster.leader()
     at = next(n for n, member in enumerate(cluster.masters) if member is leader)
     typed = base(cluster, at).replace("127.0.0.1", "localhost")  # as people type it
     await prepare_for_failover(page)
-    await page.goto(f"{typed}/runs/{run}")
+    await page.goto(f"{typed}/cluster")
+    await what_waits_is_shown(page)
+    run = await deploy(cluster, write_pipeline(cluster.data / "live.yaml", jobs))
+    await page.evaluate("run => history.pushState(null, '', `/runs/${run}`)", run)
     await page.locator(".react-flow__node[data-id=talks]").click()
     await page.evaluate("window.sameDocument = true")
     await shown(page, ".log .line", "line 10")

@@ -54,7 +54,7 @@ async def test_a_failure_is_read_shared_compared_noted_and_run_again(
 ) -> None:
     await page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     good = await nightly(cluster, "true", day="mon")
-    await lines_keep_their_times(cluster, page, good)
+    first = await a_live_run_has_times_and_keeps_its_edits(cluster, page, good)
     (cluster.data / "tue").touch()
     run = await nightly(cluster, FAILS, day="tue")
     await visit(page, cluster, f"/runs/{run}")
@@ -74,6 +74,8 @@ async def test_a_failure_is_read_shared_compared_noted_and_run_again(
     await page.goto(link)
     await sees_line(page, "row 1800")
     assert await page.get_by_label("Attempt", exact=True).input_value() == "1"
+    await visit(page, cluster, f"/runs/{good}?job=extract")  # since the load, told by the masters
+    assert first == await time_of(page, "table read") < await time_of(page, "done")
     await visit(page, cluster, f"/runs/{run}?view=gantt&job=load&tab=attempts")
     await button(page, "Attempt 2").wait_for()
     assert await findings(page) == []
@@ -92,8 +94,10 @@ async def the_gantt_view_follows_the_theme(cluster: Cluster, page: Page) -> None
     await cluster.wait_until(painted, lambda now: now != light, timeout_s=20)
 
 
-async def lines_keep_their_times(cluster: Cluster, page: Page, run: str) -> None:
-    """Told by the worker while the job runs, and by the masters after its end."""
+async def a_live_run_has_times_and_keeps_its_edits(
+    cluster: Cluster, page: Page, run: str
+) -> datetime:
+    """Returns the time of the first line, as the worker tells it."""
     await visit(page, cluster, f"/runs/{run}?job=extract")
     first = await time_of(page, "table read")
     await button(page, "Edit graph").click()
@@ -105,8 +109,7 @@ async def lines_keep_their_times(cluster: Cluster, page: Page, run: str) -> None
     await button(page.get_by_role("dialog"), "Discard").click()
     (cluster.data / "mon").touch()
     await shown(page, ".run-head .badge", "completed")
-    await page.reload()
-    assert first == await time_of(page, "table read") < await time_of(page, "done")
+    return first
 
 
 async def notes_come_and_go(cluster: Cluster, page: Page, run: str) -> None:
@@ -119,7 +122,6 @@ async def notes_come_and_go(cluster: Cluster, page: Page, run: str) -> None:
     )
     assert [one["text"] for one in json.loads(out)] == [HOSTILE, "known fault"], err
     await shown(page, ".notes", "known fault")
-    assert await findings(page) == []
     await button(page, "Delete note 1").click()
     await button(page, "Delete").click()
     await button(page, "Delete note 1").wait_for(state="detached")
@@ -155,6 +157,7 @@ async def words_are_found(page: Page) -> None:
     for text in ("table read", "ERROR no such table", "Table gone"):
         await page.keyboard.press("Enter")
         await sees_line(page, text)
+    await shown(page, ".notes", "known fault")
     assert await findings(page) == []
 
 
@@ -185,6 +188,7 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     edge = await page.locator(".react-flow__edge[data-id='fetch>check']").element_handle()
     await draw(page, "report", "fetch")
     await shown(page, ".refusal", "would create a cycle: fetch → check → report → fetch")
+    assert await page.locator(".react-flow__edge[data-id='report>fetch']").count() == 0
     await draw(page, "check", "count")
     await shown(page, ".cm-content", "check]")
     await page.keyboard.press("Control+a")
@@ -195,6 +199,8 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     # Edges are drawn anew when the canvas has forgotten its handles; a drag that begins then is lost.
     assert await edge.evaluate("edge => edge.isConnected")
     assert await findings(page) == []
+
+    await a_job_is_duplicated_and_a_typo_keeps_it_from_running(page)
 
     text = "name: p\nparameters: {day: {required: true}}\njobs:\n  - id: a\n    command: echo ${{ "
     await page.get_by_role("textbox", name="YAML").fill(text)
@@ -210,3 +216,20 @@ async def test_the_example_runs_and_is_changed_without_the_canvas_moving(
     await button(page, "Rerun this job…").click()
     await button(page.get_by_role("dialog"), "Rerun").click()
     await page.get_by_role("option", name="attempt 2: exit 0").wait_for(state="attached")
+    await page.get_by_role("button", name="Run again").click()
+    await page.locator(".react-flow__node[data-id=a].selected").wait_for(state="detached")
+    await shown(page, ".run-head .badge", "completed")
+    assert [run.name for run in await cluster.client.list_runs(2)] == ["p", "p"]
+
+
+async def a_job_is_duplicated_and_a_typo_keeps_it_from_running(page: Page) -> None:
+    for name, state in (("Duplicate", "visible"), ("Undo", "detached"), ("Redo", "visible")):
+        await page.get_by_role("button", name=name).click()
+        await page.locator(".react-flow__node[data-id=task-2]").wait_for(state=state)
+    await page.get_by_role("textbox", name="YAML").fill("jobs:\n")
+    await page.keyboard.insert_text("  - id: typed")
+    await page.keyboard.press("Enter")  # indents the field
+    await page.keyboard.insert_text("comand: x")
+    await shown(page, ".flaws", "unknown field")
+    assert await button(page, "Run").is_disabled()
+    await page.locator(".react-flow__node[data-id=typed]").wait_for()

@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 
 from tests.browser.axe import findings
-from tests.browser.dashboard import base, change, shown, visit
-from tests.browser.phone import OVERFLOW, PHONE, faults_of
+from tests.browser.dashboard import HOSTILE, base, change, foreign, shown, visit
+from tests.browser.phone import DESKTOP, OVERFLOW, PHONE, faults_of
 from tests.cluster.cluster import Cluster, titan
 from tests.cluster.pipelines import deploy, write_pipeline
 from tests.cluster.receiver import receiving
@@ -122,11 +122,6 @@ async def _the_audit_tells(cluster: Cluster, page: Page) -> None:
     assert [one["action"] for one in json.loads(out)] == mine
 
 
-async def test_dead_letters_are_replayed_and_paged(cluster: Cluster, page: Page) -> None:
-    await dead_letters_are_found_read_and_replayed(cluster, page)
-    await older_dead_letters_come_by_cursor(cluster, page)
-
-
 async def dead_letters_are_found_read_and_replayed(cluster: Cluster, page: Page) -> None:
     flag = cluster.data / "mended"
     fail = f"test -e {flag} && exit 0; echo '<b>no price</b>' >&2; exit 3"
@@ -169,25 +164,30 @@ async def dead_letters_are_found_read_and_replayed(cluster: Cluster, page: Page)
 
 async def older_dead_letters_come_by_cursor(cluster: Cluster, page: Page) -> None:
     jobs = [
-        {"id": f"j{n}", "command": "exit 3", "retries": 1, "retry_backoff_ms": 0} for n in range(60)
+        {"id": f"j{n}", "command": "exit 3", "retries": 1, "retry_backoff_ms": 0} for n in range(51)
     ]
     await deploy(cluster, write_pipeline(cluster.data / "many.yaml", jobs))
     await visit(page, cluster, "/dead")
-    await shown(page, "#main", "60 jobs")
+    await shown(page, "#main", "51 jobs")
     assert await page.locator("td.pick").count() == 50
     await page.get_by_role("button", name="Older").click()
-    await page.locator("td.pick").nth(59).wait_for()
+    await page.locator("td.pick").nth(50).wait_for()
     await page.get_by_role("button", name="Older").wait_for(state="detached")
     names = await page.locator("td[data-label=job]").all_inner_texts()
     assert sorted(names) == sorted(job["id"] for job in jobs)
 
 
-async def test_pauses_teams_channels_triggers_and_secrets(cluster: Cluster, page: Page) -> None:
+async def test_pauses_teams_channels_triggers_secrets_and_dead_letters(
+    cluster: Cluster, page: Page
+) -> None:
     await a_secret_is_set_replaced_and_removed_and_never_shown(cluster, page)
     await a_run_is_paused_with_a_reason_and_resumed(cluster, page)
     await a_team_is_set_and_whoever_waits_for_a_key_is_shown(cluster, page)
     await a_channel_is_tried_and_says_what_came_back(cluster, page)
     await a_trigger_shows_its_events_and_what_another_one_would_start(cluster, page)
+    await page.set_viewport_size(DESKTOP)
+    await dead_letters_are_found_read_and_replayed(cluster, page)
+    await older_dead_letters_come_by_cursor(cluster, page)
 
 
 async def a_secret_is_set_replaced_and_removed_and_never_shown(
@@ -310,7 +310,9 @@ async def a_trigger_shows_its_events_and_what_another_one_would_start(
     await shown(page, "#main", "No triggers")
 
 
-async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Page) -> None:
+async def test_every_page_fits_a_phone_passes_axe_and_shows_no_html(
+    cluster: Cluster, page: Page
+) -> None:
     await save_pipeline(cluster, "a-pipeline-with-a-rather-long-name-of-its-own")
     timing = {"cron": "*/10 * * * *", "pipeline": "a-pipeline-with-a-rather-long-name-of-its-own"}
     await change(cluster, "PUT", "/api/v1/schedules/s", timing)
@@ -326,6 +328,12 @@ async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Pa
     await cluster.client.set_secret("S" * 100, "hidden", pipelines=["x-night"] * 9)
     path = write_pipeline(cluster.data / "wide.yaml", jobs, name=long)
     run = await deploy(cluster, path)
+    said = ["Traceback:", "  at one", "", HOSTILE]
+    printing = ["printf", "%s\\n%s\\n%s\\n\\033[31m%s\\033[0m\\n", *said]
+    job = {"id": "a", "command": printing, "env": {"X": HOSTILE}}
+    hostile = await deploy(cluster, write_pipeline(cluster.data / "h.yaml", [job], name=HOSTILE))
+    await cluster.client.store_put(HOSTILE, HOSTILE)
+    await cluster.wait_over(hostile, timeout_s=20)
     await page.set_viewport_size(PHONE)
     places = {
         "/": long, "/runs": long, f"/runs/{run}": "ask", f"/runs/{run}?job={long}": "output",
@@ -341,9 +349,12 @@ async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Pa
     for place, text in places.items():
         await visit(page, cluster, place)
         await shown(page, "#main", text)
-        found = await faults_of(
+        if place in ("/", "/runs", "/pipelines", "/keys", "/events"):
+            await shown(page, "#main", hostile if place == "/events" else "onerror=alert(1)")
+        found = await foreign(page) + await faults_of(
             page,
-            with_axe=not place.startswith(("/runs/", "/dags/")),  # these have tests of their own
+            # Runs and the editor have tests of their own, and both forms of a schedule are one.
+            with_axe=not place.startswith(("/runs/", "/dags/", "/schedules/new")),
             primaries_max=sys.maxsize if place == "/" else 1,  # Home has one for each gate
         )
         faults += [f"{place}: {each}" for each in found]
@@ -359,6 +370,28 @@ async def test_every_page_fits_a_phone_and_passes_axe(cluster: Cluster, page: Pa
     await page.get_by_role("link", name="Schedules").click()
     await page.get_by_role("heading", name="Schedules").wait_for()
     assert await menu.get_attribute("aria-expanded") == "false"
+    await page.set_viewport_size(DESKTOP)
+    await a_hostile_run_is_text(cluster, page, hostile, said)
+
+
+async def a_hostile_run_is_text(cluster: Cluster, page: Page, run: str, said: list[str]) -> None:
+    await visit(page, cluster, f"/runs/{run}?job=a")
+    await shown(page, ".run-head", "onerror=alert(1)")
+    await shown(page, ".log .ansi-red", HOSTILE)
+    copied = await page.evaluate(
+        "getSelection().selectAllChildren(document.querySelector('.log .lines')),"
+        "getSelection().toString()"
+    )
+    assert copied.strip().splitlines() == said, "copied lines are lines"
+    await page.get_by_role("tab", name="declaration").click()
+    await shown(page, ".declaration", HOSTILE)
+    assert not await foreign(page)
+    await visit(page, cluster, f"/dags/new?run={run}")
+    await shown(page, "#main", "onerror=alert(1)")
+    assert not await foreign(page)
+    await page.get_by_role("tab", name="Python").click()
+    await shown(page, ".cm-content", "onerror")
+    assert not await foreign(page)
 
 
 async def press_until(page: Page, key: str, role_name: str) -> None:
@@ -426,8 +459,7 @@ async def test_the_main_pages_are_reached_and_used_by_keyboard(
     await shown(page, "table.rows", "schedule.pause")
 
     await page.set_viewport_size(PHONE)
-    await page.goto(f"{base(cluster)}/runs")  # the focus begins at the top
-    await press_until(page, "Tab", "Menu")
+    await press_until(page, "Shift+Tab", "Menu")
     await page.keyboard.press("Enter")
     await press_until(page, "Tab", "Dead letters")
     await page.keyboard.press("Enter")

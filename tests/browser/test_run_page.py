@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -12,7 +13,9 @@ from tests.browser.dashboard import HOSTILE, draw, shown, visit
 from tests.cluster.cluster import Cluster
 from tests.cluster.pipelines import deploy, write_pipeline
 from titan.api.mutations import ChangeEdit, Fields
+from titan.cli.monitor.jobs import say_steps
 from titan.ids import JobId
+from titan.sdk import TitanJob
 
 if TYPE_CHECKING:
     from playwright.async_api import Page
@@ -24,11 +27,23 @@ pytestmark = [
 ]
 
 PNG = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg=="
+AGENT = """
+from titan.sdk import current, step
+me = current()
+step("plan", lambda: [step("<b>ask</b>", me.spend, "tokens", n) for n in (700, 500)])
+me.wait_signal("more")
+step("write", me.spend, "tokens", 34)
+me.wait_signal("never")
+"""
 
 
-async def test_a_run_is_edited_and_its_results_are_read(cluster: Cluster, page: Page) -> None:
+async def test_a_run_is_edited_and_its_results_are_read(
+    cluster: Cluster, page: Page, capsys: pytest.CaptureFixture[str]
+) -> None:
     await the_graph_of_a_live_run_is_changed_in_one_piece_and_back(cluster, page)
     await what_a_job_printed_put_out_and_left_is_looked_at_and_never_run(cluster, page)
+    await a_live_run_grows_by_a_job_from_the_page(page)
+    await the_tree_grows_while_the_job_runs_and_adds_up_what_is_spent(cluster, page, capsys)
 
 
 async def the_graph_of_a_live_run_is_changed_in_one_piece_and_back(
@@ -168,5 +183,35 @@ async def what_a_job_printed_put_out_and_left_is_looked_at_and_never_run(
     await page.locator(".react-flow__node[data-id=waits]").click()
     await panel.get_by_role("button", name="Why is it waiting?").click()
     await shown(page, ".why", "GPU")
-    await page.get_by_role("button", name="Cancel run").click()
-    await page.get_by_role("dialog").get_by_role("button", name="Cancel run").click()
+
+
+async def a_live_run_grows_by_a_job_from_the_page(page: Page) -> None:
+    await page.locator(".react-flow__node[data-id=large]").click()
+    await page.get_by_role("button", name="Add job").click()  # at once, outside an edit
+    await page.get_by_role("dialog").get_by_label("command").fill("echo grown")
+    await page.get_by_role("dialog").get_by_role("button", name="Add", exact=True).click()
+    await page.locator(".react-flow__node[data-id=after-large] .state-completed").wait_for()
+    await page.get_by_role("tab", name="list").click()
+    await shown(page, ".job-row", "after-large")
+
+
+async def the_tree_grows_while_the_job_runs_and_adds_up_what_is_spent(
+    cluster: Cluster, page: Page, capsys: pytest.CaptureFixture[str]
+) -> None:
+    run = await cluster.client.submit_job(TitanJob("agent", script_content=AGENT))
+    await visit(page, cluster, f"/runs/{run}?job=agent")
+    await page.get_by_role("tab", name="steps").click()
+    await shown(page, ".step-tree tbody tr:first-child", "1,200 tokens")
+    await run.signal("more")
+    await shown(page, ".step-tree tfoot", "1,234 tokens")
+    names = page.locator(".step-tree .step td:first-child")
+    assert await names.all_inner_texts() == ["plan", "<b>ask</b>", "<b>ask</b>", "write"]
+    asked = page.locator(".step-tree .step-values").nth(1)
+    assert await asked.locator("code").all_inner_texts() == ['"tokens", 700', "None"]
+    assert await page.locator(".step-tree .step td:nth-child(2)").all_inner_texts() == ["1"] * 4
+    await names.get_by_role("button", name="plan").click()
+    assert await names.all_inner_texts() == ["plan", "write"]
+
+    say_steps(await cluster.client.job_steps("agent", run), numbers={})
+    assert re.search(r"plan .* 1,200 tokens", capsys.readouterr().out)
+    await run.cancel()

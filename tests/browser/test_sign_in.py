@@ -31,19 +31,17 @@ pytestmark = [
 @pytest.mark.skipif(bool(running.why_not()), reason=running.why_not())
 async def test_somebody_signs_in_at_the_page_of_a_provider(signing: Signing, tab) -> None:  # noqa: F811
     page, context = tab, tab.context
-    for who, told in (
-        ("carl", "carl@example.org has no role"),
-        ("bob", "with SSO"),
-    ):
+    await page.goto(f"{signing.page}/runs")
+    for who, told in (("carl", "carl@example.org has no role"), ("bob", "with SSO")):
         await context.clear_cookies()
-        await page.goto(f"{signing.page}/runs")
         await page.get_by_role("button", name="Sign in with 127.0.0.1").click()
         await page.get_by_label("who").fill(who)
         await page.keyboard.press("Enter")
         await page.get_by_text(told).wait_for()
         assert page.url == f"{signing.page}/runs"
-        await page.locator("h1").wait_for(state="attached")
-        assert await findings(page, with_menu=True) == []
+        if who == "carl":  # the next test checks the menu of somebody who has signed in
+            await page.locator("h1").wait_for(state="attached")
+            assert await findings(page, with_menu=True) == []
     cookies = {one["name"]: one for one in await context.cookies()}
     assert cookies[COOKIE]["sameSite"] == "Strict"
 
@@ -54,7 +52,7 @@ async def test_a_secure_cluster_asks_for_a_password_and_shows_results_through_a_
     tab,
 ) -> None:
     page = tab
-    address, http, first = await three_masters_and_a_worker(machines)
+    address, http, first = await a_master_and_a_worker(machines)
     folder = Path(machines.folder) / "ann"
     monkeypatch.setenv(
         "TITAN_CREDENTIALS", str(next(folder.rglob("certificate-and-key.pem")).parent)
@@ -92,6 +90,7 @@ async def test_a_secure_cluster_asks_for_a_password_and_shows_results_through_a_
         await page.get_by_role("button", name="Sign out eve").click()
         await dialog.get_by_label("password").wait_for()
         run = await report_twice(machines.folder, address)
+        await two_more_masters(machines, address)
         await wait_until(client.cluster_info, has_three_voters, timeout_s=60)
         token = await invite_and_remove(page, client)
         assert (await machines.titan("login", address, "--token", token, person="bob"))[0] == 0
@@ -108,24 +107,27 @@ async def test_a_secure_cluster_asks_for_a_password_and_shows_results_through_a_
         await results_outlive_their_master(page, machines.folder)
 
 
-async def three_masters_and_a_worker(machines: Machines):  # noqa: F811
+async def a_master_and_a_worker(machines: Machines):  # noqa: F811
     """Returns the first master's address, HTTP port and process. ann is logged in as admin."""
-    (port, http), *others = quiet_ports(3)
+    [(port, http)] = quiet_ports(1)
     address = f"127.0.0.1:{port}"
     first = await machines.start(
         "m", "node", "--tls", "--listen", address, "--http", f"127.0.0.1:{http}"
     )
     worker = await machines.said("m", r"titan-join-worker\S+")
     await machines.start("w", "worker", "--masters", address, "--token", worker)
+    admin = await machines.said("m", r"titan-join-admin\S+")
+    assert (await machines.titan("login", address, "--token", admin, "--name", "ann"))[0] == 0
+    return address, http, first
+
+
+async def two_more_masters(machines: Machines, address: str) -> None:  # noqa: F811
     master = await machines.said("m", r"titan-join-master\S+")
-    for other, its_http in others:
+    for other, its_http in quiet_ports(2):
         await machines.start(
             f"m{other}", "node", "--listen", f"127.0.0.1:{other}", "--http", f"127.0.0.1:{its_http}",
             "--join", address, "--token", master,
         )  # fmt: skip
-    admin = await machines.said("m", r"titan-join-admin\S+")
-    assert (await machines.titan("login", address, "--token", admin, "--name", "ann"))[0] == 0
-    return address, http, first
 
 
 def has_three_voters(info) -> bool:

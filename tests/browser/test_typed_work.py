@@ -1,9 +1,8 @@
-"""What people type, copy and decide in the dashboard: none of it is lost, changed or made up."""
+"""What people type and decide in the dashboard: none of it is lost, changed or made up."""
 
 from __future__ import annotations
 
-import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -23,16 +22,15 @@ pytestmark = [
 NODES = ".react-flow__node"
 
 
-async def test_typing_copying_and_deciding(cluster: Cluster, page: Page) -> None:
+async def test_typing_and_deciding(cluster: Cluster, page: Page) -> None:
     """One cluster and one browser for all of them; each is a sentence of its own."""
     # As for pages by plain HTTP from another machine.
     await page.add_init_script("delete Crypto.prototype.randomUUID")
     await a_field_keeps_the_focus_when_its_job_is_renamed(cluster, page)
     await keys_meant_for_a_panel_delete_no_job(page)
     await undo_stops_at_the_opened_draft(cluster, page)
-    await a_dialog_begins_in_its_first_field(page)
-    await a_gate_is_told_the_role_that_was_said(cluster, page)
-    await copied_log_lines_are_lines(cluster, page)
+    await two_tabs_do_not_overwrite_each_others_draft(page)
+    await a_gate_takes_its_form_and_the_role_that_was_said(cluster, page)
     await the_last_change_of_a_draft_is_kept_when_one_leaves(cluster, page)
     await what_is_typed_outlives_somebody_elses_change(cluster, page)
 
@@ -51,6 +49,7 @@ async def a_field_keeps_the_focus_when_its_job_is_renamed(cluster: Cluster, page
     await page.keyboard.press("Tab")
     await shown(page, ".cm-content", "echo typed")
     assert "id: renamed" in await page.locator(".cm-content").inner_text()
+    assert "depends_on: [task]" in await page.locator(".cm-content").inner_text()
     assert await page.locator(NODES).count() == 3
 
     await name.fill("task-2")  # which is taken
@@ -105,25 +104,49 @@ async def undo_stops_at_the_opened_draft(cluster: Cluster, page: Page) -> None:
     assert "id: renamed" in text
 
 
+async def two_tabs_do_not_overwrite_each_others_draft(page: Page) -> None:
+    other = await page.context.new_page()
+    await other.goto(page.url)
+    await other.locator(f"{NODES}[data-id=renamed]").wait_for()
+    await other.get_by_role("button", name="Task").click()
+    await other.locator(NODES).nth(3).wait_for()
+    await shown(other, "[role=status]", "draft saved")
+    await other.close()
+    for _ in range(2):
+        await page.get_by_role("button", name="Task").click()
+    await shown(page, "[role=alert]", "changed in another tab")
+    await page.locator(NODES).nth(4).wait_for()
+    await page.get_by_role("button", name="Use theirs").click()
+    await page.locator(NODES).nth(4).wait_for(state="detached")
+    assert await page.locator(NODES).count() == 4
+
+
 async def a_dialog_begins_in_its_first_field(page: Page) -> None:
-    await page.get_by_role("button", name="your name").click()
+    await page.locator(".rail .who").click()
     await page.keyboard.type("intern")
     await page.keyboard.press("Enter")
     await page.get_by_role("dialog").wait_for(state="detached")
     await shown(page, ".rail .who", "intern")
 
 
-async def a_gate_is_told_the_role_that_was_said(cluster: Cluster, page: Page) -> None:
+async def a_gate_takes_its_form_and_the_role_that_was_said(cluster: Cluster, page: Page) -> None:
+    message = "How <b>large</b>?\nSee https://example.invalid/sizes."
     gate = {
         "id": "ship",
         "type": "gate",
-        "hitl_message": "Ship it?",
+        "hitl_message": message,
+        "form": {"size": {"type": "int", "required": True}, "colour": {"choices": ["red", "blue"]}},
         "approvers": {"roles": ["lead"]},
     }
     run = await deploy(cluster, write_pipeline(cluster.data / "gate.yaml", [gate]))
     await visit(page, cluster, f"/runs/{run}")
     await shown(page, ".gate", "the role “lead”")
+    assert await page.locator(".gate-message").inner_text() == message
+    await page.locator(".gate-message a[href='https://example.invalid/sizes']").wait_for()
+    await page.get_by_label("size").fill("7")
+    await page.get_by_label("colour").select_option(label="blue")
     approve = page.get_by_role("button", name="Approve")
+    await a_dialog_begins_in_its_first_field(page)
     assert await approve.is_disabled(), "nobody has said a role"
     await page.locator(".gate .who").click()
     await page.get_by_label("role").fill("intern")
@@ -135,23 +158,13 @@ async def a_gate_is_told_the_role_that_was_said(cluster: Cluster, page: Page) ->
     await page.locator(".gate .who").click()
     await page.get_by_label("role").fill("lead")
     await page.keyboard.press("Enter")
+    await page.get_by_role("button", name="Reject").click()
+    await page.get_by_role("dialog", name="Reject ship?").get_by_text("Cancel").click()
     await approve.click()
     await shown(page, ".run-head .badge", "completed")
     (decision,) = (await cluster.client.get_job("ship", run)).decisions
     assert (decision.by, decision.role) == ("intern", "lead")
-
-
-async def copied_log_lines_are_lines(cluster: Cluster, page: Page) -> None:
-    said = ["Traceback:", "  at one", "", "ValueError: <b>"]
-    jobs: list[dict[str, Any]] = [{"id": "says", "command": f"printf '%s\\n' {_quoted(said)}"}]
-    run = await deploy(cluster, write_pipeline(cluster.data / "says.yaml", jobs))
-    await visit(page, cluster, f"/runs/{run}?job=says")
-    await shown(page, ".log .line", "ValueError")
-    copied = await page.evaluate(
-        "getSelection().selectAllChildren(document.querySelector('.log .lines')),"
-        "getSelection().toString()"
-    )
-    assert copied.strip().splitlines() == said, json.dumps(copied)
+    assert await cluster.client.get_output("ship", run) == {"size": 7, "colour": "blue"}
 
 
 async def the_last_change_of_a_draft_is_kept_when_one_leaves(cluster: Cluster, page: Page) -> None:
@@ -181,6 +194,8 @@ async def what_is_typed_outlives_somebody_elses_change(cluster: Cluster, page: P
     await page.get_by_role("button", name="shared").click()
     value = page.get_by_label("value")
     await value.fill("mine")
+    await cluster.client.store_put("a/new", "key")
+    await page.get_by_role("button", name="a/new").wait_for()
     await cluster.client.store_put("shared", "theirs")
     await shown(page, "[role=alert]", "theirs")
     assert await value.input_value() == "mine"
@@ -188,7 +203,3 @@ async def what_is_typed_outlives_somebody_elses_change(cluster: Cluster, page: P
     await page.get_by_role("button", name="Save", exact=True).click()
     await shown(page, ".keys-list .value", "mine")
     assert await cluster.client.store_get("shared") == "mine"
-
-
-def _quoted(lines: list[str]) -> str:
-    return " ".join(f"'{line}'" for line in lines)

@@ -52,6 +52,7 @@ async def second_approver(cluster, page, file) -> None:
     file.write_text(REFUND)
     run = await client.submit_yaml(file)
     await visit(page, cluster, f"/runs/{run}")
+    assert await button(page, "Approve").is_disabled(), "nobody has a name yet"
     await page.locator(".gate .who").click()
     await page.keyboard.type("bob\n")
     await page.get_by_label("comment").press_sequentially("No\n")
@@ -134,15 +135,15 @@ async def edit_and_save(cluster, page, file) -> None:
 
 
 async def keys(cluster, page, file) -> None:
-    await cluster.client.store_put("lease", "a", ttl_s=3600)
+    await cluster.client.store_put("a/lease", "a", ttl_s=3600)
     await visit(page, cluster, "/keys")
-    await button(page, "lease").click()
+    await button(page, "a/lease").click()
     await page.get_by_label("value").fill("edited")
     await button(page, "Save").click()
     await shown(page, "td.value", "edited")
     await button(page, "Delete key…").click()
     await button(page, "Cancel").click()
-    assert (await get(cluster, page, "store/lease"))["expires_ms"] > 0
+    assert (await get(cluster, page, "store/a%2Flease"))["expires_ms"] > 0
 
 
 PASTE = """(field, text) => {
@@ -166,7 +167,7 @@ async def settings(cluster, page, file) -> None:
 
     await cluster.client.set_team("ml", share=3, quota="gpus=8,slots=64")
     await visit(page, cluster, "/teams")
-    await shown(page, "table.rows", "ml")
+    await shown(page, "table.rows", "0 of 8 gpus")
     await page.get_by_label("Name", exact=True).fill("ml")
     assert await page.get_by_label("Quota").input_value() == "gpus=8,slots=64"
     await page.get_by_label("Quota").fill("")
