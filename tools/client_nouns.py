@@ -37,7 +37,7 @@ _TABLE: Final = {
     "pause=pause_trigger resume=resume_trigger test=test_trigger",
     "services": "list=list_services get=get_service status=service_status deploy=deploy_services "
     "plan=plan_services scale=scale_service restart=restart_service rollback=rollback_service "
-    "history=service_history stop=stop_service",
+    "history=service_history stop=stop_service stop_all=stop_services",
     "agents": "list=agent_runs get=agent_run",
     "budgets": "list=list_budgets get=get_budget set=set_budget",
     "channels": "list=list_channels set=_set_channel delete=delete_channel test=test_channel "

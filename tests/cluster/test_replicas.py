@@ -35,7 +35,7 @@ async def test_replicas_are_spread_replaced_rolled_back_and_moved(
         return [ask(one.address) for one in (await status()).replicas]
 
     await client.deploy_services(file("v1", replicas=1))
-    with pytest.raises(DeployFailed, match=r"'migrate' of run \S+ is FAILED: exit code 3"):
+    with pytest.raises(DeployFailed, match=r"'migrate' of run \S+ failed: exit code 3"):
         await client.deploy_services(file("v1", replicas=1, migration="exit 3"))
     await client.deploy_services(file("v1"))
     assert (await status()).ready == 2
@@ -43,7 +43,8 @@ async def test_replicas_are_spread_replaced_rolled_back_and_moved(
     assert len({one.worker for one in (await status()).replicas}) == 2
 
     code, _, err = await titan("services", "deploy", file("v2"), *masters)
-    assert (code, err) == (0, "keep     db   unchanged\nreplace  web  changed: command\n")
+    plan = ["keep     db   unchanged", "replace  web  changed: command"]
+    assert (code, err.splitlines()) == (0, [*plan, f"{'':14}order: run migrate, start web"])
     assert await answers() == ["v2", "v2"]
 
     await client.rollback_service("web")

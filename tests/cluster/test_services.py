@@ -167,7 +167,8 @@ async def test_a_bad_version_on_a_fixed_port_gives_way_to_the_old_one(
     shared: Cluster, tmp_path: Path
 ) -> None:
     (port, _), *_ = quiet_ports(1)
-    file = write_pipeline(tmp_path / "web.yaml", [server(tmp_path, port=port)])
+    first = server(tmp_path, port=port, health={"interval": 0.1, "min_healthy": 0})
+    file = write_pipeline(tmp_path / "web.yaml", [first])
     old = await shared.client.deploy_services(file)
     view = await is_healthy(shared)
     assert (view.run, view.version, view.address) == (old.id, "current", f"127.0.0.1:{port}")
@@ -243,7 +244,7 @@ async def test_python_stops_and_deploys_too(shared: Cluster, tmp_path: Path) -> 
             bad = tmp_path / "bad.yaml"
             write_pipeline(bad, [{"id": "idle", "type": "service", "port": 0, "command": "exit 7",
                                   "restart": {"backoff": 0.01, "backoff_cap": 0.02}}])  # fmt: skip
-            with pytest.raises(DeployFailed, match="exit code 7; it ended 5 times in a row"):
+            with pytest.raises(DeployFailed, match="failed: exit code 7\nrolled back: idle"):
                 client.deploy_services(bad)
             assert client.get_service("idle").run == handle.id
             return client.stop_service("idle")

@@ -64,6 +64,7 @@ def furnish(recorder):
         titan("services deploy web.yaml")
     for job in ("web", "api"):
         machine.do(SetServiceHealth(attempt=machine.assign(SERVICES, job, "x"), health="healthy"))
+    machine.wait(5000)
     machine.do(ReconcileServices(run=SERVICES))
     for number, (name, run) in enumerate(zip("xyx", RUNS, strict=True), start=1):
         with mock.patch("titan.sdk.runs.new_run_id", return_value=run):

@@ -34,6 +34,7 @@ FILES = {
     "y.yaml": pipeline("y"),
     "web.yaml": services(1),
     "web2.yaml": services(2),
+    "web3.yaml": services(1).replace("api", "other"),
     "x.py": "print(1)\n",
     "y.py": "print(2)\n",
     "pyproject.toml": '[project]\nname = "p"\nversion = "1"\n'
@@ -118,7 +119,7 @@ COMMANDS = {
     ],
     "schedules backfill": ["x --since 2020-01-01 --until 2020-01-04"],
     "schedules import": ["../crontab --prefix x --prune", "../cron.d/x"],
-    "services deploy": ["web.yaml --force", "web2.yaml --only web"],
+    "services deploy": ["web.yaml --force", "web2.yaml --only web", "web3.yaml"],
     "services scale": ["web 3", "api 3", "web --min 1 --max 9 --cpu 70"],
     "services restart": ["web", "api"],
     "services rollback": ["web", "api"],

@@ -292,6 +292,10 @@ def validate_services(state: State, counted: Counted) -> None:
     for run in (*state.runs.values(), *(stage.run for stage in state.stages.values())):
         _validate_records(run)
     _validate_ports(state)
+    undecided = {run.id for run in state.runs.values() if deployments.is_open(run)}
+    assert state.deploys.keys() == undecided, (
+        f"the open deploys are {undecided}, not {state.deploys}"
+    )
     for name, known in state.services.items():
         assert plain(name) == known.name, f"the service {name} is filed wrongly"
         _validate_deployment(state, known, counted)

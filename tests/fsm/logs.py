@@ -1045,6 +1045,9 @@ def _deploy(state: State, dice: Dice) -> Command:
     if state.version < Since.REPLICAS or dice.random() < 0.3:
         return order
     jobs = tuple(_replicated(dice, one) if one.type == "service" else one for one in jobs)
+    if state.version >= Since.WHOLE_DEPLOYS and len(names) == 1:
+        update = "stop_first" if order.wait_ms > 600 else "start_first"
+        jobs = (msgspec.structs.replace(jobs[0], update=update), *jobs[1:])
     return msgspec.structs.replace(order, jobs=jobs, action="deploy")
 
 

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from tests.fsm.driver import MachineDriver, job
 from tests.fsm.test_services import crash
+from titan.api.commands import VERSION
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.runs import CancelRun
@@ -42,7 +43,6 @@ from titan.project.environment import find_declaration
 from titan.spec.environments import EnvironmentSpec
 from titan.spec.model import JobSpec
 from titan.spec.service import DEFAULT_DRAIN_MS, HealthSpec, ReplicasSpec, RestartSpec
-from titan.spec.version_gates import Since
 from titan.spec.volumes import VolumeSpec
 
 WAIT_MS = 10_000
@@ -65,18 +65,19 @@ class Fleet:
         self.machine = machine
         self.workers = [machine.host(name) for name in ("w1", "w2", "w3")]
         for worker in self.workers:
-            machine.state.workers[worker].reads = Since.VOLUMES
+            machine.state.workers[worker].reads = VERSION
         self.busy: set[AttemptId] = set()  # with open connections
         self.sick: set[str] = set()  # jobs of new runs that never become healthy
         self.least: dict[str, int] = {}  # endpoints since the last deploy
         self.most_running = 0
         self.runs = 0
+        self.dying: set[AttemptId] = set()  # stopped, but their processes are still there
 
-    def deploy(self, *jobs: JobSpec, seconds: int = 40) -> RunId:
+    def deploy(self, *jobs: JobSpec, seconds: int = 40, **fields: Any) -> RunId:
         prints = {one.id: {"env": one.env.get("V", "")} for one in jobs}
         order = DeployServices(
             run=self.new_run(), name="shop", jobs=jobs, wait_ms=WAIT_MS, action="deploy",
-            fingerprints=prints,
+            fingerprints=prints, **fields,
         )  # fmt: skip
         self.machine.do(order)
         self.run(seconds)
@@ -108,9 +109,13 @@ class Fleet:
     def _reconcile(self) -> None:
         state = self.machine.state
         idle = tuple(number for number in state.attempts if number not in self.busy)
+        exited = tuple(AttemptId(one) for one in range(state.next_attempt) if one not in self.dying)
+        facts = Facts(
+            state, state.now_ms, idle.__contains__, lambda one: one.history[-1].attempt in exited
+        )
         for run in active_runs(state):
-            if next_steps(Facts(state, state.now_ms, idle.__contains__), run):
-                self.machine.do(ReconcileServices(run=run.id, idle=idle))
+            if next_steps(facts, run):
+                self.machine.do(ReconcileServices(run=run.id, idle=idle, exited=exited))
                 for name in ("web", "db"):
                     self.least[name] = min(self.least.get(name, 99), len(self.serving(name)))
 
@@ -207,7 +212,7 @@ def test_the_environment_of_a_script_is_prepared_from_its_inline_metadata(
     fleet: Fleet, tmp_path: Path
 ) -> None:
     (tmp_path / "app.py").write_text("# /// script\n# dependencies = []\n# ///\n")
-    fleet.deploy(service("web", port=8080), seconds=1)
+    fleet.deploy(service("web", port=8080), seconds=2)
     script = service("web", port=8080, environment=EnvironmentSpec())
     new = fleet.deploy(replace(script, argv=(), shell=b"", file="app.py"), seconds=0)
     environment = decode_spec(fleet.machine.job(new, "web.prepare")).environment
@@ -340,7 +345,7 @@ def test_every_rollout_ends_with_one_version_whatever_happens(fleet: Fleet, seed
             {dice.choice(["db", "web", "web.1", "web.2", "", "", ""])} if version else set()
         )
         jobs = service("db", v=str(version)), service("web", "db", count=count, port=port)
-        fleet.deploy(*jobs, seconds=dice.randint(1, 8))
+        fleet.deploy(*jobs, seconds=dice.randint(1, 8) if version else 4)
         for _ in range(dice.randint(0, 3)):
             crash = FinishAttempt(attempt=dice.choice(list(state.attempts)), exit_code=1)
             assert isinstance(fleet.machine.apply(crash), Applied)

@@ -123,6 +123,7 @@ class Generator:
             job |= {"type": "service", "command": "serve", "port": 0}
             job |= {"health": {"tcp": True}, "restart": {"backoff": 1}}
             job |= {"replicas": 1, "drain": 1, "lifetime": "run", "watch": []}
+            job |= {"update": "stop_first", "stop_signal": "SIGINT", "stop_scope": "main"}
             job["uses"] = []  # the scenarios deploy no service that it could name
         else:
             job |= self._program(name)

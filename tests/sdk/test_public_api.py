@@ -58,7 +58,7 @@ JOB_NEW = (
     "pipeline=None, version=0, parameters=None, shell='bash', on_oom=None, preemptible=False, cache=0, "
     "concurrency=None, rate=None, lost_after=None, nodes=1, transient=False, environment=None, "
     "setup=None, replicas=None, drain=None, lifetime=None, watch=None, volumes=None, uses=None, "
-    "description=None"
+    "description=None, update=None, stop_signal=None, stop_scope=None"
 )
 CLIENT = {
     "put": "value, *, serializer=''",
@@ -188,8 +188,9 @@ CLIENT = {
     "list_services": "name='', run=None",
     "get_service": "name",
     "stop_service": "job_id, run=None",
-    "deploy_services": "path, timeout=60.0, *, parameters=None, only=(), force=False",
-    "plan_services": "path, *, parameters=None, only=(), force=False",
+    "deploy_services": "path, timeout=60.0, *, parameters=None, only=(), force=False, prune=False",
+    "plan_services": "path, *, parameters=None, only=(), force=False, prune=False",
+    "stop_services": "path",
     "service_status": "name",
     "service_history": "name",
     "scale_service": "name, replicas",

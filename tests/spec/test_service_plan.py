@@ -151,3 +151,29 @@ def test_an_included_requirements_file_counts_whatever_is_watched(project: Proje
         loaded = load_pipeline(project.folder / "shop.yaml")
         prints.append(fingerprints(loaded, parameters={}, secrets_set_ms={})["db"])
     assert prints[0] != prints[1] == prints[2]
+
+
+def test_a_migration_on_the_volume_of_a_service_stops_it_first(project: Project) -> None:
+    project.edit("shop.yaml", "replicas: 2", "volumes: [data]")
+    project.edit("shop.yaml", "  smoke:", "  seed: {command: seed, volumes: [data]}\n  smoke:")
+    project.running["web"] = replace(
+        project.running["web"], fingerprint=project.plan().fingerprints["web"]
+    )
+    web = project.plan(volumes=["data"]).changes[1]
+    assert (web.action, web.detail) == ("replace", "its volume is needed by seed")
+    assert web.steps == ("run migrate", "stop web", "run seed", "start web", "run smoke")
+    project.edit("shop.yaml", "command: curl", "command: curl, volumes: [data]")
+    with pytest.raises(UserError, match="'smoke' could never run"):
+        project.plan()
+
+
+def test_a_service_without_a_port_and_default_uses_are_read_and_written_back(
+    project: Project,
+) -> None:
+    declared = {"update": "stop_first", "stop_signal": "SIGINT", "health": {"min_healthy": 20}}
+    project.edit("shop.yaml", "port: 0, command: web", f"command: web, {str(declared)[1:-1]}")
+    project.edit("shop.yaml", "jobs:", "defaults: {uses: [db]}\njobs:")
+    db, _, web, _ = load_pipeline(project.folder / "shop.yaml").spec.jobs
+    assert (db.listens, db.uses, web.listens, web.uses) == (True, (), False, ("db",))
+    assert declared.items() <= job_form(web).items()
+    assert "port" not in job_form(web)

@@ -67,7 +67,18 @@ def test_restarts_have_a_limit_or_none(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("lines", "told"),
     [
-        (["type: service"], "jobs[0].port: is required for a service; 0 assigns one automatically"),
+        (
+            ["type: service", "health: tcp"],
+            "jobs[0].port: is required for its tcp health check; 0 assigns one automatically",
+        ),
+        (
+            ["type: service", "args: $TITAN_PORT"],
+            "jobs[0].port: is required for $TITAN_PORT; 0 assigns one automatically",
+        ),
+        (
+            ["stop_signal: INT"],
+            "jobs[0].stop_signal: only a service has 'stop_signal'; set type: service",
+        ),
         (["port: 80"], "jobs[0].port: only a service has 'port'; set type: service"),
         (["health: tcp"], "jobs[0].health: only a service has 'health'; set type: service"),
         (["type: service", "port: 65536"], "jobs[0].port: must be between 0 and 65535, not 65536"),

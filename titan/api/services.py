@@ -7,7 +7,7 @@ from typing import ClassVar, Final
 import msgspec
 
 from titan.api.base import ClientCommand, Command, Query
-from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, had_effect
+from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, had_effect, named
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
@@ -45,6 +45,8 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
     fingerprints: Since7[dict[JobId, dict[str, str]]] = {}  # see `pipeline_file/service_plan.py`
     kept: Since7[dict[JobId, RunId]] = {}  # services of the file that go on running, and where
     scales: Since7[dict[JobId, ReplicasSpec]] = {}  # for some of those
+    awaited: Since8[tuple[JobId, ...]] = ()  # jobs that the kept services depend on
+    removed: Since8[dict[JobId, RunId]] = {}  # services that end if it succeeds, and where
 
 
 class RedeployService(ClientCommand, frozen=True, kw_only=True, tag="service.redeploy"):
@@ -85,6 +87,7 @@ class ReconcileServices(Command, frozen=True, kw_only=True, tag="service.reconci
     idle: tuple[AttemptId, ...] = ()  # draining replicas without open connections
     counts: dict[JobId, int] = {}  # the autoscaler's choices
     crowded: Since8[tuple[JobId, ...]] = ()  # replicas to replace on a worker that has fewer
+    exited: Since8[tuple[AttemptId, ...]] = ()  # stopped replicas whose processes are gone
 
 
 class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):
@@ -96,6 +99,23 @@ class StopService(ClientCommand, frozen=True, kw_only=True, tag="service.stop"):
 
     run: RunId
     job: JobId
+
+
+class StopServices(ClientCommand, frozen=True, kw_only=True, tag="service.stop_all"):
+    """End these deployed services at once, with any versions that are to replace them.
+
+    Answers the names of those that ran.
+    """
+
+    growth = Growth.NONE
+    rules = Rules(
+        Can.CHANGE_RUNS,
+        named(),
+        Audit("service", lambda _, names: ", ".join(names[:8]), when=had_effect),
+    )
+    since: ClassVar[int] = 8
+
+    names: tuple[JobId, ...]
 
 
 class SetServiceHealth(Command, frozen=True, kw_only=True, tag="service.health"):
@@ -174,6 +194,7 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     scale: ReplicasSpec | None = None
     fingerprint: dict[str, str] = {}
     failed: int = 0  # wanted replicas that only a restart or a deploy replaces
+    waiting_for: tuple[JobId, ...] = ()  # the jobs that its rollout runs now
 
 
 class ListServiceRevisions(Query, frozen=True, kw_only=True, tag="service.revisions"):
@@ -199,9 +220,32 @@ class ServiceRevision(msgspec.Struct, frozen=True, kw_only=True):
     failed_job: str = ""
 
 
+class GetDeploy(Query, frozen=True, kw_only=True, tag="service.deploy_status"):
+    """How the deploy, restart or rollback of a run stands → DeployView, or not_found."""
+
+    permission = Can.VIEW
+    since: ClassVar[int] = 8
+    run: RunId
+
+
+class DeployView(msgspec.Struct, frozen=True, kw_only=True):
+    """One deploy. Once it has succeeded or failed, none of its jobs is left to run."""
+
+    run: RunId
+    status: str  # rolling, rolling_back, succeeded or failed
+    services: tuple[JobId, ...]  # that it starts or replaces
+    removed: tuple[JobId, ...] = ()  # on success
+    reason: str = ""  # of a failure
+    failed_job: str = ""
+    waiting_for: tuple[JobId, ...] = ()  # the jobs that it runs now
+    started: tuple[JobId, ...] = ()  # the jobs that have run, which a rollback does not undo
+    down: tuple[JobId, ...] = ()  # those of `services` that are deployed and have no ready replica
+
+
 class ServiceChange(msgspec.Struct, frozen=True, kw_only=True):
     """What a deploy does to one service."""
 
     name: JobId
-    action: str  # create, replace, scale or keep
+    action: str  # create, replace, scale, keep or remove
     detail: str = ""  # what differs
+    steps: tuple[str, ...] = ()  # in order, such as "stop db", "run migrate", "start db"

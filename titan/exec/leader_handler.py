@@ -145,6 +145,11 @@ class LeaderHandler:
             cards=self._parts.cards.uses,
             waits=self._parts.files.waits(),
             usage=self._service_usage(),
+            services=tuple(
+                number
+                for number, one in self._parts.executions.by_id.items()
+                if one.order.spec.type == "service"
+            ),
             building=building,
             outages={one: outage for one in starting if one not in building},
             counts=self._counts(),

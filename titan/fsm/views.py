@@ -50,7 +50,13 @@ from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetSchedule, ListSchedules
 from titan.api.secrets import ListSecrets
 from titan.api.security import GetTrust, ListOwned
-from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions, ListServices
+from titan.api.services import (
+    GetDeploy,
+    GetService,
+    GetServiceStatus,
+    ListServiceRevisions,
+    ListServices,
+)
 from titan.api.sign_in import GetSignIn
 from titan.api.states import JobState
 from titan.api.steps import GetStepValues, ListSteps
@@ -100,6 +106,7 @@ from titan.fsm.security.authorities import list_authorities
 from titan.fsm.security.ownership import list_owned
 from titan.fsm.security.sign_in import get_sign_in
 from titan.fsm.security.views import get_trust
+from titan.fsm.services.history import get_deploy
 from titan.fsm.services.history import list_revisions as list_service_revisions
 from titan.fsm.services.views import get_service, get_service_status, list_services, service_words
 from titan.fsm.sharing.views import list_limits
@@ -450,6 +457,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetPipeline: get_pipeline,
     PlanPipelineChanges: plan_changes,
     ListServices: list_services,
+    GetDeploy: get_deploy,
     GetService: get_service,
     GetServiceStatus: get_service_status,
     ListServiceRevisions: list_service_revisions,

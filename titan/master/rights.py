@@ -28,7 +28,7 @@ from titan.api.schedules import (
     SetSchedule,
     TriggerSchedule,
 )
-from titan.api.services import DeployServices, RedeployService
+from titan.api.services import DeployServices, RedeployService, StopServices
 from titan.api.triggers import DeleteTrigger, PauseTrigger, SetTriggers
 from titan.errors import AccessDenied
 from titan.fsm.security import authors
@@ -151,8 +151,16 @@ def _check_job(state: State, command: Command, by: Principal, job: JobScope) -> 
             f"a job submits with the permissions of its authors, and {names} has none",
             hint="an admin can grant them with `titan users set`",
         )
-    if kind == OWN_RUN and not is_below(state, _run_of(command), job.run):
-        raise AccessDenied(f"{_NOBODY_ELSE}; {_run_of(command)} is neither")
+    if kind == OWN_RUN:
+        runs = _stopped(state, command) if isinstance(command, StopServices) else [_run_of(command)]
+        for run in runs:
+            if not is_below(state, run, job.run):
+                raise AccessDenied(f"{_NOBODY_ELSE}; {run} is neither")
+
+
+def _stopped(state: State, command: StopServices) -> list[RunId]:
+    found = filter(None, map(state.services.get, command.names))
+    return [run for one in found for run in (one.current, one.candidate) if run]
 
 
 def is_below(state: State, name: RunId, top: RunId) -> bool:
@@ -218,6 +226,8 @@ def _things(state: State, command: Command) -> Iterator[Thing] | None:
             return _started(state, command)
         case RedeployService():
             return _versions(state, command.name)
+        case StopServices():
+            return (one for run in _stopped(state, command) for one in _run(state, run))
         case SetSchedule():
             return iter([_saved(state, command.pipeline), *_scheduled(state, command.name)])
         case SetTriggers():
@@ -245,7 +255,7 @@ def _started(
         yield Thing(SUBMIT, command.name, labels)
         yield from _called(state, command.jobs)
     if isinstance(command, DeployServices):  # they replace what runs elsewhere
-        for name in (*(job.id for job in command.jobs), *command.scales):
+        for name in (*(job.id for job in command.jobs), *command.scales, *command.removed):
             service = state.services.get(name)
             if service is not None:
                 yield from _run(state, service.current)

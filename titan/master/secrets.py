@@ -13,9 +13,9 @@ from titan.api.base import Command
 from titan.api.commands import encode_command, refuse_unreadable
 from titan.api.secrets import FinishRotation, KeepSecret, ResealSecret
 from titan.errors import NotFound, UserError
-from titan.fsm.secrets import reserved, uses
+from titan.fsm.secrets import earlier, reserved, uses
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.secrets import SecretUse
+from titan.fsm.state.secrets import EarlierValue, Secret, SecretUse
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import WHO_CHARS_MAX
 from titan.master.gateway import Caller
@@ -98,9 +98,10 @@ class Secrets:
         refuse_unreadable(FinishRotation(key=""), version=self._state().version)
         key = (await self._keys.renewed_for_secrets()).id
         for name, secret in list(self._state().secrets.items()):
-            sealed = self._keyring.encrypt(await self._open(name), key_id=key, name=name)
-            again = ResealSecret(name=name, revision=secret.revision, sealed=sealed, key=key)
-            await self._propose(again, who=who)  # refused for one that was removed meanwhile
+            for one in secret.values:
+                sealed = self._keyring.encrypt(await self._open(name, one), key_id=key, name=name)
+                again = ResealSecret(name=name, revision=one.revision, sealed=sealed, key=key)
+                await self._propose(again, who=who)  # refused for one that was removed meanwhile
         done = write_done(await self._propose(FinishRotation(key=key), who=who))
         if not done.rejected:
             for old in [one.id for one in self._keyring.keys if one.kind == SECRETS]:
@@ -128,7 +129,11 @@ class Secrets:
         `KeyringMissing`, `UserError` when the key ring is of another cluster."""
         return {
             name: await self.value(
-                name, user=run.name, pipeline=run.pipeline, namespace=run.namespace
+                name,
+                user=run.name,
+                pipeline=run.pipeline,
+                namespace=run.namespace,
+                pick=lambda secret: earlier.value_for(secret, run, job),
             )
             for name in uses.names_of(job)
         }
@@ -151,6 +156,7 @@ class Secrets:
         pipeline: str = "",
         namespace: str = DEFAULT_NAMESPACE,
         kind: str = "",
+        pick: Callable[[Secret], Secret | EarlierValue] = lambda secret: secret,
     ) -> str:
         """The value, for a run or a pipeline's trigger called `user`. Raises as `of_job`."""
         state = self._state()
@@ -160,10 +166,10 @@ class Secrets:
             why = uses.why_reserved(state, name, namespace=namespace, names=names, kind=kind)
         if why:
             raise NotFound(why)
-        return (await self._open(qualified(namespace, name))).decode()
+        key = qualified(namespace, name)
+        return (await self._open(key, pick(state.secrets[key]))).decode()
 
-    async def _open(self, name: str) -> bytes:
-        secret = self._state().secrets[name]
+    async def _open(self, name: str, secret: Secret | EarlierValue) -> bytes:
         await self._keys.get(secret.key)
         return self._keyring.decrypt(secret.sealed, key_id=secret.key, name=name)
 

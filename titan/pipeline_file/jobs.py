@@ -54,6 +54,8 @@ class JobsReader:
             read = self._fields.attrs(item, JOB_FIELD, label=label)
             self._require(read)
             merged = read._replace(attrs=_merge(defaults, read.attrs))
+            if merged.attrs.get("type") == "service" and "port" not in read.places:
+                merged.attrs["listens"] = False
             self._require_kind(merged)
             yield merged
 
@@ -148,6 +150,10 @@ def _merge(defaults: Mapping[str, Any], own: dict[str, Any]) -> dict[str, Any]:
     if own.get("type", merged.get("type", "run")) != "run":
         merged.pop("concurrency", None)  # limits for all jobs mean those that do work and end
         merged.pop("rates", None)
+    if own.get("type", merged.get("type")) in UNATTENDED:
+        merged.pop("uses", None)
+    elif "uses" in merged:
+        merged["uses"] = tuple(name for name in merged["uses"] if name != own.get("id"))
         merged.pop("transient", None)
     merged.update(own)
     if merged.get("type") in UNATTENDED and not any(work in own for work in WORK):

@@ -27,6 +27,7 @@ from titan.spec.environments import wanted
 from titan.spec.model import JobSpec
 from titan.spec.problems import did_you_mean
 from titan.spec.replicas import is_deployed
+from titan.spec.volumes import persistent
 
 Fingerprint = dict[str, str]
 
@@ -38,6 +39,7 @@ _NAMES: Final = {
     **dict.fromkeys(("argv", "shell"), "command"),
     "requirements_file": "requirements",
     "artifacts_in": "artifacts",
+    "listens": "port",
 }
 
 
@@ -133,6 +135,62 @@ def selected(jobs: tuple[JobSpec, ...], only: Collection[str]) -> tuple[JobSpec,
         for job in jobs
         if job.id in found
     )
+
+
+def sharing_volumes(service: JobSpec, jobs: tuple[JobSpec, ...]) -> list[JobId]:
+    """The jobs that cannot run while the service does, apart from those that handle a failure."""
+    own = set(persistent(service))
+    regular = [job for job in jobs if job.type != "service" and job.trigger != "any_failed"]
+    return [job.id for job in regular if own.intersection(persistent(job))]
+
+
+def _above(name: JobId, by_id: Mapping[JobId, JobSpec]) -> list[JobId]:
+    """Its ancestors, each after its own."""
+    found: dict[JobId, None] = {}
+    stack = [(name, iter(by_id[name].depends_on))]
+    while stack:
+        parent = next((one for one in stack[-1][1] if one not in found), None)
+        if parent is None:
+            found[stack.pop()[0]] = None
+        else:
+            stack.append((parent, iter(by_id[parent].depends_on)))
+    return list(found)[:-1]
+
+
+def in_volume_order(jobs: tuple[JobSpec, ...]) -> tuple[JobSpec, ...]:
+    """The jobs, with each service after those that need its volume. Raises `UserError`."""
+    by_id = {job.id: job for job in jobs}
+    for name in [job.id for job in jobs if is_deployed(job)]:
+        for other in sharing_volumes(by_id[name], jobs):
+            service = by_id[name]
+            if other in _above(name, by_id):
+                continue
+            if name in _above(other, by_id):
+                raise UserError(
+                    f"job '{other}' could never run: service '{name}' holds its volume",
+                    hint=f"make '{name}' depend on '{other}', or remove the job's volume",
+                )
+            # A parent that is skipped would skip the service.
+            is_certain = not any(by_id[one].when for one in (other, *_above(other, by_id)))
+            if service.trigger != "all_success" or not is_certain:
+                raise UserError(
+                    f"job '{other}' and service '{name}' need the same volume, in no order",
+                    hint=f"make '{name}' depend on '{other}', with trigger_rule: none_failed",
+                )
+            by_id[name] = replace(service, depends_on=(*service.depends_on, other))
+    return tuple(by_id.values())
+
+
+def steps_of(service: JobSpec, jobs: tuple[JobSpec, ...], *, is_running: bool) -> tuple[str, ...]:
+    """What a deploy does around a service that it starts, in order."""
+    by_id, sharing = {job.id: job for job in jobs}, sharing_volumes(service, jobs)
+    before = [one for one in _above(service.id, by_id) if by_id[one].type != "service"]
+    steps = [f"run {one}" for one in before]
+    if is_running and (persistent(service) or service.update == "stop_first"):
+        at = next((at for at, one in enumerate(before) if one in sharing), len(before))
+        steps.insert(at, f"stop {service.id}")
+    after = [job.id for job in jobs if service.id in job.depends_on and job.type != "service"]
+    return (*steps, f"start {service.id}", *(f"run {one}" for one in after))
 
 
 def without(jobs: tuple[JobSpec, ...], kept: Collection[JobId]) -> tuple[JobSpec, ...]:

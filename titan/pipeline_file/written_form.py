@@ -206,7 +206,7 @@ def _foreach(spec: JobSpec) -> dict[str, Any]:
 
 
 def _port(spec: JobSpec) -> dict[str, Any]:
-    return {"port": spec.port} if spec.type == "service" else {}
+    return {"port": spec.port} if spec.type == "service" and spec.listens else {}
 
 
 def _health(health: HealthSpec) -> dict[str, Any]:
@@ -217,7 +217,7 @@ def _health(health: HealthSpec) -> dict[str, Any]:
         form["http"] = health.path
     elif health.kind == "command":
         form["command"] = _texts(health.argv) if health.argv else _text(health.shell)
-    else:
+    elif set(form) != {"min_healthy"}:  # that alone also suits a service without a port
         form["tcp"] = True
     return form
 

@@ -14,6 +14,8 @@ from titan.api.pipeline_commands import deploy_command
 from titan.api.secrets import ListSecrets, SecretView
 from titan.api.services import (
     DeployServices,
+    DeployView,
+    GetDeploy,
     GetService,
     GetServiceStatus,
     ListServiceRevisions,
@@ -25,6 +27,7 @@ from titan.api.services import (
     ServiceStatus,
     ServiceView,
     StopService,
+    StopServices,
 )
 from titan.api.volumes import ListVolumes, VolumeView
 from titan.errors import DeployFailed, NotFound, UserError
@@ -71,6 +74,14 @@ class ServicesApi(RunsApi):
         for found, job in await self._to_stop(job_id, run):
             await self._write(StopService(run=found, job=job))
         return f"STOPPED: DAG-{strip_v1_prefix(job_id)}"
+
+    async def stop_services(self, path: str | os.PathLike[str]) -> list[str]:
+        """Stops the deployed services of a pipeline file together. Returns the names of those that ran."""
+        await self._need_version(Since.WHOLE_DEPLOYS, what="stopping the services of a file")
+        names = tuple(job.id for job in (await _load(path)).spec.jobs if job.type == "service")
+        if not names:
+            raise UserError(f"{os.fspath(path)} has no job of type 'service'")
+        return list(await self._write(StopServices(names=names)))
 
     async def _to_stop(self, name: str, run: object | None) -> list[tuple[RunId, JobId]]:
         if run is None:
@@ -150,10 +161,13 @@ class ServicesApi(RunsApi):
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> list[ServiceChange]:
         """Returns what `deploy_services` would do to each service, and changes nothing."""
         await self._need_version(Since.REPLICAS, what="a deployment plan")
-        plan = await self._plan(await _load(path), parameters=parameters, only=only, force=force)
+        plan = await self._plan(
+            await _load(path), parameters=parameters, only=only, force=force, prune=prune
+        )
         return plan.changes
 
     async def deploy_services(
@@ -164,19 +178,23 @@ class ServicesApi(RunsApi):
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> AsyncRunHandle:
         """Deploys the services in a pipeline file, replacing those with the same names.
 
-        Unchanged services keep running unless `force` is set. `only` selects services by name. Returns
-        the new run when all are healthy, or the run of the first service if nothing had to start.
-        If a replica is not healthy within `timeout` seconds, all services are rolled back and
-        `DeployFailed` is raised.
+        Unchanged services keep running unless `force` is set. `only` selects services by name, and
+        `prune` removes those that the file no longer has. Returns the new run when all services are
+        healthy and all jobs have completed, or the run of the first service if nothing had to start.
+        If a job fails, or a new replica exits or is not healthy within `timeout` seconds, all services
+        are rolled back and `DeployFailed` is raised.
         """
         timeout = seconds_of(timeout)
         loaded, plan = await _load(path), None
-        if only or await self._has_version(Since.REPLICAS):
+        if only or prune or await self._has_version(Since.REPLICAS):
             await self._need_version(Since.REPLICAS, what="deploying only some services")
-            plan = await self._plan(loaded, parameters=parameters, only=only, force=force)
+            plan = await self._plan(
+                loaded, parameters=parameters, only=only, force=force, prune=prune
+            )
         return await self._deploy(loaded, plan, timeout=timeout, parameters=parameters)
 
     async def _plan(
@@ -186,8 +204,14 @@ class ServicesApi(RunsApi):
         parameters: dict[str, Parameter] | None,
         only: Sequence[str],
         force: bool,
+        prune: bool,
     ) -> Plan:
         from titan.pipeline_file.service_plan import fingerprints
+
+        if prune:
+            if only:
+                raise UserError("prune needs the whole file, so it cannot be combined with only")
+            await self._need_version(Since.WHOLE_DEPLOYS, what="removing services in a deploy")
 
         checked = deploy_command(
             loaded.spec, run=RunId(""), bundle=Digest(""), wait_ms=1, parameters=parameters
@@ -209,8 +233,26 @@ class ServicesApi(RunsApi):
         volumes = await self._read(ListVolumes(), list[VolumeView]) if has_volumes else []
         existing = {one.name for one in volumes}
         return make_plan(
-            loaded.spec.jobs, prints, running, only=names, force=force, volumes=existing
+            loaded.spec.jobs,
+            prints,
+            running,
+            only=names,
+            force=force,
+            volumes=existing,
+            removed=await self._orphans(loaded) if prune else {},
+            is_whole=await self._has_version(Since.WHOLE_DEPLOYS),
         )
+
+    async def _orphans(self, loaded: LoadedPipeline) -> dict[JobId, RunId]:
+        """The services that a file of this pipeline's name has deployed, and that this one lacks."""
+        declared = {job.id for job in loaded.spec.jobs}
+        return {
+            JobId(one.service): one.run
+            for one in await self.list_services()
+            if one.version == "current"
+            and one.run_name == loaded.spec.name
+            and one.service not in declared
+        }
 
     async def _deploy(
         self,
@@ -241,14 +283,14 @@ class ServicesApi(RunsApi):
             return self._handle(run)
         if plan.jobs:
             await self._until_rolled_out(run)
-        for job in plan.awaited:
+        for job in () if plan.is_whole else plan.awaited:
             await self._until_completed(run, job, timeout=timeout)
         for name, scale in plan.scales.items():
             await self._until_scaled(name, scale.min, timeout=timeout)
         return self._handle(run if plan.jobs else next(iter(plan.kept.values())))
 
     async def _until_completed(self, run: RunId, name: JobId, *, timeout: float) -> None:
-        """No rollout waits for a job whose dependent services are unchanged."""
+        """Before version 8, no rollout waits for a job whose dependent services are unchanged."""
         poll = Poll(_POLL_S, timeout_s=timeout)
         while (job := await self.get_job(name, run)).state != "COMPLETED":
             if job.state in _OVER or not await poll.again():
@@ -276,6 +318,14 @@ class ServicesApi(RunsApi):
 
     async def _until_rolled_out(self, run: RunId) -> None:
         poll = Poll(_POLL_S, timeout_s=None)  # the rollout has its own deadlines
+        if await self._has_version(Since.WHOLE_DEPLOYS):
+            while (view := await self._read(GetDeploy(run=run), DeployView)).status.startswith(
+                "rolling"
+            ):
+                await poll.again()
+            if view.status == "failed":
+                raise _failure(view)
+            return
         while found := await self._read(ListServiceRevisions(run=run), list[ServiceRevision]):
             if not any(one.status in ("rolling", "rolling_back") for one in found):
                 break
@@ -306,6 +356,17 @@ class ServicesApi(RunsApi):
             raise DeployFailed("\n".join(failed.values()), hint=hint)
 
 
+def _failure(view: DeployView) -> DeployFailed:
+    lists = {
+        "rolled back": view.services,
+        "ran, and not undone": [one for one in view.started if one != view.failed_job],
+        "the previous version is not healthy either": view.down,
+    }
+    lines = [f"'{view.failed_job}' of run {view.run} failed: {view.reason}"]
+    lines += [f"{what}: {', '.join(names)}" for what, names in lists.items() if names]
+    return DeployFailed("\n".join(lines), hint=f"titan logs {view.failed_job} --run {view.run}")
+
+
 def _wait_ms(timeout_s: float) -> int:
     return max(1, round(timeout_s * 1000))
 
@@ -328,6 +389,8 @@ class Plan(NamedTuple):
     kept: dict[JobId, RunId]
     scales: dict[JobId, ReplicasSpec]
     awaited: tuple[JobId, ...] = ()  # jobs that kept services depend on, such as migrations
+    removed: Mapping[JobId, RunId] = {}
+    is_whole: bool = False  # the cluster judges the jobs too
 
     def applied_to(self, command: DeployServices) -> DeployServices:
         """The command for the whole file, reduced to this plan."""
@@ -338,6 +401,8 @@ class Plan(NamedTuple):
             fingerprints=self.fingerprints,
             kept=self.kept,
             scales=self.scales,
+            awaited=self.awaited if self.is_whole else (),
+            removed=dict(self.removed),
         )
 
 
@@ -349,24 +414,43 @@ def make_plan(
     only: Collection[str] = (),
     force: bool = False,
     volumes: Collection[str] = (),
+    removed: Mapping[JobId, RunId] | None = None,
+    is_whole: bool = True,
 ) -> Plan:
     """Compare the file's services with the running ones. `volumes` exist already. Raises `UserError`."""
-    from titan.pipeline_file.service_plan import selected, without
+    from titan.pipeline_file.service_plan import (
+        in_volume_order,
+        selected,
+        sharing_volumes,
+        steps_of,
+        without,
+    )
 
     jobs = selected(jobs, only) if only else jobs
-    plan = Plan([], (), {}, {}, {})
+    jobs = in_volume_order(jobs) if is_whole else jobs
+    plan = Plan([], (), {}, {}, {}, removed=removed or {}, is_whole=is_whole)
     for spec in jobs:
         if spec.id not in fingerprints:
             continue
         status = running.get(spec.id)
+        sharing = ", ".join(sharing_volumes(spec, jobs)) if is_whole else ""
         if only and spec.id not in only:
+            if sharing:
+                why = f"service '{spec.id}' is not selected, but must stop for {sharing}"
+                raise UserError(why, hint=f"add --only {spec.id}")
             if status is None or not status.is_deployed:
                 why = f"service '{spec.id}' is needed, but not deployed"
                 raise UserError(why, hint=f"add --only {spec.id}")
             change = ServiceChange(name=spec.id, action="keep", detail="not selected")
         else:
             change = _change(spec, fingerprints[spec.id], status, force=force)
+            if sharing and change.action in ("keep", "scale"):
+                change = replace(
+                    change, action="replace", detail=f"its volume is needed by {sharing}"
+                )
             change = _with_new_volumes(change, spec, existing=volumes)
+            if is_whole and change.action in ("create", "replace"):
+                change = replace(change, steps=steps_of(spec, jobs, is_running=status is not None))
         plan.changes.append(change)
         if status is None or change.action == "replace":
             plan.fingerprints[spec.id] = fingerprints[spec.id]
@@ -374,6 +458,10 @@ def make_plan(
         plan.kept[spec.id] = status.run
         if change.action == "scale" and spec.replicas is not None:
             plan.scales[spec.id] = spec.replicas
+    gone = "no longer in the file"
+    plan.changes.extend(
+        ServiceChange(name=one, action="remove", detail=gone) for one in plan.removed
+    )
     kept = [spec for spec in jobs if spec.id in plan.kept and spec.trigger == "all_success"]
     services = {spec.id for spec in jobs if spec.type == "service"}
     awaited = dict.fromkeys(one for spec in kept for one in spec.depends_on if one not in services)

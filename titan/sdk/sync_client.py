@@ -817,6 +817,10 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().stop_service(job_id, run))
 
+    def stop_services(self, path: str | os.PathLike[str]) -> list[str]:
+        """Stops the deployed services of a pipeline file together. Returns the names of those that ran."""
+        return self._call(self._there().stop_services(path))
+
     def service_status(self, name: str) -> ServiceStatus:
         """Returns a service with all its replicas. Raises `NotFound`."""
         return self._call(self._there().service_status(name))
@@ -854,10 +858,13 @@ class TitanClient(ClientBase):
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> list[ServiceChange]:
         """Returns what `deploy_services` would do to each service, and changes nothing."""
         return self._call(
-            self._there().plan_services(path, parameters=parameters, only=only, force=force)
+            self._there().plan_services(
+                path, parameters=parameters, only=only, force=force, prune=prune
+            )
         )
 
     def deploy_services(
@@ -868,17 +875,19 @@ class TitanClient(ClientBase):
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> RunHandle:
         """Deploys the services in a pipeline file, replacing those with the same names.
 
-        Unchanged services keep running unless `force` is set. `only` selects services by name. Returns
-        the new run when all are healthy, or the run of the first service if nothing had to start.
-        If a replica is not healthy within `timeout` seconds, all services are rolled back and
-        `DeployFailed` is raised.
+        Unchanged services keep running unless `force` is set. `only` selects services by name, and
+        `prune` removes those that the file no longer has. Returns the new run when all services are
+        healthy and all jobs have completed, or the run of the first service if nothing had to start.
+        If a job fails, or a new replica exits or is not healthy within `timeout` seconds, all services
+        are rolled back and `DeployFailed` is raised.
         """
         made = self._call(
             self._there().deploy_services(
-                path, timeout, parameters=parameters, only=only, force=force
+                path, timeout, parameters=parameters, only=only, force=force, prune=prune
             )
         )
         return RunHandle(self, made.id, made._nodes)

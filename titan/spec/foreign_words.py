@@ -49,9 +49,11 @@ JOB_WORDS: Final[Mapping[str, str]] = {
     **_all("image", "container", "docker", "dockerimage"),
     **_all(_ON_END, "onfailure", "onsuccess", "onexit", "handleron", "aftersuccess"),
     **_all("set notifications at the top level: notify: {failed: CHANNEL}", "notify"),
-    **_all("actions are not supported; use a command", "uses"),
     **_all("approval_timeout", "maxwait"),
     **_all("port", "ports"),
+    **_all("update", "updateconfig"),
+    **_all("stop_signal", "killsignal"),
+    **_all("stop_scope", "killmode"),
     **_all("health", "healthcheck", "livenessprobe", "readinessprobe"),
 }
 ROOT_WORDS: Final[Mapping[str, str]] = {

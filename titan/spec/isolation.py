@@ -50,7 +50,7 @@ def _is_out_of_reach(spec: JobSpec) -> bool:
     """Whether a service is asked for its health by a network that it does not have."""
     asks_inside = spec.health is not None and spec.health.kind == "command"
     has_network = spec.isolation == "process" or bool(spec.network)
-    return spec.type == "service" and not has_network and not asks_inside
+    return spec.type == "service" and spec.listens and not has_network and not asks_inside
 
 
 def _problem_of_limits(spec: JobSpec) -> str:

@@ -357,6 +357,13 @@ class JobSpec(
     # of its file, where `strict` is not enough: see `titan/pipeline_file/edition.py`
     edition: Annotated[Since8[int], IsInput(ALL)] = 1
     description: Annotated[Since8[str], NoInput(ALL, old_workers=True)] = ""  # for people
+    # services: False for one without a port, which has no address and is healthy while it runs
+    listens: Annotated[Since8[bool], IsInput(ALL)] = True
+    # services: "stop_first" never runs two versions at once
+    update: Annotated[Since8[str], NoInput(ALL, old_workers=True)] = "start_first"
+    stop_signal: Annotated[Since8[str], NoInput(ALL)] = "SIGTERM"  # of a service
+    # services: "main" leaves it to the main process to stop the others
+    stop_scope: Annotated[Since8[str], NoInput(ALL)] = "all"
 
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing

@@ -12,7 +12,14 @@ from titan.limits import DURATION_MS_MAX, REPLICAS_MAX
 from titan.spec import cache, globs, values
 from titan.spec.model import JobSpec
 from titan.spec.problems import did_you_mean
-from titan.spec.service import DEFAULT_DRAIN_MS, LIFETIMES, ReplicasSpec
+from titan.spec.service import (
+    DEFAULT_DRAIN_MS,
+    LIFETIMES,
+    STOP_SCOPES,
+    STOP_SIGNALS,
+    UPDATES,
+    ReplicasSpec,
+)
 from titan.spec.volumes import persistent
 
 NAME_CHARS_MAX: Final = 120  # leaves room in a job id for `.prepare` or a replica's number
@@ -105,7 +112,9 @@ def why_not_scale(scale: ReplicasSpec) -> str:
 
 
 def problem_of(spec: JobSpec) -> str:
-    """What is wrong with a job's `replicas`, `drain`, `lifetime` and `watch`, or ""."""
+    """What is wrong with the fields that say how a service is replaced and ended, or ""."""
+    if problem := _why_not_stopping(spec):
+        return problem
     given = (spec.replicas, spec.drain_ms, spec.lifetime, spec.watch)
     if given == (None, DEFAULT_DRAIN_MS, "forever", None):
         return ""
@@ -118,6 +127,20 @@ def problem_of(spec: JobSpec) -> str:
     if spec.watch and (problem := cache.why_not_files(spec.watch)):
         return f"watch: {problem}"
     return "" if spec.replicas is None else why_not_replicas(spec, spec.replicas)
+
+
+def _why_not_stopping(spec: JobSpec) -> str:
+    given = (spec.listens, spec.update, spec.stop_signal, spec.stop_scope)
+    if given == (True, "start_first", "SIGTERM", "all"):
+        return ""
+    if spec.type != "service":
+        return "only a service has port, update, stop_signal and stop_scope"
+    choices = {"update": UPDATES, "stop_signal": STOP_SIGNALS, "stop_scope": STOP_SCOPES}
+    for name, options in choices.items():
+        if getattr(spec, name) not in options:
+            return f"{name} must be one of {', '.join(options)}"
+    asks_port = spec.port or (spec.health is not None and spec.health.kind == "http")
+    return "port: none excludes a port and an http check" if asks_port and not spec.listens else ""
 
 
 def why_not_replicas(spec: JobSpec, scale: ReplicasSpec) -> str:

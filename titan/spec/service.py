@@ -15,6 +15,9 @@ from titan.spec.versions import Since3
 HEALTH_KINDS: Final = ("tcp", "http", "command")
 NO_LIMIT: Final = -1
 LIFETIMES: Final = ("forever", "run")
+UPDATES: Final = ("start_first", "stop_first")
+STOP_SCOPES: Final = ("all", "main")
+STOP_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 DEFAULT_DRAIN_MS: Final = 10_000
 
 

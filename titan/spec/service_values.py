@@ -16,6 +16,9 @@ from titan.spec.service import HEALTH_KINDS, NO_LIMIT, HealthSpec, RestartSpec, 
 Readers = Mapping[str, tuple[str, Callable[[Any], Any]]]
 
 _PUBLISHED: Final = re.compile(r"(\d+):\d+")  # as containers write it
+_ONLY_SERVICES: Final = (
+    "replicas", "drain_ms", "lifetime", "watch", "update", "stop_signal", "stop_scope"
+)  # fmt: skip
 _NUMBER: Final = {"type": ["number", "string"], "minimum": 0}
 _COUNT: Final = {"type": "integer", "minimum": 1, "maximum": PROBES_IN_A_ROW_MAX}
 _in_a_row = partial(values.whole, low=1, high=PROBES_IN_A_ROW_MAX)
@@ -29,7 +32,9 @@ _PROBE: Final[Readers] = {
     "min_healthy": ("min_healthy_ms", values.seconds),
 }
 
-PORT_SCHEMA: Final = {"type": "integer", "minimum": 0, "maximum": PORT_MAX}
+PORT_SCHEMA: Final = {
+    "anyOf": [{"type": "integer", "minimum": 0, "maximum": PORT_MAX}, {"enum": ["none"]}]
+}
 HEALTH_SCHEMA: Final[Mapping[str, Any]] = {
     "anyOf": [
         {"enum": ["tcp"]},
@@ -67,13 +72,15 @@ RESTART_SCHEMA: Final[Mapping[str, Any]] = {
 }
 
 
-def port(value: object) -> int:
-    """The port that a service listens on; 0 when Titan picks it."""
+def port(value: object) -> dict[str, Any]:
+    """The port that a service listens on: 0 when Titan picks it, or `none`."""
+    if value == "none":
+        return {"listens": False}
     if isinstance(value, str) and (pair := _PUBLISHED.fullmatch(value)):
         raise ValueError(
             f"must be a single port, because port mapping is not supported: write {pair[1]}"
         )
-    return values.whole(value, low=0, high=PORT_MAX)
+    return {"port": values.whole(value, low=0, high=PORT_MAX)}
 
 
 def health(value: object) -> HealthSpec:
@@ -182,21 +189,38 @@ def _uses_faults(attrs: Mapping[str, Any]) -> Iterator[ServiceFault]:
         yield ServiceFault("uses", f"needs `network: true` in a {attrs['isolation']}")
 
 
+def _use_of_port(attrs: Mapping[str, Any], *, in_command: bool) -> str:
+    """What needs the port that a service does not have, or ""."""
+    health = attrs.get("health")
+    if health is not None and health.kind != "command":
+        # A mapping without a check type reads as `tcp`. Only `min_healthy` means something then.
+        is_trial_only = health == HealthSpec(min_healthy_ms=health.min_healthy_ms) != HealthSpec()
+        if not is_trial_only:
+            return f"its {health.kind} health check"
+    words = (attrs.get("shell", b""), *attrs.get("argv", ()), *attrs.get("args", ()))
+    return "$TITAN_PORT" if in_command and any(b"TITAN_PORT" in word for word in words) else ""
+
+
 def service_faults(attrs: Mapping[str, Any], *, needs_port: bool = True) -> Iterator[ServiceFault]:
-    """What a job, by its attributes as read, must not say or leaves out."""
+    """What a job, by its attributes as read, must not say or leaves out.
+
+    `needs_port`: it has not declared `port`, and may have forgotten that.
+    """
     if attrs.get("uses"):
         yield from _uses_faults(attrs)
     if attrs.get("type") != "service":
+        if not attrs.get("listens", True):
+            yield ServiceFault("port", "only a service has 'port'; set type: service")
         for name in ("port", "health", "restart"):
             if attrs.get(name) not in (None, 0):
                 yield ServiceFault(name, f"only a service has {name!r}; set type: service")
-        for attr in ("replicas", "drain_ms", "lifetime", "watch"):
+        for attr in _ONLY_SERVICES:
             if attrs.get(attr) is not None:
                 name = attr.removesuffix("_ms")
                 yield ServiceFault(name, f"only a service has {name!r}; set type: service")
         return
-    if needs_port and "port" not in attrs:
-        yield ServiceFault("port", "is required for a service; 0 assigns one automatically")
+    if not attrs.get("listens", True) and (what := _use_of_port(attrs, in_command=needs_port)):
+        yield ServiceFault("port", f"is required for {what}; 0 assigns one automatically")
     if "timeout_ms" in attrs and attrs["timeout_ms"] != DEFAULT_TIMEOUT_MS:
         yield ServiceFault(
             "timeout", "is not allowed for a service, which runs until it is stopped"

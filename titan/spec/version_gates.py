@@ -138,6 +138,8 @@ class Since:
     UNHEARD_TROUBLE: Final = 8  # trouble that no channel wants is kept too, for its age
     REPEATED_ENROLLMENT: Final = 8  # a master that asks again does not use its token twice
     REPLACED_SERVICES: Final = 8  # a service records that a newer version took over
+    WHOLE_DEPLOYS: Final = 8  # the jobs of a file share the verdict and rollback of its services
+    REVISION_SECRETS: Final = 8  # a deployed revision keeps the values of its secrets
     SET_NAMESPACES: Final = 8  # setting a namespace's share or quotas creates it
     KEPT_FOLDERS: Final = 8  # a volume's old folders stay, and its writer outlasts a partition
 

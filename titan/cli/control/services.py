@@ -101,7 +101,7 @@ def show(name: str, *, run: str = "") -> None:
 
 _timeout_option = click.option(
     "--timeout", type=Duration(min_s=0.001), default=DEPLOY_TIMEOUT_S, show_default=True,
-    metavar="DURATION", help="Roll back if a new replica is not healthy within this time.",
+    metavar="DURATION", help="Roll back if a step, such as making a replica healthy, takes longer.",
 )  # fmt: skip
 
 
@@ -113,6 +113,7 @@ _timeout_option = click.option(
 @click.option("--only", multiple=True, metavar="NAME",
               help="Deploy only this service; may be repeated.")  # fmt: skip
 @click.option("--force", is_flag=True, help="Also replace unchanged services.")
+@click.option("--prune", is_flag=True, help="Remove the services that FILE no longer has.")
 @click.option("--dry-run", is_flag=True, help="Show the plan and change nothing.")
 @client_options(json=True)
 def deploy(
@@ -122,12 +123,13 @@ def deploy(
     pairs: tuple[str, ...],
     only: tuple[str, ...],
     force: bool,
+    prune: bool,
     dry_run: bool,
 ) -> None:
-    """Deploy the services in FILE and wait until they are healthy.
+    """Deploy the services in FILE and run its jobs.
 
-    Shows the plan, then replaces the changed services replica by replica. If one fails, all
-    are rolled back and the exit code is 1.
+    Shows the plan, then replaces the changed services replica by replica. If a service or a job
+    fails, all are rolled back and the exit code is 1.
     """
     from titan.cli.submit.run import read_parameters
 
@@ -135,6 +137,7 @@ def deploy(
         "parameters": read_parameters(file, pairs),
         "only": only,
         "force": force,
+        "prune": prune,
     }
 
     async def work(client: AsyncClient) -> list[ServiceView] | None:
@@ -147,7 +150,8 @@ def deploy(
         run = await client.deploy_services(file, timeout, **asked)
         if not changes:
             return await client.list_services(run=run)
-        return [view for one in changes for view in await _replicas(client, one.name)]
+        names = [one.name for one in changes if one.action != "remove"]
+        return [view for name in names for view in await _replicas(client, name)]
 
     if (found := ask.run(work)) is not None:
         _show_replicas(found)
@@ -167,6 +171,8 @@ def _show_plan(changes: list[ServiceChange], *, is_all: bool) -> None:
     for one in changes:
         line = f"{one.action:<8} {one.name:<{width}}  {one.detail}".rstrip()
         output.say(line, err=not is_all)
+        if len(one.steps) > 1:
+            output.say(f"{'':<{width + 11}}order: {', '.join(one.steps)}", err=not is_all)
 
 
 def _show_replicas(found: list[ServiceView]) -> None:
@@ -289,8 +295,18 @@ def history(*, name: str) -> None:
 def stop(name: tuple[str, ...], in_run: str) -> None:
     """Stop all replicas of a service and their child processes.
 
-    The service is not restarted.
+    The service is not restarted. If NAME is a pipeline file, its deployed services stop together.
     """
+    if (
+        len(name) == 1
+        and not in_run
+        and name[0].endswith((".yaml", ".yml"))
+        and Path(name[0]).is_file()
+    ):
+        names = ask.run(lambda client: client.stop_services(name[0]))
+        words = f"stopped: {', '.join(names)}" if names else f"no service of {name[0]} is deployed"
+        output.report(words, names=names, stopped=True)
+        return
     run, job = read_target(name, in_run=in_run)
     target = Target(run_named(run, pick=Pick.ACTIVE), job)
 

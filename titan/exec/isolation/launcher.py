@@ -307,7 +307,7 @@ class IsolationLauncher:
             has_network=bool(spec.network),
             limits=context.limits,
             group=self._group(context),
-            port=order.port,
+            port=order.port if spec.listens else 0,
             hosts=hosts,
             volumes=context.mounts,
             cards=context.devices,

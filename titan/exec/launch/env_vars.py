@@ -157,7 +157,7 @@ def of_attempt(
         os.fsencode(OUTPUT_FILE_NAME): os.fsencode(output),
         os.fsencode(CHECKPOINT_DIR_NAME): os.fsencode(checkpoint),
     }
-    if order.port:
+    if order.port and order.spec.listens:
         own[b"TITAN_PORT"] = b"%d" % order.port
     given = {**base.encoded, b"TMPDIR": os.fsencode(tmp), **devices}
     if order.token:

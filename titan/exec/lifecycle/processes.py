@@ -7,6 +7,7 @@ import errno
 import logging
 import os
 import shutil
+import signal
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -97,6 +98,8 @@ class ProcessExecutor:
         how = dict(launch.how, is_standby=execution.is_standby)
         if spec.type == "service":
             how["is_service"] = True
+            how["stop_signal"] = int(signal.Signals[spec.stop_signal])
+            how["stops_main"] = spec.stop_scope == "main"
         elif spec.isolation not in _CONFINED and not spec.interactive:
             how["tells_left"] = True
         elif not spec.interactive:

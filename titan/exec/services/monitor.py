@@ -114,7 +114,7 @@ class ServiceMonitor:
     async def _locate(self, order: RunAttempt) -> None:
         """Find out where it listens, until that is somewhere that other machines reach."""
         known = self._hosts.get(order.attempt)
-        if not order.found_host or (known is not None and known.remote):
+        if not (order.found_host and order.spec.listens) or (known is not None and known.remote):
             return
         if published := self._isolation.published(order):
             found = Hosts(*published)
@@ -155,6 +155,8 @@ class ServiceMonitor:
 
     async def _ask(self, context: ProcessContext, health: HealthSpec) -> str:
         """One question; what is wrong, "" when nothing is."""
+        if health.kind == "tcp" and not context.order.spec.listens:
+            return ""
         try:
             async with asyncio.timeout(health.timeout_ms / 1000):
                 await self._question(context, health)

@@ -338,6 +338,8 @@ class Warden:
             code = os.waitstatus_to_exitcode(status)
             if may_stay:
                 job.end = code
+                if job.stops_main and job.is_asked:  # nobody is left to pass it on
+                    self._signal(job.key, signal.SIGTERM)
             else:
                 self._ended(job, code)
         if ended:
@@ -424,10 +426,15 @@ class Warden:
         if job is None:
             return  # it ended while the order was on its way
         job.was_signalled = True
+        if signum == signal.SIGTERM:
+            signum = job.stop_signal
         if signum != signal.SIGKILL and job.reach != "group":
             self._signal_inside(job, signum)
             return
         job.is_asked = signum != signal.SIGKILL
+        if job.is_asked and job.stops_main and job.end is None:
+            kill(job.pid, signum)
+            return
         if not kill_group(job.pid, signum) and job.end is None:
             kill(job.pid, signum)  # a fork that has not had the time to lead its group yet
         for pid in self._outside_the_group(job):
@@ -439,6 +446,8 @@ class Warden:
         `main`: it passes signals on itself. `inside`: they are for everything below it.
         """
         below = procfs.descendants(job.pid) if job.reach == "inside" else ()
+        if job.stops_main:  # the first below the sandbox's own processes
+            below = [pid for pid in below if procfs.name_of(pid) != "bwrap"][:1]
         for pid in below or (job.pid,):
             kill(pid, signum)
 

@@ -26,6 +26,8 @@ class JobProcess:
         "reach",
         "started_ns",
         "started_ticks",
+        "stop_signal",
+        "stops_main",
         "tells_left",
         "was_signalled",
     )
@@ -33,6 +35,7 @@ class JobProcess:
     def __init__(self, order: SpawnOrder, pid: int, started_ns: int) -> None:
         self.key, self.log, self.reach = order.key, order.log, order.reach
         self.is_service = order.is_service
+        self.stop_signal, self.stops_main = order.stop_signal, order.stops_main
         self.tells_left = order.tells_left
         self.leaves_background = order.leaves_background
         self.is_asked = False  # to end: then all of its processes have time for that

@@ -46,6 +46,8 @@ class SpawnOrder:
         "rlimits",
         "rotation",
         "stdin",
+        "stop_signal",
+        "stops_main",
         "streams",
         "tells_left",
         "user",
@@ -69,6 +71,8 @@ class SpawnOrder:
         self.is_service: bool = how.get("is_service", False)  # told when it leaves others behind
         self.tells_left: bool = how.get("tells_left", False)  # name the processes that outlive it
         self.reach: str = how.get("reach", "group")  # whom a signal short of KILL is for
+        self.stop_signal: int = how.get("stop_signal", signal.SIGTERM)  # sent in place of TERM
+        self.stops_main: bool = how.get("stops_main", False)  # the others get it after that one
         self.doors: list[bytes] = how.get("doors", [])  # of the control groups it is to be in
         self.rlimits: list[tuple[int, int]] = how.get("rlimits", [])
         self.extra: bytes = how.get("extra", b"")  # a file that it gets as descriptor 3

@@ -48,6 +48,7 @@ from titan.fsm.state.model import Attempt, Job, Run, is_ready
 from titan.fsm.state.propagation import PendingNotice
 from titan.fsm.triggers import outbox
 from titan.ids import JobId
+from titan.limits import DURATION_MS_MAX
 from titan.spec.version_gates import Since
 
 
@@ -164,10 +165,13 @@ def unblock_all(turn: Turn, run: Run, free: Iterable[Job]) -> None:
     may_be_stale = turn.state.version >= Since.INPUT_IDENTITY and (
         run.reopened or JobState.SKIPPED in run.counts or JobState.CANCELLED in run.counts
     )
+    parked = () if run.rollout is None else run.rollout.parked
     for job in free:
         if job.unpaid:
             continue  # a budget has to pay first
-        if asks_first(job) or (may_be_stale and sources.needs_check(run, job)):
+        if job.id in parked:
+            park(turn, run, job)
+        elif asks_first(job) or (may_be_stale and sources.needs_check(run, job)):
             ask_soon(turn, run, job)
         elif may_be_timed(job) or not asks_for_worker(job):
             policy = policy_of(job)
@@ -175,6 +179,12 @@ def unblock_all(turn: Turn, run: Run, free: Iterable[Job]) -> None:
         else:
             ready.append(job.id)
     tell_ready(turn, run, ready)
+
+
+def park(turn: Turn, run: Run, job: Job) -> None:
+    """Its trigger holds, but it is held until its rollout unblocks it again."""
+    withdraw(turn, run, job)
+    _hold(turn, run, job, policy=policy_of(job), delay_ms=DURATION_MS_MAX)
 
 
 def ask_soon(turn: Turn, run: Run, job: Job, *, delay_ms: int = 0) -> None:

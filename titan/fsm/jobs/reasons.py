@@ -54,6 +54,8 @@ class Reasons:
         return words
 
     def _waiting(self, run: Run, job: Job) -> str:
+        if run.rollout is not None and job.id in run.rollout.parked and not job.waiting_for:
+            return f"waiting for the old version of {', '.join(run.rollout.parked[job.id])} to give way"
         if run.services and job.id in run.services:
             words = service_reason(self.state, run, job)
             if words:
@@ -225,7 +227,8 @@ def service_reason(state: State, run: Run, job: Job) -> str:
     """How a service stands while it runs, or why it has to wait; "" when it waits as any job does."""
     service = run.services[job.id]
     if job.live:
-        words = f"{current_health(state, job, service)} at {service.address}"
+        health = current_health(state, job, service)
+        words = f"{health} at {service.address}" if service.listens else health
         known = state.services.get(qualified(run.namespace, job.id))
         if known is not None and known.proven_ms and known.candidate == run.id:
             return msg(

@@ -50,6 +50,8 @@ class ServicePolicy(msgspec.Struct, frozen=True, gc=False):
     restart: RestartSpec | None = None
     replicas: ReplicasSpec | None = None
     lifetime: str = "forever"
+    listens: bool = True
+    update: str = "start_first"
 
 
 _ASKS_FIRST = Feature.CONDITIONAL | Feature.CACHED | Feature.KEYED | Feature.EXPRESSIONS
@@ -116,4 +118,5 @@ def new_service(job: Job, *, of: str = "") -> Service:
         of=JobId(of),
         scale=policy.replicas,
         ends_with_run=policy.lifetime == "run",
+        listens=policy.listens,
     )

@@ -100,6 +100,14 @@ def cancel_from(turn: Turn, run: Run, job: Job, *, reason: str = "cancelled") ->
     return len(endings)
 
 
+def end_alone(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) -> None:
+    """End a live job, and leave its children to their triggers."""
+    endings = BulkEnd(turn, run, to=to, reason=reason)
+    _cancel(turn, run, job, endings)
+    endings.done()
+    lifecycle.settle(turn, run, [job])
+
+
 def begin(turn: Turn, run: Run, job: Job) -> CancellingJob:
     """Cancel the job; its descendants are left to `go_on_with_job`."""
     endings = _endings(turn, run)

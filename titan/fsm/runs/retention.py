@@ -276,6 +276,7 @@ def _forget_one(turn: Turn, run: Run) -> int:
     telling.run_forgotten(state, run.id)
     state.unsettled.pop(run.id, None)
     state.kin.pop(run.id, None)
+    state.deploys.pop(run.id, None)
     run_is_live(state, run)
     family = state.families.get(run.root)
     if family is not None:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from titan.api.secrets import FinishRotation, KeepSecret, RemoveSecret, ResealSecret
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.secrets import reserved
+from titan.fsm.secrets import earlier, reserved
 from titan.fsm.state.model import State
 from titan.fsm.state.secrets import Secret
 from titan.limits import (
@@ -38,6 +40,7 @@ def keep_secret(state: State, cmd: KeepSecret, at: Stamp) -> Outcome:
         set_by=cmd.by,
         used_ms=known.used_ms if known else 0,
         used_by=known.used_by if known else "",
+        earlier=earlier.after_change(state, cmd.name, known) if known else (),
     )
     reserved.remember(state)
     return Applied("made" if known is None else "changed")
@@ -70,11 +73,16 @@ def _why_not(cmd: KeepSecret, *, is_new: bool, count: int) -> Rejected | None:
 def reseal_secret(state: State, cmd: ResealSecret, _at: Stamp) -> Outcome:
     """Nothing that people see changes."""
     known = state.secrets.get(cmd.name)
-    if known is None or known.revision != cmd.revision:
+    if known is None or all(one.revision != cmd.revision for one in known.values):
         return Rejected("conflict", f"the secret {cmd.name[:100]} was set or removed meanwhile")
     if len(cmd.sealed) > SECRET_BYTES_MAX + _SEAL_BYTES_MAX or len(cmd.key) > WHO_CHARS_MAX:
         return Rejected("too_large", msg("a secret can have at most {} bytes", SECRET_BYTES_MAX))
-    known.sealed, known.key = cmd.sealed, cmd.key
+    if known.revision == cmd.revision:
+        known.sealed, known.key = cmd.sealed, cmd.key
+    known.earlier = tuple(
+        replace(one, sealed=cmd.sealed, key=cmd.key) if one.revision == cmd.revision else one
+        for one in known.earlier
+    )
     return Applied()
 
 
@@ -82,7 +90,7 @@ def reseal_secret(state: State, cmd: ResealSecret, _at: Stamp) -> Outcome:
 def finish_rotation(state: State, cmd: FinishRotation, _at: Stamp) -> Outcome:
     """Changes nothing: it is the proof that no other key is needed, and the order that the audit tells."""
     for name, secret in state.secrets.items():
-        if secret.key != cmd.key:
+        if any(one.key != cmd.key for one in secret.values):
             return Rejected(
                 "conflict", f"the secret {spelt(name)} is not encrypted by the new key yet"
             )

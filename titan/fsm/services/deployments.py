@@ -9,7 +9,7 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.services.replicas import name_of
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import Deployment
+from titan.fsm.state.records import OPEN, Deployment
 from titan.ids import JobId, RunId
 from titan.limits import DURATION_MS_MAX
 from titan.spec.namespaces import qualified
@@ -35,6 +35,34 @@ def current_run(state: State, namespace: str, name: JobId) -> Run | None:
 def is_held(state: State, job: Job) -> bool:
     """Whether a rollout has stopped the replica until further notice."""
     return job.not_before_ms > state.now_ms + DURATION_MS_MAX // 2
+
+
+def is_open(run: Run) -> bool:
+    """Whether the run is a deploy that has no verdict yet."""
+    return run.rollout is not None and run.rollout.phase == OPEN
+
+
+def removing(state: State, run: Run, name: JobId) -> Run | None:
+    """The deploy that ends this service when it succeeds."""
+    for one in state.deploys:
+        rollout = state.runs[one].rollout
+        if rollout is not None and not rollout.failure and rollout.removed.get(name) == run.id:
+            return state.runs[one]
+    return None
+
+
+def failed_job(run: Run) -> Job | None:
+    """The job of an open deploy that has failed or was cancelled first. A test database counts as one."""
+    if run.rollout is None or not is_open(run):
+        return None
+    failed = (
+        job
+        for name, job in run.jobs.items()
+        if job.state in (JobState.FAILED, JobState.DEAD, JobState.CANCELLED)
+        and (name not in run.services or run.services[name].ends_with_run)
+        and name not in run.rollout.prepares
+    )
+    return min(failed, key=lambda job: job.ended_ms, default=None)
 
 
 def fail_rollout(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
@@ -71,6 +99,8 @@ def follow_ends(turn: Turn, run: Run) -> None:
             continue
         if known.candidate == run.id:
             job = run.jobs[name]
+            if job.state is JobState.SKIPPED:
+                job = failed_job(run) or job
             fail_rollout(turn, run, job, reason=job.reason or job.state.value)
             _bring_back(turn, known)
             known.candidate, known.deadline_ms, known.proven_ms = RunId(""), 0, 0

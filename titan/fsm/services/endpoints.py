@@ -35,7 +35,7 @@ def endpoints(state: State, run: Run, name: JobId) -> list[Endpoint]:
         _endpoint(replica)
         for version in versions(state, run, name)
         for replica in live_replicas(version, name)
-        if replica.is_serving
+        if replica.is_serving and replica.service.listens
     ]
 
 

@@ -9,7 +9,7 @@ nothing. That is the deployment of clients before version 7; newer ones ask for 
 from __future__ import annotations
 
 from titan.api.runs import SubmitRun
-from titan.api.services import DeployServices, SetServiceHealth, StopService
+from titan.api.services import DeployServices, SetServiceHealth, StopService, StopServices
 from titan.api.states import JobState
 from titan.fsm.jobs import attempts
 from titan.fsm.jobs import lifecycle as jobs
@@ -24,9 +24,10 @@ from titan.fsm.runs import submit as runs
 from titan.fsm.services import deployments, ports, rollouts
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import resolve
-from titan.fsm.services.reconcile import rescale
-from titan.fsm.services.replicas import Replica, live_replicas, name_of
-from titan.fsm.services.stopping import end_replaced, end_service
+from titan.fsm.services.reconcile import remove, rescale
+from titan.fsm.services.replicas import Replica, live_replicas, name_of, wanted
+from titan.fsm.services.steps import stops_first
+from titan.fsm.services.stopping import end_replaced, end_service, hold
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.watched import read_only
@@ -118,8 +119,29 @@ def stop_service(state: State, cmd: StopService, at: Stamp) -> Outcome:
     if job.state.is_over:
         return Applied(False)
     turn = Turn(state, at)
-    stopped = [Replica(run, job, service)] if service.of else live_replicas(run, job.id)
-    for _, replica, record in stopped:
+    _stop(turn, [Replica(run, job, service)] if service.of else live_replicas(run, job.id))
+    return turn.done(True)
+
+
+@handles(StopServices)
+def stop_services(state: State, cmd: StopServices, at: Stamp) -> Outcome:
+    """Each as `stop_service` does. Names that are not deployed are passed over."""
+    keys = (qualified(at.namespace, name) for name in dict.fromkeys(cmd.names))
+    found = [state.services[key] for key in keys if key in state.services]
+    versions = [
+        (state.runs[run], one.name) for one in found for run in (one.candidate, one.current) if run
+    ]
+    for run, _ in versions:
+        if (refusal := settling.why_not_now(state, run)) is not None:
+            return refusal
+    turn = Turn(state, at)
+    for run, name in versions:
+        _stop(turn, live_replicas(run, name))
+    return turn.done([one.name for one in found])
+
+
+def _stop(turn: Turn, stopped: list[Replica]) -> None:
+    for run, replica, record in stopped:
         if replica.state.is_over:  # an edit has put it below a replica that has just ended
             continue
         if record.released:
@@ -127,7 +149,6 @@ def stop_service(state: State, cmd: StopService, at: Stamp) -> Outcome:
         else:
             why = "stopped before it was healthy"
             end_service(turn, run, replica, to=JobState.CANCELLED, reason=why)
-    return turn.done(True)
 
 
 def of_worker(state: State, worker: Worker) -> list[AttemptId]:
@@ -153,7 +174,22 @@ def leave_worker(turn: Turn, worker: Worker) -> None:
             service = state.runs[attempt.run].services[attempt.job]
             service.leaving_ms = service.leaving_ms or turn.at.now_ms
         elif not may_stay or ports.has_other_worker(state, attempt):
-            attempts.release(turn, attempt, cause="drained")
+            _move(turn, attempt)
+
+
+def _move(turn: Turn, attempt: Attempt) -> None:
+    """A singleton starts elsewhere only when its process here is gone (`steps.py`)."""
+    run = turn.state.runs[attempt.run]
+    replica = Replica(run, run.jobs[attempt.job], run.services[attempt.job])
+    if _is_singleton(replica) and not deployments.is_candidate(turn.state, run, replica.job):
+        hold(turn, run, replica.job, reason="waiting for its process on a draining worker to exit")
+        jobs.refresh_run(turn, run)
+    else:
+        attempts.release(turn, attempt, cause="drained")
+
+
+def _is_singleton(replica: Replica) -> bool:
+    return replica.is_declared and stops_first(replica) and wanted(replica.service) == 1
 
 
 def _is_replaced_first(state: State, attempt: Attempt) -> bool:
@@ -161,6 +197,8 @@ def _is_replaced_first(state: State, attempt: Attempt) -> bool:
     run = state.runs[attempt.run]
     job, service = run.jobs[attempt.job], run.services[attempt.job]
     if run.services[name_of(run, job.id)].scale is None or service.health != HEALTHY:
+        return False
+    if _is_singleton(Replica(run, job, service)):
         return False
     has_place = ports.others_free(state, run, job, port=service.port, machine="")
     return has_place and not is_exclusive(decode_spec(job))
@@ -187,6 +225,7 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
     if cmd.kept and not cmd.jobs:
         turn = Turn(state, at)
         rescale(turn, at.namespace, cmd.scales)
+        remove(turn, at.namespace, cmd.removed)
         return turn.done(next(iter(cmd.kept.values())))
     replaced = [one for one in names if cmd.action and resolve(state, at.namespace, one)]
     prepares = rollouts.prepare_jobs(cmd, replaced=replaced)
@@ -208,7 +247,7 @@ def deploy_services(state: State, cmd: DeployServices, at: Stamp) -> Outcome:
         _begin(turn, name, cmd)
     if cmd.action:
         rollouts.begin(turn, cmd, names=names, prepares=prepares)
-        if not names:
+        if not names and state.version < Since.WHOLE_DEPLOYS:
             rescale(turn, at.namespace, cmd.scales)
     elif state.version >= Since.SERVICE_PORT_SWAP:
         _exchange_ports(turn, state.runs[cmd.run], names)

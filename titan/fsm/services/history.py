@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from titan.api.services import ListServiceRevisions, ServiceRevision
+from titan.api.services import DeployView, GetDeploy, ListServiceRevisions, ServiceRevision
 from titan.errors import NotFound
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import was_replaced
+from titan.fsm.services import deploy_jobs
+from titan.fsm.services.deployments import is_open, key_of
+from titan.fsm.services.replicas import rolling_names, was_replaced
+from titan.fsm.services.rolling import unserved
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
@@ -38,10 +40,32 @@ def list_revisions(state: State, query: ListServiceRevisions) -> list[ServiceRev
     ]
 
 
+def get_deploy(state: State, query: GetDeploy) -> DeployView:
+    """The verdict on a whole file, or what it waits for."""
+    run = state.runs.get(query.run)
+    if run is None or (rollout := run.rollout) is None:
+        raise NotFound(f"run {query.run} is not a deploy" if run else f"run {query.run} not found")
+    if is_open(run) or rolling_names(state, run):
+        status = "rolling_back" if rollout.failure else "rolling"
+    else:
+        status = "failed" if rollout.failure else "succeeded"
+    return DeployView(
+        run=run.id,
+        status=status,
+        services=tuple(rollout.revisions),
+        removed=tuple(rollout.removed),
+        reason=rollout.failure,
+        failed_job=rollout.failed_job,
+        waiting_for=deploy_jobs.current_jobs(run)[:LIST_PAGE_MAX],
+        started=tuple(job.id for job in deploy_jobs.jobs_of(run) if job.attempts)[:LIST_PAGE_MAX],
+        down=unserved(state, run, rollout),
+    )
+
+
 def _view(state: State, run: Run, name: JobId) -> ServiceRevision:
     rollout, known = run.rollout, state.services.get(key_of(run, name))
     assert rollout is not None
-    if known is not None and known.candidate == run.id:
+    if is_open(run) or (known is not None and known.candidate == run.id):
         status = "rolling_back" if rollout.failure else "rolling"
     elif known is not None and known.current == run.id:
         status = "current"

@@ -23,6 +23,7 @@ from titan.limits import CRASH_LOOP_FAILURES, SERVICE_STABLE_MS
 from titan.spec.service import DEFAULT_RESTART, NO_LIMIT
 
 MOVED = "moved"  # the worker ended it because it leaves
+_EXITS = ("", "unhealthy", "out_of_memory", "output_limit")  # of its own, not of its worker
 _HOPELESS = ("start_failed", "port_in_use")  # unless it was healthy before: then something changed
 
 
@@ -76,6 +77,12 @@ def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ra
     if cause == "port_in_use":
         service.bound = 0  # a stranger has it: choose another one
     service.quick_failures = 1 + (0 if ran_ms >= SERVICE_STABLE_MS else service.quick_failures)
+    if (
+        cause in _EXITS
+        and deployments.is_open(run)
+        and deployments.is_candidate(turn.state, run, job)
+    ):
+        deployments.fail_rollout(turn, run, job, reason=reason)
     why = _why_give_up(turn.state, run, job, service, cause=cause)
     if why is not None:
         reason += why + deployments.who_stays(turn.state, run, job)

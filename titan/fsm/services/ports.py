@@ -87,6 +87,8 @@ def refusal_everywhere(state: State, service: Service, run: Run, job: Job) -> st
             attempt.run != run.id and held_by in rolling_names(state, run)
         ):
             return ""
+        if run.rollout is not None and run.rollout.removed.get(held_by) == attempt.run:
+            return ""
         if pending.operation_at(state, state.runs[attempt.run]) is not None:
             return ""  # it may be about to end
         why = why or _held(state, worker, service.port)

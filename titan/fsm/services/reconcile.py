@@ -17,20 +17,23 @@ from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.propagation import pending
+from titan.fsm.runs import cancel
 from titan.fsm.runs.admission import make_job
 from titan.fsm.runs.attach import grow
-from titan.fsm.services import deployments
+from titan.fsm.services import deploy_jobs, deployments
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.replicas import all_replicas, is_running, live_replicas, rolling_names
 from titan.fsm.services.rolling import rolling_steps
 from titan.fsm.services.steps import Action, Facts, Step, can_add, steady_steps
-from titan.fsm.services.stopping import end_replaced, end_service
+from titan.fsm.services.stopping import end_replaced, end_service, hold
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import HEALTHY
+from titan.fsm.state.records import CLOSED, HEALTHY
 from titan.ids import JobId, RunId
-from titan.limits import DURATION_MS_MAX, REPLICAS_MAX
+from titan.limits import REPLICAS_MAX
 from titan.spec.replicas import why_not_replicas
 from titan.spec.service import ReplicasSpec
+
+_OF_RUN = (Action.FAIL, Action.COMMIT, Action.CLOSE, Action.UNPARK)  # also when the job has ended
 
 
 def next_steps(facts: Facts, run: Run) -> list[Step]:
@@ -45,7 +48,7 @@ def active_runs(state: State) -> list[Run]:
     )
     for known in state.services.values():
         names.update(dict.fromkeys(filter(None, (known.candidate, known.current))))
-    return [state.runs[name] for name in names]
+    return [state.runs[name] for name in names | state.deploys]
 
 
 def involved_runs(state: State, run: Run) -> Iterator[Run]:
@@ -54,6 +57,8 @@ def involved_runs(state: State, run: Run) -> Iterator[Run]:
     for name in rolling_names(state, run):
         if current := state.services[key_of(run, name)].current:
             yield state.runs[current]
+    if run.rollout is not None and deployments.is_open(run):
+        yield from (state.runs[one] for one in run.rollout.removed.values() if one in state.runs)
 
 
 @handles(ReconcileServices)
@@ -72,15 +77,28 @@ def reconcile_services(state: State, cmd: ReconcileServices, at: Stamp) -> Outco
         if name in run.services and run.services[name].of and run.jobs[name].live:
             run.services[name].leaving_ms = run.services[name].leaving_ms or at.now_ms
     turn = Turn(state, at)
-    found = next_steps(Facts(state, at.now_ms, frozenset(cmd.idle).__contains__), run)
+    is_idle = frozenset(cmd.idle).__contains__
+    facts = Facts(state, at.now_ms, is_idle, lambda job: job.history[-1].attempt in cmd.exited)
+    found = next_steps(facts, run)
     # Admitting may leave the run unsettled, and jobs are added to settled runs only.
     for one in sorted(found, key=lambda one: one.action is not Action.ADD):
-        if not one.run.jobs[one.job].state.is_over or one.action is Action.FAIL:
-            _apply(turn, one)
-            jobs.refresh_run(turn, one.run)
-    if found and run.rollout is not None and rolling_names(state, run):
+        _apply_live(turn, one)
+    if run.rollout is not None and run.rollout.failure and deployments.is_open(run):
+        for one in list(deploy_jobs.abandoned(facts, run, run.rollout)):  # before any can start
+            _apply_live(turn, one)
+    if (
+        found
+        and run.rollout is not None
+        and (rolling_names(state, run) or deployments.is_open(run))
+    ):
         run.rollout.progress_ms = at.now_ms
     return turn.done(len(found))
+
+
+def _apply_live(turn: Turn, step: Step) -> None:
+    if step.action in _OF_RUN or not step.run.jobs[step.job].state.is_over:
+        _apply(turn, step)
+        jobs.refresh_run(turn, step.run)
 
 
 def _apply(turn: Turn, step: Step) -> None:
@@ -94,7 +112,7 @@ def _apply(turn: Turn, step: Step) -> None:
         case Action.REMOVE:
             run.services[job.id].out_ms = turn.at.now_ms
         case Action.HOLD:
-            _hold(turn, run, job, reason=step.reason)
+            hold(turn, run, job, reason=step.reason)
         case Action.MOVE:
             run.services[job.id].out_ms = 0
             attempts.release(turn, turn.state.attempts[job.live], cause="drained")
@@ -106,6 +124,26 @@ def _apply(turn: Turn, step: Step) -> None:
             deployments.fail_rollout(turn, run, job, reason=step.reason)
         case Action.COMMIT:
             _commit(turn, run)
+        case Action.UNPARK:
+            _unpark(turn, run, job)
+        case Action.CANCEL:
+            cancel.end_alone(turn, run, job, to=step.to, reason=step.reason)
+        case Action.CLOSE:
+            _close(turn.state, run)
+
+
+def _unpark(turn: Turn, run: Run, job: Job) -> None:
+    assert run.rollout is not None
+    del run.rollout.parked[job.id]
+    if job.state is JobState.PENDING and deployments.is_held(turn.state, job):
+        jobs.withdraw(turn, run, job)
+        jobs.unblock_all(turn, run, [job])
+
+
+def _close(state: State, run: Run) -> None:
+    if run.rollout is not None and deployments.is_open(run):
+        run.rollout.phase, run.rollout.parked = CLOSED, {}
+        del state.deploys[run.id]
 
 
 def _add(turn: Turn, run: Run, declared: Job) -> None:
@@ -154,18 +192,6 @@ def _admit(turn: Turn, run: Run, job: Job) -> None:
         jobs.settle_early(turn, run, job)
 
 
-def _hold(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
-    service = run.services[job.id]
-    service.out_ms = service.out_ms or turn.at.now_ms
-    if job.live:
-        attempts.revoke(turn, turn.state.attempts[job.live], cause="replaced")
-        jobs.give_back(turn, run, job, delay_ms=DURATION_MS_MAX)
-    elif not job.waiting_for and not job.unpaid:
-        jobs.hold_again(turn, run, job, delay_ms=DURATION_MS_MAX)
-    if job.state is JobState.PENDING:
-        job.reason = reason
-
-
 def _commit(turn: Turn, run: Run) -> None:
     """Every service of the run is ready: the old versions end."""
     state, replaced = turn.state, []
@@ -179,6 +205,19 @@ def _commit(turn: Turn, run: Run) -> None:
             end_replaced(turn, old, job, by=run.id)
     assert run.rollout is not None
     rescale(turn, run.namespace, run.rollout.scales)
+    remove(turn, run.namespace, run.rollout.removed)
+    _close(state, run)
+
+
+def remove(turn: Turn, namespace: str, removed: dict[JobId, RunId]) -> None:
+    """End the services that a deployed file no longer has, unless they were replaced meanwhile."""
+    for name, wanted_run in removed.items():
+        old = deployments.current_run(turn.state, namespace, name)
+        if old is None or old.id != wanted_run:
+            continue
+        for _, job, _ in live_replicas(old, name):
+            if not job.state.is_over:
+                end_service(turn, old, job, to=JobState.COMPLETED, reason="removed from its file")
 
 
 def rescale(turn: Turn, namespace: str, scales: dict[JobId, ReplicasSpec]) -> None:

@@ -11,6 +11,7 @@ from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.propagation import pending
+from titan.fsm.secrets import earlier
 from titan.fsm.services.endpoints import resolve
 from titan.fsm.services.handlers import deploy_services
 from titan.fsm.services.history import revision_of, revisions
@@ -45,7 +46,10 @@ def redeploy_service(state: State, cmd: RedeployService, at: Stamp) -> Outcome:
         action=cmd.action,
         fingerprints={cmd.name: _fingerprint(source, cmd.name)},
     )
-    return deploy_services(state, deploy, at)
+    outcome = deploy_services(state, deploy, at)
+    if cmd.action == "rollback" and not isinstance(outcome, Rejected):
+        earlier.inherit(state, source, source.jobs[cmd.name], heir=cmd.run)
+    return outcome
 
 
 def _source(state: State, cmd: RedeployService, *, namespace: str) -> Run | Rejected:

@@ -4,6 +4,9 @@ A new replica starts out of rotation. Once it has been healthy for `min_healthy`
 old one, which is drained and stopped. The old declared job keeps running until every service of the run is
 ready, so a rollback of a single instance loses no state. Only a replica whose port or volume the new
 version needs is stopped first, and not before all new environments are built.
+
+From version 8, the file's jobs are part of the rollout (`deploy_jobs.py`): it succeeds when they have
+completed, and a failure is final only when none is left to run and the old version is back.
 """
 
 from __future__ import annotations
@@ -14,23 +17,29 @@ from typing import NamedTuple
 from titan.api.states import JobState
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.retry_policy import decode_spec, service_policy_of
-from titan.fsm.services import ports
-from titan.fsm.services.deployments import key_of
+from titan.fsm.services import deploy_jobs, ports
+from titan.fsm.services.deployments import current_run, failed_job, is_held, is_open, key_of
 from titan.fsm.services.replicas import Replica, all_replicas, live_replicas, rolling_names, wanted
 from titan.fsm.services.steps import (
     Action,
     Facts,
     Step,
+    are_gone,
     can_add,
     in_removal_order,
     is_drained,
+    is_vacant,
+    may_return,
     step,
+    stops_first,
 )
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.records import Rollout
 from titan.ids import JobId
+from titan.limits import DEPLOY_ROOM_WAIT_MS
 from titan.spec.replicas import is_exclusive
 from titan.spec.service import DEFAULT_HEALTH
+from titan.spec.volumes import persistent
 
 
 class _Pair(NamedTuple):
@@ -47,20 +56,111 @@ def rolling_steps(facts: Facts, run: Run) -> list[Step]:
     if rollout is None:
         return []
     pairs = [_pair(state, run, name) for name in rolling_names(state, run)]
-    if rollout.failure or not pairs:
+    if rollout.failure or not (pairs or is_open(run)):
         unneeded = [
             Step(Action.END, run, job.id, "the rollout has ended", JobState.CANCELLED)
             for job in _prepares(run, rollout)
             if not job.state.is_over
         ]
-        return unneeded + [one for pair in pairs for one in _back(facts, rollout, pair)]
+        back = unneeded + [one for pair in pairs for one in _back(facts, rollout, pair)]
+        if not is_open(run):
+            return back
+        back[:0] = deploy_jobs.abandoned(facts, run, rollout)
+        is_over = not back and not pairs and _is_restored(facts, run, rollout)
+        return [Step(Action.CLOSE, run, next(iter(run.jobs)))] if is_over else back
     if (failure := _failure(run, rollout, pairs)) is not None:
         return [failure]
     if not all(job.state.is_over for job in _prepares(run, rollout)):
         return _timeout(facts, run, rollout, pairs)
-    if all(_is_done(facts, pair) for pair in pairs):
-        return [step(Action.COMMIT, pairs[0].declared)]
-    return list(_forward(facts, pairs)) or _timeout(facts, run, rollout, pairs)
+    jobs = deploy_jobs.live_jobs(run) if is_open(run) else []
+    if not jobs and all(_is_done(facts, pair) for pair in pairs):
+        return [
+            Step(Action.COMMIT, run, pairs[0].declared.job.id if pairs else next(iter(run.jobs)))
+        ]
+    old = [one for pair in pairs for one in pair.old] + _removed(state, run, rollout)
+    found = list(_forward(facts, pairs, old))
+    if is_open(run):
+        found += _give_way(facts, run, rollout, pairs, old)
+    return found or _timeout(facts, run, rollout, pairs)
+
+
+def _removed(state: State, run: Run, rollout: Rollout) -> list[Replica]:
+    """The replicas of the services that the file no longer has."""
+    runs = {name: current_run(state, run.namespace, name) for name in rollout.removed}
+    return [
+        one
+        for name, old in runs.items()
+        if old is not None and old.id == rollout.removed[name]
+        for one in live_replicas(old, name)
+    ]
+
+
+def _is_restored(facts: Facts, run: Run, rollout: Rollout) -> bool:
+    """Whether a failed deploy has left nothing, and the old versions serve or have had their time."""
+    if not all(job.state.is_over for job in run.jobs.values()):
+        return False
+    if facts.now_ms >= deploy_jobs.progress_ms(run, rollout) + rollout.wait_ms:
+        return True
+    is_clear = all(is_vacant(facts, run, name) for name in rollout.revisions)
+    return is_clear and not unserved(facts.state, run, rollout)
+
+
+def unserved(state: State, run: Run, rollout: Rollout) -> tuple[JobId, ...]:
+    """The deployed services that the rollout is about, and that have no ready replica."""
+    runs = {
+        name: current_run(state, run.namespace, name)
+        for name in (*rollout.revisions, *rollout.removed)
+    }
+    return tuple(
+        name
+        for name, now in runs.items()
+        if now is not None and not any(one.is_serving for one in live_replicas(now, name))
+    )
+
+
+def _give_way(
+    facts: Facts, run: Run, rollout: Rollout, pairs: list[_Pair], old: list[Replica]
+) -> Iterator[Step]:
+    """Stop the old replicas that are in the way of jobs or stop-first services, and let those start."""
+    state, jobs = facts.state, deploy_jobs.jobs_of(run)
+    # Old code must not start again on a volume that a migration has begun with.
+    volumes = {
+        name
+        for job in jobs
+        if is_ready(job) or job.attempts
+        for name in persistent(decode_spec(job))
+    }
+    idle_ms = facts.now_ms - deploy_jobs.progress_ms(run, rollout)
+    is_crowded = idle_ms >= DEPLOY_ROOM_WAIT_MS and any(map(is_ready, jobs))
+    due = [name for name in rollout.parked if name in run.jobs and not run.jobs[name].waiting_for]
+    first = [one for pair in pairs if pair.declared.job.id in due for one in pair.old]
+    for replica in old:
+        if is_held(state, replica.job) or not (replica.job.live or not replica.job.waiting_for):
+            continue
+        # Without a port, out of rotation means nothing: it would go on taking work from its queue.
+        is_spare = (is_crowded or not replica.service.listens) and replica.is_declared
+        if (
+            volumes.intersection(persistent(decode_spec(replica.job)))
+            or any(one.job is replica.job for one in first)
+            or (is_spare and is_drained(facts, replica))
+        ):
+            yield _stop(replica, by=run)
+    by_name = {pair.declared.job.id: pair for pair in pairs}
+    for name in due:
+        awaited = [by_name[one] for one in rollout.parked[name] if one in by_name]
+        if all(_has_given_way(facts, pair, to=name) for pair in awaited):
+            yield Step(Action.UNPARK, run, name)
+
+
+def _has_given_way(facts: Facts, pair: _Pair, *, to: JobId) -> bool:
+    name = pair.declared.job.id
+    if to != name and not _is_swapped(facts, pair):
+        return False
+    if not pair.old or (to != name and pair.old[0].service.listens):
+        return True
+    is_stopped = all(is_held(facts.state, one.job) or one.job.waiting_for for one in pair.old)
+    old = pair.old[0].run
+    return is_stopped and are_gone(facts, all_replicas(old, name)) and is_vacant(facts, old, name)
 
 
 def _pair(state: State, run: Run, name: JobId) -> _Pair:
@@ -79,6 +179,8 @@ def _failure(run: Run, rollout: Rollout, pairs: list[_Pair]) -> Step | None:
         lacks_program = bool(job.history) and job.history[-1].finding[1:] == ("true",)
         if job.state.is_over and job.state is not JobState.COMPLETED and not lacks_program:
             return Step(Action.FAIL, run, job.id, job.reason or job.state.value)
+    if (failed := failed_job(run)) is not None:
+        return Step(Action.FAIL, run, failed.id, failed.reason or failed.state.value)
     for pair in pairs:
         for replica in all_replicas(run, pair.declared.job.id):
             if replica.job.state.is_over:
@@ -88,7 +190,12 @@ def _failure(run: Run, rollout: Rollout, pairs: list[_Pair]) -> Step | None:
 
 def _timeout(facts: Facts, run: Run, rollout: Rollout, pairs: list[_Pair]) -> list[Step]:
     """Fail if a job has not become healthy, or prepared, within the time for one step."""
-    if facts.now_ms < rollout.progress_ms + rollout.wait_ms:
+    since_ms = rollout.progress_ms
+    if is_open(run):
+        if (failure := deploy_jobs.late_job(facts, run, rollout)) is not None:
+            return [failure]
+        since_ms = deploy_jobs.progress_ms(run, rollout)
+    if facts.now_ms < since_ms + rollout.wait_ms:
         return []
     reasons = Reasons(facts.state)
     for job in _prepares(run, rollout):
@@ -96,6 +203,8 @@ def _timeout(facts: Facts, run: Run, rollout: Rollout, pairs: list[_Pair]) -> li
             why = _joined("it was not prepared in time", reasons.of(run, job))
             return [Step(Action.FAIL, run, job.id, why)]
     late = [one for pair in pairs for one in pair.new if not one.is_healthy]
+    if is_open(run):
+        late = [one for one in late if not _awaits_turn(run, rollout, one)]
     if any(one.job.live and not is_drained(facts, one) for one in _draining(pairs)) or any(
         one.is_healthy and one.service.out_ms for pair in pairs for one in pair.new
     ):
@@ -104,11 +213,25 @@ def _timeout(facts: Facts, run: Run, rollout: Rollout, pairs: list[_Pair]) -> li
         _, job, service = replica
         what = "it did not stay healthy" if service.released else "it was not healthy in time"
         why = service.detail or ("" if job.live else reasons.of(run, job))
+        if is_open(run) and job.live and not why:
+            why = job.reason  # how its last attempt ended
         return [step(Action.FAIL, replica, _joined(what, why))]
     for pair in pairs:
         if len(pair.new) < wanted(pair.declared.service) and not can_add(facts.state, run):
             return [step(Action.FAIL, pair.declared, "its run cannot have more jobs")]
     return []
+
+
+def _awaits_turn(run: Run, rollout: Rollout, replica: Replica) -> bool:
+    """Whether it waits for something that has a deadline of its own."""
+    if replica.job.id in rollout.parked:
+        return True
+    parents = [run.jobs[name] for name in replica.job.parents] if replica.job.waiting_for else []
+    return any(
+        not one.state.is_over
+        and not (one.id in run.services and run.services[one.id].ends_with_run)
+        for one in parents
+    )
 
 
 def _joined(what: str, why: str) -> str:
@@ -125,15 +248,21 @@ def _is_proven(facts: Facts, replica: Replica) -> bool:
 
 
 def _is_done(facts: Facts, pair: _Pair) -> bool:
+    is_tried = pair.old or is_open(pair.declared.run)
+    return _is_swapped(facts, pair) and (
+        not is_tried or all(_is_proven(facts, one) for one in pair.new)
+    )
+
+
+def _is_swapped(facts: Facts, pair: _Pair) -> bool:
     return (
         len(pair.new) >= wanted(pair.declared.service)
-        and all(one.is_serving and (not pair.old or _is_proven(facts, one)) for one in pair.new)
+        and all(one.is_serving for one in pair.new)
         and all(is_drained(facts, one) for one in pair.old)
     )
 
 
-def _forward(facts: Facts, pairs: list[_Pair]) -> Iterator[Step]:
-    everyone_old = [one for pair in pairs for one in pair.old]
+def _forward(facts: Facts, pairs: list[_Pair], everyone_old: list[Replica]) -> Iterator[Step]:
     for pair in pairs:
         yield from _swap(facts, pair)
         for replica in pair.old:
@@ -145,7 +274,11 @@ def _forward(facts: Facts, pairs: list[_Pair]) -> Iterator[Step]:
             one.is_declared or not one.service.out_ms for one in pair.old
         )
         has_all = len(pair.new) >= wanted(pair.declared.service)
-        if not has_all and (is_settled or not pair.old) and can_add(facts.state, pair.declared.run):
+        rollout = pair.declared.run.rollout
+        if rollout is not None and pair.declared.job.id in rollout.parked:
+            continue
+        is_free = is_settled or not pair.old or stops_first(pair.declared)
+        if not has_all and is_free and can_add(facts.state, pair.declared.run):
             yield step(Action.ADD, pair.declared)
 
 
@@ -197,6 +330,11 @@ def _holders(state: State, waiting: Replica, others: list[Replica]) -> list[Repl
     running = in_removal_order([one for one in others if one.job.live])
     if is_exclusive(spec := decode_spec(job)):
         found = [one for one in running if is_exclusive(decode_spec(one.job))]
+        if is_open(run):  # a service may have been renamed
+            mine = set(persistent(spec))
+            shared = [one for one in found if mine.intersection(persistent(decode_spec(one.job)))]
+            if shared:
+                return shared
         if found := [one for one in found if one.job.id == spec.id]:
             return found
     if not service.port or ports.others_free(state, run, job, port=service.port, machine=""):
@@ -207,9 +345,12 @@ def _holders(state: State, waiting: Replica, others: list[Replica]) -> list[Repl
 def _back(facts: Facts, rollout: Rollout, pair: _Pair) -> Iterator[Step]:
     """Remove the new replicas as the old ones return. `steady_steps` starts those."""
     run, declared = pair.declared.run, next((one for one in pair.old if one.is_declared), None)
+    if stops_first(pair.declared):
+        yield from (_end_failed(rollout, one) for one in in_removal_order(pair.new))
+        return
     serving = sum(one.is_serving for one in pair.old)
     if declared is not None and declared.service.out_ms and not declared.service.leaving_ms:
-        yield step(Action.ADMIT, declared)
+        yield from [step(Action.ADMIT, declared)] if may_return(facts, declared) else ()
         serving += declared.is_healthy
     count = 0 if declared is None else wanted(declared.service)
     spare = serving + sum(one.is_serving for one in pair.new) - count
@@ -220,9 +361,7 @@ def _back(facts: Facts, rollout: Rollout, pair: _Pair) -> Iterator[Step]:
         is_last = len(pair.new) == 1
         if is_drained(facts, replica) or (is_blocking and is_last and not serving):
             if is_last or not replica.is_declared:
-                is_cause = replica.job.id == rollout.failed_job
-                why = f"{rollout.failure}; rolled back" if is_cause else rolled_back(run)
-                yield step(Action.END, replica, why, JobState.FAILED)
+                yield _end_failed(rollout, replica)
             elif is_blocking:
                 yield step(Action.HOLD, replica, rolled_back(run))
         elif not replica.service.out_ms and (
@@ -230,6 +369,12 @@ def _back(facts: Facts, rollout: Rollout, pair: _Pair) -> Iterator[Step]:
         ):
             spare -= replica.is_healthy
             yield step(Action.REMOVE, replica)
+
+
+def _end_failed(rollout: Rollout, replica: Replica) -> Step:
+    is_cause = replica.job.id == rollout.failed_job
+    why = f"{rollout.failure}; rolled back" if is_cause else rolled_back(replica.run)
+    return step(Action.END, replica, why, JobState.FAILED)
 
 
 def rolled_back(run: Run) -> str:

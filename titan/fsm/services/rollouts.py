@@ -5,35 +5,44 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from titan.api.services import ACTIONS, DeployServices
+from titan.fsm.jobs import lifecycle
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.services import deployments
+from titan.fsm.propagation import pending
+from titan.fsm.services import deploy_jobs, deployments
 from titan.fsm.services.replicas import wanted
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import DeployedRevision, Rollout
+from titan.fsm.state.records import OPEN, DeployedRevision, Rollout
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, WorkerId
 from titan.limits import FINGERPRINT_CHARS_MAX, SERVICES_DEPLOYED_MAX
 from titan.spec import isolation
 from titan.spec.model import JobSpec
 from titan.spec.replicas import is_deployed, is_exclusive, why_not_replicas, why_not_scale
+from titan.spec.version_gates import Since
 
 PREPARE_SUFFIX = ".prepare"
 
 
 def why_not(state: State, cmd: DeployServices, *, namespace: str) -> Rejected | None:
     """Why the plan that the client made cannot be carried out."""
-    if cmd.action not in ("", *ACTIONS) or (cmd.kept and not cmd.action):
+    if cmd.action not in ("", *ACTIONS) or ((cmd.kept or cmd.removed) and not cmd.action):
         return Rejected("invalid", f"action must be one of {', '.join(ACTIONS)}")
     for parts in cmd.fingerprints.values():
         if sum(len(key) + len(digest) for key, digest in parts.items()) > FINGERPRINT_CHARS_MAX:
             return Rejected("too_large", "the fingerprint of a service is too long")
     if len(cmd.scales) > SERVICES_DEPLOYED_MAX or any(map(why_not_scale, cmd.scales.values())):
         return Rejected("invalid", "invalid number of replicas")
-    for name in dict.fromkeys((*cmd.kept, *cmd.scales)):
+    if any(spec.id in cmd.removed for spec in cmd.jobs) or cmd.removed.keys() & cmd.kept.keys():
+        return Rejected("invalid", "a service cannot be both deployed and removed")
+    if (refusal := _why_busy(state, cmd, namespace=namespace)) is not None:
+        return refusal
+    for name in dict.fromkeys((*cmd.kept, *cmd.scales, *cmd.removed)):
         run = deployments.current_run(state, namespace, name)
-        if run is None or run.id != cmd.kept.get(name):
+        if run is not None and name in cmd.removed and (refusal := pending.why_not_now(state, run)):
+            return refusal
+        if run is None or run.id != cmd.kept.get(name, cmd.removed.get(name)):
             why = f"service '{name}' has changed since the plan was made; deploy again"
             return Rejected("rollout_in_progress", why)
         if other := state.services[deployments.key_of(run, name)].candidate:
@@ -42,9 +51,28 @@ def why_not(state: State, cmd: DeployServices, *, namespace: str) -> Rejected | 
     return None
 
 
+def _why_busy(state: State, cmd: DeployServices, *, namespace: str) -> Rejected | None:
+    """A deploy may still run a migration, or be about to remove a service, without being its candidate."""
+    names = [*(spec.id for spec in cmd.jobs if is_deployed(spec)), *cmd.removed]
+    for run in [state.runs[one] for one in sorted(state.deploys)]:
+        rollout = run.rollout
+        if rollout is None or run.namespace != namespace:
+            continue
+        taken = [*rollout.revisions] if deploy_jobs.live_jobs(run) else []
+        taken += () if rollout.failure else rollout.removed
+        if name := next((one for one in names if one in taken), None):
+            why = (
+                f"service '{name}' is part of the deploy of run {run.id}; wait for it, or cancel it"
+            )
+            return Rejected("rollout_in_progress", why)
+    return None
+
+
 def prepare_jobs(cmd: DeployServices, *, replaced: list[JobId]) -> tuple[JobSpec, ...]:
     """Jobs that build the new environments, if an old replica may have to stop before its successor."""
-    if not replaced or not any(one.port or is_exclusive(one) for one in cmd.jobs):
+    if not replaced or not any(
+        one.port or is_exclusive(one) or one.update == "stop_first" for one in cmd.jobs
+    ):
         return ()
     taken = {spec.id for spec in cmd.jobs}
     found = [_prepare_job(one) for one in cmd.jobs if is_deployed(one) and _builds(one)]
@@ -118,6 +146,14 @@ def begin(
         if (old := deployments.current_run(state, run.namespace, name)) is not None:
             run.services[name].out_ms = now_ms
             _inherit_scale(run, old, name, is_declared=cmd.action == "deploy")
+    if state.version < Since.WHOLE_DEPLOYS:
+        return
+    rollout, state.deploys[run.id] = run.rollout, None
+    rollout.phase, rollout.awaited, rollout.removed = OPEN, cmd.awaited, cmd.removed
+    rollout.parked = deploy_jobs.to_park(run, [one for one in names if run.services[one].out_ms])
+    for job in [run.jobs[name] for name in rollout.parked]:
+        if not job.waiting_for and not job.unpaid and not job.state.is_over:
+            lifecycle.park(turn, run, job)
 
 
 def _inherit_scale(run: Run, old: Run, name: JobId, *, is_declared: bool) -> None:

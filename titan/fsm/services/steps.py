@@ -15,12 +15,20 @@ from typing import NamedTuple
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import Replica, failed_replicas, is_running, live_replicas, wanted
-from titan.fsm.state.model import Run, State
+from titan.fsm.jobs.retry_policy import decode_spec, service_policy_of
+from titan.fsm.services.deployments import key_of, removing
+from titan.fsm.services.replicas import (
+    Replica,
+    all_replicas,
+    failed_replicas,
+    is_running,
+    live_replicas,
+    wanted,
+)
+from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId, JobId, WorkerId
 from titan.spec.version_gates import Since
+from titan.spec.volumes import persistent
 
 
 class Action(enum.Enum):
@@ -35,6 +43,9 @@ class Action(enum.Enum):
     END = "end it"
     FAIL = "start rolling its run back"
     COMMIT = "make its run the current version"
+    UNPARK = "let it start: the old versions have given way"
+    CANCEL = "end this job of a failed deploy"
+    CLOSE = "record that the rollback of its run is complete"
 
 
 class Step(NamedTuple):
@@ -53,6 +64,8 @@ class Facts(NamedTuple):
     state: State
     now_ms: int
     is_idle: Callable[[AttemptId], bool]  # whether it has no open connections
+    # Whether the processes of a job's last attempt, which was stopped, are gone.
+    has_exited: Callable[[Job], bool] = lambda _job: True
 
 
 def step(
@@ -73,6 +86,19 @@ def is_drained(facts: Facts, replica: Replica) -> bool:
     if out_for_ms >= decode_spec(job).drain_ms:
         return True
     return out_for_ms >= limits.REPLICA_DRAIN_MS_MIN and facts.is_idle(job.live)
+
+
+def stops_first(replica: Replica) -> bool:
+    """Whether it must never run beside another version."""
+    return service_policy_of(replica.job).update == "stop_first"
+
+
+def are_gone(facts: Facts, replicas: list[Replica]) -> bool:
+    """Whether none of them has a process any more."""
+    stopped = (
+        one.job for one in replicas if one.job.history and one.job.history[-1].exit_code == -1
+    )
+    return not any(one.job.live for one in replicas) and all(map(facts.has_exited, stopped))
 
 
 def in_removal_order(replicas: list[Replica]) -> list[Replica]:
@@ -139,8 +165,40 @@ def _is_in_rollout(state: State, run: Run, name: JobId) -> bool:
     known = state.services.get(key_of(run, name))
     rollout = state.runs[known.candidate].rollout if known and known.candidate else None
     if known is None or rollout is None:
-        return False
+        return removing(state, run, name) is not None
     return run.id == known.candidate or (run.id == known.current and not rollout.failure)
+
+
+def is_vacant(facts: Facts, run: Run, name: JobId) -> bool:
+    """Whether failed deploys have left nothing that the run's service must not run beside: a process of
+    a stop-first version, or a job on its volume."""
+    state = facts.state
+    for other in [state.runs[one] for one in sorted(state.deploys)]:
+        rollout = other.rollout
+        if rollout is None or not rollout.failure or other.namespace != run.namespace:
+            continue
+        replicas = all_replicas(other, name) if name in rollout.revisions else []
+        if replicas and stops_first(replicas[0]) and not are_gone(facts, replicas):
+            return False
+        own = set(persistent(decode_spec(run.jobs[name])))
+        live = (
+            job
+            for job in other.jobs.values()
+            if job.id not in other.services and not job.state.is_over
+        )
+        if own and any(own.intersection(persistent(decode_spec(job))) for job in live):
+            return False
+    return True
+
+
+def may_return(facts: Facts, declared: Replica) -> bool:
+    """Whether a declared job that is out of rotation, and may be held, can be admitted again."""
+    run, job, _ = declared
+    if job.live:
+        return True
+    return is_vacant(facts, run, job.id) and (
+        not stops_first(declared) or are_gone(facts, [declared])
+    )
 
 
 def _end_orphans(facts: Facts, run: Run, name: JobId) -> Iterator[Step]:
@@ -160,7 +218,8 @@ def _keep(facts: Facts, run: Run, name: JobId) -> Iterator[Step]:
     declared = Replica(run, run.jobs[name], run.services[name])
     live, count = live_replicas(run, name), wanted(declared.service)
     if declared.service.out_ms and not declared.service.leaving_ms:
-        yield step(Action.ADMIT, declared)  # its replacement was rolled back
+        if may_return(facts, declared):
+            yield step(Action.ADMIT, declared)  # it was held for a rollout, or to move
         return
     for replica in live:
         if is_drained(facts, replica) and replica.is_declared:

@@ -15,6 +15,7 @@ from titan.api.services import (
 )
 from titan.errors import NotFound
 from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.services.deploy_jobs import current_jobs
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import resolve, versions
 from titan.fsm.services.history import revision_of
@@ -134,9 +135,11 @@ def get_service_status(state: State, query: GetServiceStatus) -> ServiceStatus:
     name = name_of(run, name)
     service, known = run.services[name], state.services.get(key_of(run, name))
     rollout = ""
+    waiting_for: tuple[JobId, ...] = ()
     if known is not None and known.candidate:
         record = state.runs[known.candidate].rollout
         rollout = "rolling_back" if record is not None and record.failure else "rolling"
+        waiting_for = current_jobs(state.runs[known.candidate])[:LIST_PAGE_MAX]
     replicas = [one for each in versions(state, run, name) for one in live_replicas(each, name)]
     revision = None if run.rollout is None else run.rollout.revisions.get(name)
     return ServiceStatus(
@@ -149,6 +152,7 @@ def get_service_status(state: State, query: GetServiceStatus) -> ServiceStatus:
         max=service.scale.max if service.scale else 1,
         ready=sum(one.is_serving for one in replicas),
         rollout=rollout,
+        waiting_for=waiting_for,
         replicas=[service_view(state, one.run, one.job) for one in replicas],
         scale=service.scale,
         fingerprint={} if revision is None else revision.fingerprint,

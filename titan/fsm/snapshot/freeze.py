@@ -237,7 +237,9 @@ def _parts_of(state: State, *, runs: FrozenRuns) -> Iterator[_Part]:
         yield _later("orders", list(ring), rows=len(ring))
     if state.trust != Trust():  # from version 3 on only
         yield _block("trust", state.trust)
-    for secret_part in _parts_by_size(state.secrets, size_of=lambda secret: len(secret.sealed)):
+    for secret_part in _parts_by_size(
+        state.secrets, size_of=lambda secret: sum(len(one.sealed) for one in secret.values)
+    ):
         yield _block("secrets", secret_part)  # from version 4 on only
     for part in _parts_by_size(state.triggers, size_of=lambda one: _SEEN_BYTES * len(one.seen)):
         yield _block("triggers", part)  # from version 5 on only

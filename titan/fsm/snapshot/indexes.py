@@ -25,6 +25,7 @@ from titan.fsm.runs.admission import PLAIN
 from titan.fsm.runs.run_state import run_state
 from titan.fsm.runs.staging import note_roots
 from titan.fsm.services import ports
+from titan.fsm.services.deployments import is_open
 from titan.fsm.sharing import claims, quotas
 from titan.fsm.state.features import UNKNOWN, features_of
 from titan.fsm.state.model import Job, Run, State
@@ -98,6 +99,7 @@ def rebuild(state: State) -> None:
     state.pipelines_bytes = capacity.recount(state)
     state.next_notice = max(state.notices, default=0) + 1
     state.history_bytes = sum(history.size for history in state.histories.values())
+    state.deploys = {run.id: None for run in state.runs.values() if is_open(run)}
     dead_letters.rebuild(state)
     claims.rebuild(state)
     quotas.rebuild(state)

@@ -500,6 +500,8 @@ class State(msgspec.Struct, kw_only=True):
     staged_bytes: int = 0  # the sizes of all stages
     claims: int = 0  # holders and waiters of all locks
     mail_bytes: int = 0  # of all unread signals
+    # runs whose rollout has no verdict yet
+    deploys: Annotated[dict[RunId, None], Table(DERIVED, BY_RUN)] = {}
     # machine → port → the live attempt that holds it
     ports: Annotated[dict[str, dict[int, AttemptId]], Table(DERIVED, SHARED)] = {}
     # `files/blob_refs.py`; no zeroes

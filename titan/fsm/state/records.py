@@ -482,6 +482,8 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
         ""  # of each replica: where other machines reach it, if not at `host`
     )
     is_replaced: Since8[bool] = False  # it has ended because a newer version took over
+    # False: it has no address. `bound` is reserved all the same, since `State.ports` lists what runs.
+    listens: Since8[bool] = True
 
     @property
     def address(self) -> str:
@@ -491,7 +493,7 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     def address_at(self, host: str) -> str:
         """`address` with another host."""
         host = f"[{host}]" if ":" in host else host
-        return f"{host}:{self.bound}" if self.bound else ""
+        return f"{host}:{self.bound}" if self.bound and self.listens else ""
 
 
 class DeployedRevision(msgspec.Struct, kw_only=True):
@@ -500,6 +502,10 @@ class DeployedRevision(msgspec.Struct, kw_only=True):
     since: ClassVar[int] = 7
     number: int
     fingerprint: dict[str, str]  # see `titan/pipeline_file/service_plan.py`
+
+
+OPEN: Final = "open"
+CLOSED: Final = "closed"
 
 
 class Rollout(msgspec.Struct, kw_only=True):
@@ -514,6 +520,11 @@ class Rollout(msgspec.Struct, kw_only=True):
     scales: dict[JobId, ReplicasSpec] = {}  # of unchanged services; applied on success
     failure: str = ""  # why it was rolled back
     failed_job: JobId = JobId("")  # whose log explains that
+    phase: Since8[str] = ""  # `OPEN` until its verdict; "": only the services count
+    awaited: Since8[tuple[JobId, ...]] = ()  # jobs that unchanged services depend on
+    removed: Since8[dict[JobId, RunId]] = {}  # services that end on success, and their runs
+    # Jobs that may not start before the old versions of these services have given way.
+    parked: Since8[dict[JobId, tuple[JobId, ...]]] = {}
 
 
 class Deployment(msgspec.Struct, kw_only=True):

@@ -6,6 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
+from titan.ids import RunId
 from titan.spec.versions import Since8
 
 
@@ -15,6 +16,16 @@ class SecretUse(msgspec.Struct, frozen=True, array_like=True, gc=False):
     since: ClassVar[int] = 8
     kind: str
     name: str
+
+
+class EarlierValue(msgspec.Struct, frozen=True, kw_only=True):
+    """A value that was replaced, for the deployed revisions that began with it."""
+
+    since: ClassVar[int] = 8
+    sealed: bytes
+    key: str
+    revision: int
+    runs: tuple[RunId, ...]
 
 
 class Secret(msgspec.Struct, kw_only=True):
@@ -30,3 +41,9 @@ class Secret(msgspec.Struct, kw_only=True):
     used_ms: int = 0  # when a job last got it; 0: never
     used_by: str = ""  # the name of that job's run
     uses: Since8[tuple[SecretUse, ...]] = ()  # since it was set: see `secrets/reserved.py`
+    earlier: Since8[tuple[EarlierValue, ...]] = ()  # oldest first: see `secrets/earlier.py`
+
+    @property
+    def values(self) -> tuple[Secret | EarlierValue, ...]:
+        """All that is sealed."""
+        return (self, *self.earlier)

@@ -35,6 +35,8 @@ def services_of(
     routes, direct, warnings = {}, {}, []
     for name in (*(one for one in job.parents if one in run.services), *uses):
         key = _key_for(state, run, name)
+        if not (_run_of(state, key) or run).services[name].listens:
+            continue
         route = routes[variable_of(name)] = route_of(state, key, machine=machine)
         replicas = _routable(state, key) or []
         reachable = [one.service for one in replicas if _host_for(one.service, machine)]
@@ -111,6 +113,7 @@ def _routable(state: State, key: ServiceKey) -> list[Replica] | None:
     if run is None or run.jobs[key.name].state.is_over:
         return None
     live = [one for each in versions(state, run, key.name) for one in live_replicas(each, key.name)]
+    live = [one for one in live if one.service.listens]
     return [one for one in live if one.is_serving] or [
         one
         for one in live

@@ -10,6 +10,8 @@ import msgspec
 
 from titan.api.rules import Can
 from titan.api.services import (
+    DeployView,
+    GetDeploy,
     GetService,
     GetServiceStatus,
     ListServiceRevisions,
@@ -20,6 +22,7 @@ from titan.api.services import (
     ServiceStatus,
     ServiceView,
     StopService,
+    StopServices,
 )
 from titan.ids import JobId, RunId, new_run_id
 from titan.master.http.api import Api
@@ -51,7 +54,7 @@ class RollbackBody(RestartBody, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 class RolloutStarted(msgspec.Struct, frozen=True):
-    """The run of the new replicas. The service's history shows how the rollout ends."""
+    """The run of the new replicas. `GET /api/v1/runs/{run}/deploy` shows how the rollout ends."""
 
     run: RunId
 
@@ -106,6 +109,8 @@ ENDPOINTS: Final = (
              "Restart a service", RolloutStarted, body=RestartBody),
     Endpoint("POST", "/api/v1/services/{name}/rollback", Can.START_RUNS, rollback_service,
              "Roll a service back", RolloutStarted, body=RollbackBody),
+    reads("/api/v1/runs/{run}/deploy", GetDeploy, "Get the verdict of a deploy", DeployView, ReadQuery),
+    writes("POST", "/api/v1/services/stop", StopServices, "Stop deployed services together", Changed),
     writes("POST", "/api/v1/runs/{run}/services/{name}/stop", StopService, "Stop a service",
            Changed, renamed={"name": "job"}),
 )  # fmt: skip

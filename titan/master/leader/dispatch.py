@@ -117,7 +117,12 @@ def _order(
         declared = msgspec.structs.replace(declared, concurrency=(), rates=(), lost_after_ms=None)
     if declared.type == "service":  # only the masters act on these
         declared = msgspec.structs.replace(
-            declared, replicas=None, drain_ms=DEFAULT_DRAIN_MS, lifetime="forever", watch=None
+            declared,
+            replicas=None,
+            drain_ms=DEFAULT_DRAIN_MS,
+            lifetime="forever",
+            watch=None,
+            update="start_first",
         )
     if declared.nodes != 1:
         declared = msgspec.structs.replace(declared, nodes=1)  # each worker runs one rank

@@ -6,14 +6,16 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from titan.api.services import ReconcileServices
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.reconcile import active_runs, involved_runs, next_steps
 from titan.fsm.services.replicas import is_running, live_replicas, wanted
 from titan.fsm.services.steps import Facts
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import SCALE_DOWN_WINDOW_MS, SCALE_UP_WINDOW_MS
 from titan.master.leader.services import LeaderService
@@ -23,6 +25,7 @@ from titan.spec.version_gates import Since
 
 _SAMPLE_MS: Final = 1000
 _TOLERANCE: Final = 0.1  # of a target, so that a load at the target does not flap
+_STOP_MS: Final = 5000  # a worker's default time between the stop signal and SIGKILL
 _REPORTS_DUE_MS: Final = 3000  # a new leader has heard of no connections yet
 
 
@@ -88,13 +91,21 @@ class ReplicaController(LeaderService):
         runs = active_runs(state)
         is_sampled = now_ms - self._sampled_ms >= _SAMPLE_MS
         counts = self._autoscale(runs, now_ms) if is_sampled else {}
-        facts = Facts(state, max(now_ms, state.now_ms), self._is_idle)
+        exited: list[AttemptId] = []
+        facts = Facts(
+            state, max(now_ms, state.now_ms), self._is_idle, partial(self._has_exited, exited)
+        )
         for run in runs:
+            exited.clear()
             crowded = self._crowded(run, now_ms) if is_sampled else ()
             if run.id not in self.tasks and (run.id in counts or crowded or next_steps(facts, run)):
                 idle = tuple(filter(self._is_idle, sorted(_draining(state, run))))
                 command = ReconcileServices(
-                    run=run.id, idle=idle, crowded=crowded, counts=counts.get(run.id, {})
+                    run=run.id,
+                    idle=idle,
+                    crowded=crowded,
+                    counts=counts.get(run.id, {}),
+                    exited=tuple(exited),
                 )
                 self.spawn(run.id, self.commit(command))
 
@@ -107,6 +118,19 @@ class ReplicaController(LeaderService):
     def _is_idle(self, attempt: AttemptId) -> bool:
         is_informed = self.now_ms() - self._began_ms >= _REPORTS_DUE_MS
         return is_informed and not self.term.service_load.connections(attempt)
+
+    def _has_exited(self, noted: list[AttemptId], job: Job) -> bool:
+        """By its worker's word, or else when its time to stop is up. The command needs the `noted` ones."""
+        last, now_ms = job.history[-1], self.now_ms()
+        running = self.term.service_load.is_running(
+            last.worker, last.attempt, after_ms=last.ended_ms
+        )
+        if running is None:
+            stop_ms = decode_spec(job).stop_timeout_ms or _STOP_MS
+            running = now_ms < max(last.ended_ms + stop_ms, self._began_ms) + _REPORTS_DUE_MS
+        if not running:
+            noted.append(last.attempt)
+        return not running
 
     def _autoscale(self, runs: list[Run], now_ms: int) -> dict[RunId, dict[JobId, int]]:
         self._sampled_ms = now_ms

@@ -30,6 +30,7 @@ class ServiceLoad:
         self._now_ms = now_ms
         self._connections: dict[WorkerId, _Report[int]] = {}
         self._usage: dict[WorkerId, _Report[tuple[int, int]]] = {}
+        self._running: dict[WorkerId, tuple[int, tuple[AttemptId, ...]]] = {}
 
     def report(self, worker: WorkerId, connections: Mapping[AttemptId, int]) -> None:
         """The open connections from a worker's proxy to each replica."""
@@ -38,6 +39,20 @@ class ServiceLoad:
     def report_usage(self, worker: WorkerId, usage: Mapping[AttemptId, tuple[int, int]]) -> None:
         """CPU and memory of the replicas that run on a worker."""
         self._store(self._usage, worker, usage)
+
+    def report_running(self, worker: WorkerId, services: tuple[AttemptId, ...] | None) -> None:
+        """The replicas that have processes on a worker; None if it does not tell."""
+        now_ms, running = self._now_ms(), self._running
+        running.pop(worker, None)
+        while running and running[oldest := next(iter(running))][0] < now_ms - _FRESH_MS:
+            del running[oldest]
+        if services is not None:
+            running[worker] = now_ms, services
+
+    def is_running(self, worker: WorkerId, attempt: AttemptId, *, after_ms: int) -> bool | None:
+        """Whether the attempt has processes. None without a fresh report from after that time."""
+        at_ms, services = self._running.get(worker, (0, ()))
+        return attempt in services if at_ms > max(after_ms, self._now_ms() - _FRESH_MS) else None
 
     def connections(self, attempt: AttemptId) -> int:
         """The open connections to a replica through all proxies."""

@@ -492,6 +492,7 @@ class WorkerSessions:
             session.worker, without_harmless(message, self._state, session.worker)
         )
         self._leadership.service_load.report_usage(session.worker, message.usage)
+        self._leadership.service_load.report_running(session.worker, message.services)
         session.counts = message.counts
         worker = self._state.workers.get(session.worker)
         version = self._state.version

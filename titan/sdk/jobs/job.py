@@ -125,6 +125,9 @@ class TitanJob:
 
     Services:
 
+    - `port`: 0 lets Titan choose. `"none"` is for a service that does not listen, such as a queue worker.
+    - `update`: `"stop_first"` lets the old version exit before the new one starts.
+    - `stop_signal`, `stop_scope`: such as `"SIGINT"`, and `"main"` to signal only the main process.
     - `replicas`: a number, or `{"min": 2, "max": 10}` with a `cpu` or `connections` target.
     - `drain`: how long a replica keeps running for its open connections before it is stopped.
     - `lifetime`: `"run"` stops the service once the other jobs of its run have ended.
@@ -166,7 +169,7 @@ class TitanJob:
         job_type: str | None = None,
         args: str | bytes | Sequence[object] | None = None,
         parents: Iterable[str] | None = None,
-        port: int = 0,
+        port: int | str = 0,
         is_archive: bool = False,
         priority: int = 1,
         delay: Duration = 0,
@@ -233,6 +236,9 @@ class TitanJob:
         volumes: str | Sequence[str] | Mapping[str, Any] | None = None,
         uses: str | Sequence[str] | None = None,
         description: str | None = None,
+        update: str | None = None,
+        stop_signal: str | None = None,
+        stop_scope: str | None = None,
     ) -> None:
         if job_id is None and id is None:
             raise TypeError("a job needs an id")
@@ -283,6 +289,7 @@ class TitanJob:
         self.stop_timeout, self.lost_after = stop_timeout, lost_after
         self.health, self.restart, self.uses = health, restart, uses
         self.replicas, self.drain, self.lifetime, self.watch = replicas, drain, lifetime, watch
+        self.update, self.stop_signal, self.stop_scope = update, stop_signal, stop_scope
         self.secrets = secrets
         self.artifacts = artifacts
         self.foreach = foreach

@@ -1295,16 +1295,18 @@ class AsyncServices:
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> AsyncRunHandle:
         """Deploys the services in a pipeline file, replacing those with the same names.
 
-        Unchanged services keep running unless `force` is set. `only` selects services by name. Returns
-        the new run when all are healthy, or the run of the first service if nothing had to start.
-        If a replica is not healthy within `timeout` seconds, all services are rolled back and
-        `DeployFailed` is raised.
+        Unchanged services keep running unless `force` is set. `only` selects services by name, and
+        `prune` removes those that the file no longer has. Returns the new run when all services are
+        healthy and all jobs have completed, or the run of the first service if nothing had to start.
+        If a job fails, or a new replica exits or is not healthy within `timeout` seconds, all services
+        are rolled back and `DeployFailed` is raised.
         """
         return await self._client.deploy_services(
-            path=path, timeout=timeout, parameters=parameters, only=only, force=force
+            path=path, timeout=timeout, parameters=parameters, only=only, force=force, prune=prune
         )
 
     async def plan(
@@ -1314,10 +1316,11 @@ class AsyncServices:
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> builtins.list[ServiceChange]:
         """Returns what `services.deploy` would do to each service, and changes nothing."""
         return await self._client.plan_services(
-            path=path, parameters=parameters, only=only, force=force
+            path=path, parameters=parameters, only=only, force=force, prune=prune
         )
 
     async def scale(self, name: str, replicas: int | Mapping[str, int | str]) -> ServiceStatus:
@@ -1367,6 +1370,10 @@ class AsyncServices:
         """
         run = await self._client._run_named(run, Pick.ACTIVE)
         return await self._client.stop_service(job_id=name, run=run)
+
+    async def stop_all(self, path: str | os.PathLike[str]) -> builtins.list[str]:
+        """Stops the deployed services of a pipeline file together. Returns the names of those that ran."""
+        return await self._client.stop_services(path=path)
 
 
 class AsyncAgents:

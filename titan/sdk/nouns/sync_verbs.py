@@ -1347,16 +1347,24 @@ class Services:
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> RunHandle:
         """Deploys the services in a pipeline file, replacing those with the same names.
 
-        Unchanged services keep running unless `force` is set. `only` selects services by name. Returns
-        the new run when all are healthy, or the run of the first service if nothing had to start.
-        If a replica is not healthy within `timeout` seconds, all services are rolled back and
-        `DeployFailed` is raised.
+        Unchanged services keep running unless `force` is set. `only` selects services by name, and
+        `prune` removes those that the file no longer has. Returns the new run when all services are
+        healthy and all jobs have completed, or the run of the first service if nothing had to start.
+        If a job fails, or a new replica exits or is not healthy within `timeout` seconds, all services
+        are rolled back and `DeployFailed` is raised.
         """
         return TitanClient.deploy_services(
-            self._client, path=path, timeout=timeout, parameters=parameters, only=only, force=force
+            self._client,
+            path=path,
+            timeout=timeout,
+            parameters=parameters,
+            only=only,
+            force=force,
+            prune=prune,
         )
 
     def plan(
@@ -1366,10 +1374,11 @@ class Services:
         parameters: dict[str, Parameter] | None = None,
         only: Sequence[str] = (),
         force: bool = False,
+        prune: bool = False,
     ) -> builtins.list[ServiceChange]:
         """Returns what `services.deploy` would do to each service, and changes nothing."""
         return TitanClient.plan_services(
-            self._client, path=path, parameters=parameters, only=only, force=force
+            self._client, path=path, parameters=parameters, only=only, force=force, prune=prune
         )
 
     def scale(self, name: str, replicas: int | Mapping[str, int | str]) -> ServiceStatus:
@@ -1421,6 +1430,10 @@ class Services:
         """
         run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
         return TitanClient.stop_service(self._client, job_id=name, run=run)
+
+    def stop_all(self, path: str | os.PathLike[str]) -> builtins.list[str]:
+        """Stops the deployed services of a pipeline file together. Returns the names of those that ran."""
+        return TitanClient.stop_services(self._client, path=path)
 
 
 class Agents:

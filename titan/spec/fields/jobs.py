@@ -37,7 +37,7 @@ from titan.spec.fields.field import (
     whole,
 )
 from titan.spec.model import ISOLATIONS, JOB_TYPES, TRIGGERS, V1_JOB_TYPES
-from titan.spec.service import LIFETIMES
+from titan.spec.service import LIFETIMES, STOP_SCOPES, STOP_SIGNALS, UPDATES
 from titan.spec.spellings import hidden
 
 # What a job is, and what it runs.
@@ -509,14 +509,13 @@ SERVICES: Final[tuple[Field, ...]] = (
         LIST_OR_ONE,
         "Services of the namespace whose stable addresses the job gets as $TITAN_SERVICE_<NAME>.",
         verbatim=True,
-        per_job=False,
     ),
     Field(
         "port",
-        "port",
+        "",
         service_values.port,
         service_values.PORT_SCHEMA,
-        "Port that a service listens on, passed as $TITAN_PORT. 0 assigns one automatically.",
+        "Port that a service listens on, passed as $TITAN_PORT. 0 assigns one. By default, none.",
         per_job=False,
     ),
     Field(
@@ -564,6 +563,27 @@ SERVICES: Final[tuple[Field, ...]] = (
         replicas.read_watch,
         {"type": ["array", "string"], "items": {"type": "string"}},
         "Project files whose changes make a deploy replace the service. By default, all.",
+        per_job=False,
+    ),
+    Field(
+        "update",
+        "update",
+        *choice("update", UPDATES, {one.replace("_", "-").upper(): one for one in UPDATES}),
+        "With stop_first, the old version of a service exits before the new one starts.",
+        per_job=False,
+    ),
+    Field(
+        "stop_signal",
+        "stop_signal",
+        *choice("signal", STOP_SIGNALS, {one.removeprefix("SIG"): one for one in STOP_SIGNALS}),
+        "Signal that asks a service to stop. SIGKILL follows after stop_timeout.",
+        per_job=False,
+    ),
+    Field(
+        "stop_scope",
+        "stop_scope",
+        *choice("scope", STOP_SCOPES),
+        "Which processes of a service get the stop signal: all, or only the main one.",
         per_job=False,
     ),
 )

@@ -240,6 +240,8 @@ Workers, pools and services:
   SERVICE_RUN_JOBS_MAX: Jobs of a service's run that are considered when it is placed
   REPLICA_DRAIN_MS_MIN: Time out of rotation before an idle replica is stopped
   WORKER_SHUTDOWN_TIMEOUT_S: Default wait for running jobs when a worker is shut down
+  DEPLOY_ROOM_WAIT_MS: Wait of a deploy's job for a worker before drained replicas are stopped for it
+  SECRET_VERSIONS_MAX: Earlier values of a secret that are kept only for rollbacks
   REPLICA_MOVE_MS_MAX: Time that a draining worker waits for a replica's replacement
   SCALE_UP_WINDOW_MS: Duration of high load before replicas are added
   SCALE_DOWN_WINDOW_MS: Duration of low load before replicas are removed

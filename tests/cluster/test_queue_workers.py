@@ -1,0 +1,38 @@
+"""A service without a port as a real process: its stop signal, and stop-first updates."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster import Cluster, titan, wait_until
+from tests.cluster.pipelines import write_pipeline
+
+pytestmark = pytest.mark.cluster
+
+SUPERVISOR = """
+(trap 'echo $V child >> $LOG; exit' USR1; echo $V start$TITAN_PORT >> $LOG; while :; do sleep 0.1; done) &
+trap 'sleep 0.7; echo $V main >> $LOG; exit' USR1
+wait
+"""
+
+
+async def test_a_singleton_exits_by_its_own_signal_before_the_next_version_starts(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    log = tmp_path / "log"
+    for version in "v1", "v2":
+        beat = {"id": "beat", "type": "service", "command": SUPERVISOR, "port": "none"}
+        beat |= {"env": {"V": version, "LOG": str(log)}, "health": {"min_healthy": 0.5}}
+        beat |= {"update": "stop_first", "stop_signal": "USR1", "stop_scope": "main"}
+        file = write_pipeline(tmp_path / "beat.yaml", [beat])
+        await shared.client.deploy_services(file)
+    code, out, _ = await titan("services", "stop", str(file), "--masters", shared.addresses[0])
+    assert (code, out) == (0, "stopped: beat\n")
+
+    async def lines() -> list[str]:
+        return log.read_text().splitlines()
+
+    said = await wait_until(lines, lambda found: len(found) == 6, timeout_s=20)
+    assert said == [f"{v} {what}" for v in ("v1", "v2") for what in ("start", "main", "child")]

@@ -1,0 +1,71 @@
+"""Earlier values of secrets: a deployed revision keeps those that it began with.
+
+Otherwise a wrong value would outlive the rollback of its deploy, and break the old replicas at their
+next restart. Deleting a secret deletes all of its values.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from titan.fsm.secrets.uses import names_of
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.secrets import EarlierValue, Secret
+from titan.fsm.state.watched import read_only
+from titan.ids import RunId
+from titan.limits import SECRET_VERSIONS_MAX
+from titan.spec.namespaces import namespace_of, plain, qualified
+from titan.spec.version_gates import Since
+
+
+def after_change(state: State, key: str, old: Secret) -> tuple[EarlierValue, ...]:
+    """The values to keep when `old` is replaced: those that a revision runs with or can return to."""
+    if state.version < Since.REVISION_SECRETS:
+        return ()
+    is_live = {
+        run.id: found
+        for run in read_only(state.runs).values()
+        if (found := _use(run, key)) is not None
+    }
+    served = {run for one in old.earlier for run in one.runs}
+    runs = tuple(
+        run
+        for run, live in is_live.items()
+        if run not in served and (live or read_only(state.runs)[run].created_ms >= old.set_ms)
+    )
+    last = EarlierValue(sealed=old.sealed, key=old.key, revision=old.revision, runs=runs)
+    pruned = [
+        replace(one, runs=tuple(run for run in one.runs if run in is_live)) for one in old.earlier
+    ]
+    used = [one for one in (*pruned, last) if one.runs]
+    return tuple(
+        one
+        for at, one in enumerate(used)
+        if at >= len(used) - SECRET_VERSIONS_MAX or any(is_live[run] for run in one.runs)
+    )
+
+
+def _use(run: Run, key: str) -> bool | None:
+    """Whether a revision of the run uses the secret now; None if it never will again."""
+    if run.rollout is None or run.namespace != namespace_of(key):
+        return None
+    jobs = [run.jobs[name] for name in run.rollout.revisions if name in run.jobs]
+    users = [job for job in jobs if plain(key) in names_of(job)]
+    is_live = any(not job.state.is_over for job in users)
+    return is_live if is_live or (users and not run.rollout.failure) else None
+
+
+def inherit(state: State, source: Run, job: Job, *, heir: RunId) -> None:
+    """A rollback gets the values of the revision that it returns to."""
+    for name in names_of(job):
+        if (secret := state.secrets.get(qualified(source.namespace, name))) is not None:
+            secret.earlier = tuple(
+                replace(one, runs=(*one.runs, heir)) if source.id in one.runs else one
+                for one in secret.earlier
+            )
+
+
+def value_for(secret: Secret, run: Run, job: Job) -> Secret | EarlierValue:
+    """The value that the job gets."""
+    is_deployed = job.id in run.services and not run.services[job.id].ends_with_run
+    return next((one for one in secret.earlier if is_deployed and run.id in one.runs), secret)

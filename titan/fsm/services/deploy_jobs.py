@@ -1,0 +1,114 @@
+"""The jobs of a deploy, such as migrations and smoke tests: when they may start, when they fail it, and
+what becomes of them then. Changes nothing; `rolling.py` puts their steps in order with the replicas'.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from titan.api.states import JobState
+from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.jobs.retry_policy import decode_spec, policy_of, service_policy_of
+from titan.fsm.services.deployments import is_held
+from titan.fsm.services.steps import Action, Facts, Step
+from titan.fsm.state.model import Job, Run
+from titan.fsm.state.records import Rollout
+from titan.ids import JobId
+from titan.spec.durations import in_words
+from titan.spec.model import DEFAULT_TIMEOUT_MS
+
+
+def jobs_of(run: Run) -> list[Job]:
+    """The jobs of the file that are no services."""
+    prepares = () if run.rollout is None else run.rollout.prepares
+    return [
+        job for name, job in run.jobs.items() if name not in run.services and name not in prepares
+    ]
+
+
+def live_jobs(run: Run) -> list[Job]:
+    """Those that have not ended."""
+    return [job for job in jobs_of(run) if not job.state.is_over]
+
+
+def current_jobs(run: Run) -> tuple[JobId, ...]:
+    """Those whose turn has come."""
+    return tuple(job.id for job in live_jobs(run) if not job.waiting_for)
+
+
+def _reached(
+    run: Run, first: Iterable[JobId], edges: Callable[[Job], Iterable[JobId]]
+) -> dict[JobId, None]:
+    found = dict.fromkeys(name for name in first if name in run.jobs)
+    queue = list(found)
+    for name in queue:
+        new = [one for one in edges(run.jobs[name]) if one not in found]
+        found.update(dict.fromkeys(new))
+        queue += new
+    return found
+
+
+def to_park(run: Run, replaced: list[JobId]) -> dict[JobId, tuple[JobId, ...]]:
+    """For `Rollout.parked`. A job below a service must not reach its old replicas, or a smoke test
+    would pass for the wrong version."""
+    found: dict[JobId, tuple[JobId, ...]] = {}
+    for name in replaced:
+        if service_policy_of(run.jobs[name]).update == "stop_first":
+            found[name] = (name,)
+        for below in _reached(
+            run, [name], lambda job: job.children if job.id in run.services else ()
+        ):
+            if below not in run.services:
+                found[below] = (*found.get(below, ()), name)
+    return found
+
+
+def progress_ms(run: Run, rollout: Rollout) -> int:
+    """When the last step was made, or the last job ended."""
+    return max([rollout.progress_ms, *(job.ended_ms for job in jobs_of(run))])
+
+
+def late_job(facts: Facts, run: Run, rollout: Rollout) -> Step | None:
+    """A job that cannot start, or that keeps a service waiting for too long.
+
+    Other running jobs, and those with a `timeout`, have until that ends them.
+    """
+    live, limit = live_jobs(run), in_words(rollout.wait_ms)
+    running = [job for job in live if job.state is JobState.RUNNING]
+    before = _reached(run, (*rollout.revisions, *rollout.awaited), lambda job: job.parents)
+    for job in running:
+        is_late = job.id in before and facts.now_ms >= job.started_ms + rollout.wait_ms
+        if is_late and decode_spec(job).timeout_ms == DEFAULT_TIMEOUT_MS:
+            why = f"it did not finish within {limit}; give it a `timeout` if it needs longer"
+            return Step(Action.FAIL, run, job.id, why)
+    since_ms = progress_ms(run, rollout)
+    for job in () if running else live:  # else it may wait for what a running one holds
+        if job.state is not JobState.PENDING or job.waiting_for or is_held(facts.state, job):
+            continue
+        policy = policy_of(job)
+        due_ms = since_ms + policy.delay_ms
+        if job.history:
+            due_ms = max(due_ms, job.history[-1].ended_ms + policy.retry_backoff_cap_ms)
+        if facts.now_ms >= due_ms + rollout.wait_ms:
+            why = f"it did not start within {limit}: {Reasons(facts.state).of(run, job)}"
+            return Step(Action.FAIL, run, job.id, why)
+    return None
+
+
+def abandoned(facts: Facts, run: Run, rollout: Rollout) -> Iterator[Step]:
+    """After a failure, cancel the jobs that have not started.
+
+    One that runs may be a migration, which is safer finished than killed. It gets the time for one step,
+    and so do the jobs that are declared to run after a failure.
+    """
+    live = live_jobs(run)
+    handlers = [job.id for job in jobs_of(run) if job.trigger == "any_failed"]
+    spared = _reached(run, handlers, lambda job: job.children)
+    is_late = facts.now_ms >= rollout.progress_ms + rollout.wait_ms
+    for job in live:
+        is_handler = job.id in spared or (job.trigger == "all_done" and bool(job.parents))
+        if job.id == rollout.failed_job:
+            yield Step(Action.CANCEL, run, job.id, rollout.failure, JobState.FAILED)
+        elif is_late or not (job.state is JobState.RUNNING or is_handler):
+            why = f"cancelled because '{rollout.failed_job}' failed"
+            yield Step(Action.CANCEL, run, job.id, why, JobState.CANCELLED)
