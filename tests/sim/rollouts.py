@@ -1,5 +1,6 @@
 """I16: whatever happens during deploys, scaling and restarts, a file's services end up at one good version.
 
+A deploy's verdict matches what runs afterwards, and once it has one, none of its jobs is left to run.
 Version `bad` never passes its health check. Draws from a source of its own.
 """
 
@@ -17,27 +18,38 @@ from tests.sim import open_runs
 from tests.sim.children import Execution
 from tests.sim.routes import stale_route
 from titan.api.base import ClientCommand
-from titan.api.services import DeployServices, RedeployService, ScaleService, ServiceStatus
+from titan.api.services import (
+    DeployServices,
+    DeployView,
+    GetDeploy,
+    RedeployService,
+    ScaleService,
+    ServiceStatus,
+)
+from titan.api.states import JobState
 from titan.errors import NotFound, TitanError
 from titan.exec.isolation.context import ProcessContext
 from titan.exec.services.probes import ProbeFailed
-from titan.fsm.state.model import State
+from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import CLOSED
 from titan.ids import JobId, new_run_id
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import JobSpec
-from titan.spec.service import HealthSpec, ReplicasSpec, RestartSpec
+from titan.spec.service import UPDATES, HealthSpec, ReplicasSpec, RestartSpec
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from tests.sim.world import World
 
 _ORDERS_MAX: Final = 6
 _NAMES: Final = (JobId("web"), JobId("db"))
+_JOBS: Final = (JobId("migrate-db"), JobId("smoke-web"))
 _SETTLE_S: Final = 15
 
 
 def is_service(execution: Execution) -> bool:
-    """Whether the process is a replica."""
-    return execution.job.partition(".")[0] in _NAMES
+    """Whether the process is a replica, or a job of a deploy."""
+    return execution.job.partition(".")[0] in (*_NAMES, *_JOBS)
 
 
 async def probe(_monitor: object, context: ProcessContext, _health: HealthSpec) -> None:
@@ -78,14 +90,34 @@ class Rollouts:
         db = _service("db", version, None)
         if self._world.seed >= open_runs.FIRST_SEED:  # their workers then have routes
             web, db = replace(web, uses=(db.id,)), replace(db, uses=(web.id,))
+        jobs: tuple[JobSpec, ...] = (web, db)
+        has_jobs = self._world.seed >= open_runs.FIRST_SEED and self._rng.random() < 0.7
+        if has_jobs and await client._has_version(Since.WHOLE_DEPLOYS):
+            jobs = self._with_jobs(web, db)
         return DeployServices(
             run=new_run_id(),
             name="shop",
-            jobs=(web, db),
+            jobs=jobs,
             wait_ms=2000,
             action="deploy",
             fingerprints={name: {"file": version} for name in _NAMES},
         )
+
+    def _with_jobs(self, web: JobSpec, db: JobSpec) -> tuple[JobSpec, ...]:
+        """A migration and a smoke test. Now and then no worker can run one of them."""
+        migrate, smoke = (
+            JobSpec(
+                id=name,
+                argv=(b"/bin/true",),
+                resources={"slots": 0},
+                retries=0,
+                timeout_ms=3000,
+                requirement=("nowhere",) if self._rng.random() < 0.15 else web.requirement,
+            )
+            for name in _JOBS
+        )
+        db = replace(db, depends_on=(migrate.id,), update=self._rng.choice(UPDATES))
+        return web, db, migrate, replace(smoke, depends_on=(web.id,))
 
     async def finish(self, client: AsyncClient) -> None:
         """After the heal: wait until the services are as they should be, then stop them."""
@@ -106,19 +138,43 @@ class Rollouts:
         if len({one.fingerprint["file"] for one in found}) > 1:
             self._wrong = f"I16 the services of one file are at different versions: {found}"
         for one in found:
+            await self._check_verdicts(client, one)
             await client.stop_service(one.name)
+
+    async def _check_verdicts(self, client: AsyncClient, status: ServiceStatus) -> None:
+        """What runs is the newest version whose deploy has succeeded."""
+        if not await client._has_version(Since.WHOLE_DEPLOYS) or status.rollout:
+            return
+        for one in await client.service_history(status.name):
+            with contextlib.suppress(NotFound):  # its run has just expired
+                view = await client._read(GetDeploy(run=one.run), DeployView)
+                if one.revision >= status.revision and (view.status == "succeeded") != (
+                    one.run == status.run
+                ):
+                    self._wrong = f"I16 {view} does not match what runs: {status}"
 
     def judge(self, state: State) -> Iterator[str]:
         """What was wrong after the heal."""
         if self._wrong:
             yield self._wrong
         for run in state.runs.values():
+            yield from _against_verdict(run)
             if run.rollout is not None and run.rollout.failure:
                 self._world.happened("rollout rolled back")
             elif run.rollout is not None and b"bad" in run.jobs[_NAMES[0]].spec:
                 yield f"I16 the bad version of {run.id} was not rolled back"
             elif run.rollout is not None:
                 self._world.happened("rollout completed")
+
+
+def _against_verdict(run: Run) -> Iterator[str]:
+    if run.rollout is None or run.rollout.phase != CLOSED:
+        return
+    for job in run.jobs.values():
+        if run.rollout.failure and not job.state.is_over:
+            yield f"I16 the failed deploy {run.id} has left '{job.id}' {job.state.value}"
+        if not run.rollout.failure and job.id in _JOBS and job.state is not JobState.COMPLETED:
+            yield f"I16 the deploy {run.id} has succeeded, but '{job.id}' is {job.state.value}"
 
 
 def _service(name: str, version: str, replicas: ReplicasSpec | None) -> JobSpec:

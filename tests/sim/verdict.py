@@ -277,11 +277,10 @@ def _order(run: Run, job: Job, by_job: dict[tuple[str, str], list[Execution]]) -
     if job.trigger != "all_success":
         return
     for parent in job.parents:
-        ends = [
-            one.ended_s
-            for one in by_job.get((run.id, parent), [])
-            if one.exit_code == 0 and one.ended_s is not None
-        ]
+        ran = by_job.get((run.id, parent), [])
+        ends = [one.ended_s for one in ran if one.exit_code == 0 and one.ended_s is not None]
+        if parent in run.services:  # it succeeds by running
+            ends = [one.started_s for one in ran]
         for execution in by_job.get((run.id, job.id), []):
             if not ends or execution.started_s < min(ends):
                 yield f"I6 {run.id}/{job.id} started at {execution.started_s} before {parent}: {ends}"
