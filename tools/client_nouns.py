@@ -59,7 +59,7 @@ _TABLE: Final = {
     "environments": "list=list_environments delete=remove_environments",
     "namespaces": "list=list_namespaces set=_set_namespace delete=remove_namespace reset=remove_team "
     "usage=list_teams limits=list_limits",
-    "users": "list=_list_users set=set_user delete=remove_user invite=invite_user "
+    "users": "list=_list_users set=set_user delete=_delete_user invite=invite_user "
     "revoke=revoke_logins logout=end_sessions owned=list_owned hand_over",
     "tokens": "list=_list_tokens create=_create_token delete=_delete_token",
     "cluster": "status=cluster_info add=_add_master remove=_remove_master transfer=_transfer",
@@ -108,7 +108,7 @@ _OWN_NAMES: Final[dict[str, dict[str, str]]] = {  # by flat method
     **dict.fromkeys(("dead_letters", "replay_all"), {"name": "pipeline", "reason": "error"}),  # noqa: RUF024
     "test_trigger": {"kind": "event_type"},
     "set_pool": {"secret": "secret_value", "namespaces": "worker_namespaces"},
-    **dict.fromkeys(("remove_user", "hand_over"), {"to": "new_owner"}),  # noqa: RUF024
+    **dict.fromkeys(("_delete_user", "hand_over"), {"to": "new_owner"}),  # noqa: RUF024
     **dict.fromkeys(  # noqa: RUF024
         ("set_user", "invite_user", "_create_token"),
         {"namespaces": "in_namespaces"},
@@ -126,6 +126,8 @@ _PATHS: Final = {
     "create_access_token": "tokens.create",
     "get_artifact": "artifacts.get",
     "fetch_artifact": "artifacts.get",
+    "remove_user": "users.delete",
+    "delete_saved_dag": "pipelines.delete",
     "rerun_from": "jobs.rerun",
     "set_secret": "secrets.set",
     "set_team": "namespaces.set",

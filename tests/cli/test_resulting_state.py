@@ -11,8 +11,10 @@ from tests.cli.test_names import OTHER, RUN, cluster  # noqa: F401  a fixture
 from tests.cli.test_targets import titan  # noqa: F401  a fixture
 from tests.fsm.driver import job
 from titan.api.runs import ListRuns, RunView, SubmitRun
+from titan.api.security import UserView
 from titan.errors import NotFound, UserError
 from titan.sdk import TitanClient
+from titan.sdk.access import _beyond
 
 # ruff: noqa: F811  the fixtures
 
@@ -131,3 +133,44 @@ def test_a_unit_that_people_misread_is_refused_or_named(titan, client, monkeypat
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     assert titan("cluster", "retention", "set", "--size", "4096").code == 2
     assert client.cluster.retention.get().bytes_max == 0
+
+
+def test_a_deleted_namespace_leaves_no_quota(cluster, titan, client):
+    client.namespaces.set("gone", share=5, quotas={"cpus": 1})
+    assert "gone" in cluster.machine.state.teams
+    assert titan("namespaces", "delete", "gone").code == 0
+    assert "gone" not in cluster.machine.state.teams
+
+
+def test_whoever_starts_work_under_a_pause_is_told(cluster, titan):
+    Path("t.yaml").write_text(
+        "name: t\nproject: false\ntriggers: {push: {key: ready}}\njobs: [{id: a, command: 'true'}]"
+    )
+    assert "paused" not in titan("deploy", "t.yaml").out
+    titan("triggers", "pause", "t.push")
+    assert "paused" in titan("deploy", "t.yaml").out
+    titan("pipelines", "pause", "t", "--reason", "moving")
+    assert "moving" in titan("pipelines", "run", "t", "-d").err
+
+
+def test_a_token_names_what_its_user_lacks():
+    user = UserView(
+        name="kim",
+        role="submitter",
+        groups=(),
+        has_password=False,
+        added_ms=0,
+        namespaces=("a", "b=operator"),
+    )
+    asked = [("viewer", {}), ("", {"a": ""}), ("operator", {"b": ""})]
+    asked += [("operator", {"a": ""}), ("admin", {}), ("", {"c": ""}), ("", {"a": "operator"})]
+    assert [bool(_beyond(user, *one)) for one in asked] == [False] * 3 + [True] * 4
+
+
+def test_a_field_of_gates_is_not_dropped_silently(cluster, titan):
+    text = "name: g\nproject: false\njobs: [{id: a, command: 'true', approval_timeout: 2h}]"
+    Path("g.yaml").write_text(text)
+    released = titan("validate", "g.yaml")
+    assert (released.code, "approval_timeout" in released.out + released.err) == (0, True)
+    Path("g.yaml").write_text(f"edition: 2\n{text}")
+    assert titan("validate", "g.yaml").code != 0

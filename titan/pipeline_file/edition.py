@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Any, Final
 
 from titan.pipeline_file.entries import JobRead
@@ -15,6 +15,7 @@ _NO_SHELL: Final = re.compile(rb"#!(?![^\n]*sh\b)")
 _SETS_ERREXIT: Final = re.compile(rb"(?:^\s*set|\A#!)[^\n;]* (?:-[a-z]*e|-o errexit)", re.MULTILINE)
 _SETS_PIPEFAIL: Final = re.compile(rb" -[a-zA-Z]*o pipefail")
 _PREPARED: Final = ("image", "environment", "requirements", "requirements_file", "python")
+_OF_GATES: Final = {"max_wait_ms": "approval_timeout", "approvers": "approvers", "form": "form"}
 _ADVICE: Final = f"with `edition: {editions.STRICT}`"
 
 
@@ -47,6 +48,23 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
                 place = read.places.get("on_oom", read.place)
                 problems.add(message, field=f"{read.label}.on_oom", place=place)
             attrs.setdefault("retries", 0)
+
+
+def check_gate_fields(
+    reads: Sequence[JobRead], edition: int, problems: Problems, *, defaults: Container[str]
+) -> None:
+    """Without a message there is no gate. The first edition accepts its other fields all the same."""
+    tell = problems.add if edition >= editions.STRICT else problems.note
+    for read in reads:
+        if read.attrs.get("type") != "gate" and not read.attrs.get("hitl_message"):
+            for attr, name in _OF_GATES.items():
+                if attr in read.attrs and attr not in defaults:
+                    message = "has no effect: only `approval_message` puts a gate after a job"
+                    tell(
+                        message,
+                        field=f"{read.label}.{name}",
+                        place=read.places.get(name, read.place),
+                    )
 
 
 def _is_retried(attrs: Mapping[str, Any]) -> bool:

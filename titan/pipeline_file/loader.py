@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.limits import INPUTS_MAX, YAML_BYTES_MAX
 from titan.pipeline_file import node_values
-from titan.pipeline_file.edition import apply_edition, edition_of, note_edition
+from titan.pipeline_file.edition import apply_edition, check_gate_fields, edition_of, note_edition
 from titan.pipeline_file.entries import FieldsReader, JobRead
 from titan.pipeline_file.job_files import FilesReader, Locate
 from titan.pipeline_file.jobs import JobsReader
@@ -205,6 +205,7 @@ class _Reader:
                 read.attrs["depends_on"] = tuple(names.get(one, one) for one in parents)
         files = self._files.files(reads, is_project=is_project is not False)
         apply_edition(reads, edition, self._problems)
+        check_gate_fields(reads, edition, self._problems, defaults=defaults)
         check_services(reads, self._problems)
         check_graph(reads, self._problems, open_world=self._open_world)
         check_expressions(reads, self._problems, text=self._text)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+import contextlib
+import warnings
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from titan.api.authorities import AuthorityView, HurryRotation, ListAuthorities
@@ -26,11 +28,13 @@ from titan.api.security import (
     TrustView,
     UserView,
 )
-from titan.errors import Conflict, UserError
+from titan.errors import AccessDenied, Conflict, NotFound, UserError
+from titan.ids import DEFAULT_NAMESPACE
 from titan.sdk.caller import several
 from titan.sdk.listing import one_named
 from titan.sdk.sign_in import SignInApi
-from titan.spec.namespaces import read_roles
+from titan.security.permissions import ROLES
+from titan.spec.namespaces import ALL, read_roles
 from titan.spec.scopes import Scope, read_scopes
 from titan.spec.version_gates import Since
 from titan.spec.worker_policy import worker_policy
@@ -231,9 +235,15 @@ class AccessApi(SignInApi):
                 raise UserError("specify whose token it is: you are not logged in as a user")
         elif await self._is_new_user(user, is_limited=bool(may or namespaces)):
             await self.set_user(user, role="submitter", namespaces=namespaces or None)
-        return await self.create_access_token(
+        token = await self.create_access_token(
             user, role=role, about=name, may=may, namespaces=namespaces, **lifetime
         )
+        with contextlib.suppress(AccessDenied):  # only admins can list users
+            for owner in await self._list_users() if role or namespaces else ():
+                if owner.name == user and (lacks := _beyond(owner, role, read_roles(namespaces))):
+                    text = f"a token has no more rights than its user, and {user} {lacks}"
+                    warnings.warn(text, stacklevel=2)
+        return token
 
     async def _is_new_user(self, user: str, *, is_limited: bool) -> bool:
         """Whether creating such an access token also creates its user."""
@@ -241,7 +251,19 @@ class AccessApi(SignInApi):
 
     async def _delete_token(self, token: str) -> None:
         """Revokes a token, given its ID or name. Raises `NotFound`."""
-        await self.revoke_token(await self._token_id(token))
+        with _as_not_found():
+            await self.revoke_token(await self._token_id(token))
+
+    async def _delete_user(
+        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
+    ) -> None:
+        """Deletes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
+
+        `to` and `pause` work as in `hand_over`. Without them, schedules and triggers keep firing.
+        Raises `NotFound`.
+        """
+        with _as_not_found():
+            await self.remove_user(name, to=to, pause=pause, keep_tokens=keep_tokens)
 
     async def _token_id(self, token: str) -> str:
         found = await self._list_tokens()
@@ -331,6 +353,29 @@ class AccessApi(SignInApi):
         `holder` is `worker/w-…` or `master/m-…`.
         """
         await self._write(Bar(holder=holder, lift=lift))
+
+
+@contextlib.contextmanager
+def _as_not_found() -> Iterator[None]:
+    """The released methods raise `Conflict` for a missing user or token."""
+    try:
+        yield
+    except Conflict as error:
+        if error.reason == "not_found":
+            raise NotFound(str(error)) from None
+        raise
+
+
+def _beyond(user: UserView, role: str, namespaces: Mapping[str, str]) -> str:
+    """What the user lacks of that which a token asks for; "" if nothing."""
+    own = {ALL: ""} if user.role == "admin" else read_roles(user.namespaces or [DEFAULT_NAMESPACE])
+    for name, wanted in (namespaces or dict.fromkeys(own, "")).items():
+        if (has := own.get(name, own.get(ALL))) is None:
+            if name != ALL:
+                return f"has none in the namespace {name}"
+        elif not ROLES[wanted or role or "viewer"] <= ROLES[has or user.role]:
+            return f"has only the role {has or user.role}" + f" in {name}" * (name != ALL)
+    return ""
 
 
 def _scopes(texts: Iterable[str]) -> tuple[Scope, ...]:

@@ -14,5 +14,8 @@ class NamespacesApi(ClientCore):
         return await self._read(ListNamespaces(), list[NamespaceView])
 
     async def remove_namespace(self, name: str) -> None:
-        """Deletes an empty namespace and its audit log. Raises `NotFound`, or `Conflict` if in use."""
+        """Deletes an empty namespace with its share, quotas and audit log.
+
+        Raises `NotFound`, or `Conflict` if it is in use.
+        """
         await self._write(RemoveNamespace(name=name))

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, Literal, cast
 
 from msgspec.structs import replace
 
@@ -73,7 +73,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         description: str = "",
-        project: str | os.PathLike[str] | None = None,
+        project: str | os.PathLike[str] | Literal[False] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
         idempotency_key: str | None = None,
@@ -98,7 +98,11 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         limit, tags, rules = budget_of(budget), labels_of(labels), notify_of(notify)
         listed = await self._with_uploads(jobs)
         with ExitStack() as files:
-            whole = None if project is None else await self._splittable(Project(Path(project)))
+            whole = (
+                None
+                if project is None or project is False
+                else await self._splittable(Project(Path(project)))
+            )
             if _is_quick(listed) and whole is None:
                 packed = pack(listed)
             else:
@@ -143,7 +147,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         items: Iterable[object] | Mapping[object, object],
         *,
         labels: Mapping[str, str] | None = None,
-        project: str | os.PathLike[str] | None = None,
+        project: str | os.PathLike[str] | Literal[False] | None = None,
     ) -> AsyncRunHandle:
         """Submits a job array, with one copy of `job` per item, and returns the run's handle.
 
@@ -153,7 +157,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         """
         items = [items] if isinstance(items, str | bytes) else items
         named = items.items() if isinstance(items, Mapping) else enumerate(items, start=1)
-        whole = None if project is None else Project(Path(project))
+        whole = None if project is None or project is False else Project(Path(project))
         return await self._submit_copies(job, named, labels=labels, project=whole)
 
     async def _submit_copies(

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from datetime import datetime, timedelta
     from pathlib import Path
     from types import TracebackType
-    from typing import Any, Self
+    from typing import Any, Literal, Self
 
     from titan.api.attention import Attention
     from titan.api.authorities import AuthorityView
@@ -1124,7 +1124,7 @@ class TitanClient(ClientBase):
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         description: str = "",
-        project: str | os.PathLike[str] | None = None,
+        project: str | os.PathLike[str] | Literal[False] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
         idempotency_key: str | None = None,
@@ -1183,7 +1183,7 @@ class TitanClient(ClientBase):
         items: Iterable[object] | Mapping[object, object],
         *,
         labels: Mapping[str, str] | None = None,
-        project: str | os.PathLike[str] | None = None,
+        project: str | os.PathLike[str] | Literal[False] | None = None,
     ) -> RunHandle:
         """Submits a job array, with one copy of `job` per item, and returns the run's handle.
 
@@ -2374,7 +2374,10 @@ class TitanClient(ClientBase):
         return self._call(self._there().list_namespaces())
 
     def remove_namespace(self, name: str) -> None:
-        """Deletes an empty namespace and its audit log. Raises `NotFound`, or `Conflict` if in use."""
+        """Deletes an empty namespace with its share, quotas and audit log.
+
+        Raises `NotFound`, or `Conflict` if it is in use.
+        """
         self._call(self._there().remove_namespace(name))
 
     # --- volumes.py -------------------------------------------------------------------------------

@@ -109,7 +109,7 @@ def resume(*, run: str, pipeline: str, everything: bool, reason: str) -> None:
         text = f"{ended}; pauses of single pipelines and runs remain"
     output.report(text, run=run, pipeline=pipeline, is_paused=False)
     for one in others:
-        if everything or not one.run:
+        if everything or not (one.run or (pipeline and one.pipeline)):
             output.say(f"{pause_words(one)}; {how_to_end(one)}", err=output.wants_json())
 
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from titan.cli import ask, output
+from titan.cli.display.pauses import say_if_paused
 from titan.cli.monitor.graph import say_revision
 from titan.cli.options import client_options, reason_option
 from titan.cli.submit.local_files import note
@@ -62,6 +63,7 @@ def rerun(*, run: str, job: str, code: Path | None, follow: bool, reason: str) -
         if code is None:
             await _note_local_changes(client, run, job)
         await _hint_at_parent(client, run)
+        await say_if_paused(client, run)
         if follow:
             from titan.cli.submit.follow import follow_to_the_end
 

@@ -10,7 +10,7 @@ from titan.api.pipeline_commands import save_command
 from titan.api.schedules import DeleteSchedule
 from titan.cli import ask, output
 from titan.cli.saved import pipeline_changes
-from titan.errors import AccessDenied, NotFound
+from titan.errors import AccessDenied, NotFound, TitanError
 from titan.pipeline_file.loader import LoadedPipeline
 from titan.sdk.caller import owner
 from titan.sdk.runs import Parameter
@@ -96,6 +96,15 @@ def keep_file(
     print_kept(loaded.spec, ask.run(work))
 
 
+def _paused_triggers(spec: PipelineSpec) -> set[str]:
+    """Their keys. The file is deployed, so this must not fail the command."""
+    try:
+        found = ask.run(lambda client: client.list_triggers(spec.name)) if spec.triggers else []
+    except TitanError:
+        return set()
+    return {one.name.rpartition(".")[2] for one in found if one.is_paused}
+
+
 def print_kept(spec: PipelineSpec, version: int) -> None:
     """Print when a pipeline that was just saved will start."""
     from titan.cli.saved.schedules import explained, just_set, say_state, upcoming
@@ -114,15 +123,21 @@ def print_kept(spec: PipelineSpec, version: int) -> None:
             printed["triggers"] = [f"{spec.name}.{name}" for name in spec.triggers]
         output.print_json(printed)
         return
+    paused = _paused_triggers(spec)
+    is_deaf = len(paused) == len(spec.triggers)
     if when is not None:
         output.say(f"{spec.name} version {version} is scheduled: {explained(when)}")
         if say_state(stored):
             following = []
     else:
-        output.say(f"{spec.name} version {version} is saved and waits for events")
+        output.say(
+            f"{spec.name} version {version} is saved{'' if is_deaf else ' and waits for events'}"
+        )
     for at in following:
         output.say(f"next  {at}")
     for name, one in spec.triggers.items():
-        output.say(f"on    {in_words(one)} ({spec.name}.{name})")
+        output.say(
+            f"on    {in_words(one)} ({spec.name}.{name}){'; still paused' * (name in paused)}"
+        )
     if any(one.secret for one in spec.triggers.values()):
         output.say(f"webhook URLs: titan triggers list {spec.name}{output.here()}")

@@ -11,6 +11,7 @@ from titan.api.pauses import PauseView, how_to_end, pause_words
 from titan.api.pipelines import PipelineView
 from titan.api.printed import as_printed
 from titan.cli import ask, output, verbs
+from titan.cli.display.pauses import say_if_paused
 from titan.cli.groups import Group
 from titan.cli.options import client_options, labels_option, no_cache_option, reason_option
 from titan.cli.paths import EXISTING_FILE
@@ -265,6 +266,7 @@ def run(
             return await follow_to_the_end(
                 client, handle.id, as_json=output.wants_json(), outlives_us=True
             )
+        await say_if_paused(client, handle.id)
         if output.wants_json():
             output.print_json({"run": handle.id})
         else:

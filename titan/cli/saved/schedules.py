@@ -13,6 +13,7 @@ from titan.api.printed import as_printed
 from titan.api.schedules import ScheduleView
 from titan.api.upcoming import fires_after_ms, scheduled
 from titan.cli import ask, output, verbs
+from titan.cli.display.pauses import say_if_paused
 from titan.cli.groups import Group
 from titan.cli.options import client_options, every_option, json_option, reason_option
 from titan.cli.saved.crontab import import_crontab
@@ -336,7 +337,9 @@ def run_now(*, name: str) -> None:
     """Run the schedule's pipeline now and print the run ID."""
 
     async def work(client: AsyncClient) -> tuple[ScheduleView, str]:
-        return await client.get_schedule(name), str(await client.run_schedule(name))
+        one, run = await client.get_schedule(name), str(await client.run_schedule(name))
+        await say_if_paused(client, run)
+        return one, run
 
     one, run = ask.run(among(name, _all, work))
     output.report(run, run=run, pipeline=one.pipeline, is_paused=one.is_paused)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -422,7 +423,7 @@ def list_tokens() -> None:
     rows += [
         (
             one.id,
-            f"{one.owner} as {one.role or 'themselves'}",
+            f"{one.owner}, at most as {one.role}" if one.role else one.owner,
             "; ".join(
                 filter(
                     None,
@@ -496,12 +497,15 @@ def create(
         elif what and name and not await client._has_version(Since.REASONS):
             about = ""  # earlier releases accepted the option here, so it must not fail
             output.say("warning: a join token has no name until all masters are upgraded", err=True)
-        token = await client._create_token(
-            what, name=about, role=role or "", valid_s=ttl_s, uses=uses, may=may,
-            namespaces=namespaces, require_isolation=require_isolation,
-        )  # fmt: skip
+        with warnings.catch_warnings(record=True, action="always", category=UserWarning) as caught:
+            token = await client._create_token(
+                what, name=about, role=role or "", valid_s=ttl_s, uses=uses, may=may,
+                namespaces=namespaces, require_isolation=require_isolation,
+            )  # fmt: skip
+        for one in caught:
+            output.say(f"warning: {one.message}", err=True)
         if is_new:
-            output.say(f"{what} is a new user", err=True)
+            output.say(f"{what} is a new user, with the role submitter", err=True)
         return token
 
     token = ask.run(work)
@@ -518,5 +522,9 @@ def revoke(*, token_id: str) -> None:
     Machines that already joined with it keep their access. To revoke a worker's access, use
     `titan workers bar`.
     """
-    ask.run(lambda client: client._delete_token(token_id))
+
+    async def work(client: AsyncClient) -> None:
+        await client.revoke_token(await client._token_id(token_id))
+
+    ask.run(work)
     output.say(f"revoked token {token_id}")

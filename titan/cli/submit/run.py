@@ -475,6 +475,10 @@ def _of_work(
     keeps_alive = is_service(words, asked)
     if keeps_alive and asked.retries:
         output.say("warning: --retries is not used: a service restarts whenever it exits", err=True)
+    if asked.out and not is_attached and click.get_current_context().params.get("detach", True):
+        output.say(
+            "note: --out keeps the files; download them later: titan artifacts get RUN", err=True
+        )
     if keeps_alive and asked.service is None and asked.port is None:
         how = (
             f"{work.name} runs as a service because it has a --port argument; use "

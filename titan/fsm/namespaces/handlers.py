@@ -6,6 +6,7 @@ from collections import Counter
 from typing import Final
 
 from titan.api.namespaces import ListNamespaces, NamespaceView, RemoveNamespace
+from titan.fsm.kernel.events import TeamChanged
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.pauses.standing import namespace_of_pause
@@ -16,6 +17,7 @@ from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
 from titan.spec.messages import msg
 from titan.spec.namespaces import namespace_of
+from titan.spec.version_gates import Since
 
 # Where people use another word.
 _NOUNS: Final = {
@@ -78,6 +80,8 @@ def remove_namespace(state: State, cmd: RemoveNamespace, _at: Stamp) -> Outcome:
     # Both counters are derived: they must be what a master finds that restores a snapshot.
     state.next_order = max((ring[-1].number for ring in state.orders.values()), default=0) + 1
     state.next_notice = max(state.notices, default=0) + 1
+    if state.version >= Since.SET_NAMESPACES and state.teams.pop(cmd.name, None) is not None:
+        return Applied(None, (TeamChanged(cmd.name),))
     return Applied()
 
 

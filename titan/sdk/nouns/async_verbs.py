@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
     from datetime import datetime
     from pathlib import Path
-    from typing import Any
+    from typing import Any, Literal
 
     from titan.api.authorities import AuthorityView
     from titan.api.backups import BackupPlanView
@@ -139,7 +139,7 @@ class AsyncRuns:
         labels: Mapping[str, str] | None = None,
         notify: Mapping[str, Any] | None = None,
         description: str = "",
-        project: str | os.PathLike[str] | None = None,
+        project: str | os.PathLike[str] | Literal[False] | None = None,
         concurrency: int | str | Mapping[str, Any] | Sequence[Any] | None = None,
         no_cache: bool = False,
         idempotency_key: str | None = None,
@@ -227,7 +227,7 @@ class AsyncRuns:
         items: Iterable[object] | Mapping[object, object],
         *,
         labels: Mapping[str, str] | None = None,
-        project: str | os.PathLike[str] | None = None,
+        project: str | os.PathLike[str] | Literal[False] | None = None,
     ) -> AsyncRunHandle:
         """Submits a job array, with one copy of `job` per item, and returns the run's handle.
 
@@ -2066,7 +2066,10 @@ class AsyncNamespaces:
         await self._client._set_namespace(name=name, share=share, quotas=quotas)
 
     async def delete(self, name: str) -> None:
-        """Deletes an empty namespace and its audit log. Raises `NotFound`, or `Conflict` if in use."""
+        """Deletes an empty namespace with its share, quotas and audit log.
+
+        Raises `NotFound`, or `Conflict` if it is in use.
+        """
         await self._client.remove_namespace(name=name)
 
     async def reset(self, name: str) -> bool:
@@ -2138,11 +2141,12 @@ class AsyncUsers:
         pause: bool = False,
         keep_tokens: Sequence[str] = (),
     ) -> None:
-        """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
+        """Deletes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
 
         `new_owner` and `pause` work as in `users.hand_over`. Without them, schedules and triggers keep firing.
+        Raises `NotFound`.
         """
-        await self._client.remove_user(
+        await self._client._delete_user(
             name=name, to=new_owner, pause=pause, keep_tokens=keep_tokens
         )
 
