@@ -195,6 +195,8 @@ def test_after_a_cluster_restore_no_job_starts_empty_beside_an_unknown_folder(
     (theirs,) = read(seen_from(world.state, "team"), ListVolumes())
     assert (theirs.state, theirs.folders[0].name) == ("undecided", "team.log.1-1")
     world.must(AdoptFolder(name="log"))
+    world.apply_entry(AdoptFolder(name="log"), namespace="team")
+    assert read(seen_from(world.state, "team"), ListVolumes())[0].state == "available"
     assert (world.started(), world.problems()) == ([("a", "w0")], [])
     assert world.folder(run, "a").folder == "default.log.5000-77"
 
@@ -204,7 +206,10 @@ def test_a_restored_cluster_starts_a_volume_empty_on_request(world: Database) ->
     world.restore_cluster()
     world.submit(job("a", volumes=volumes.read("log")))
     world.must(AdoptFolder(name="log", empty=True))
-    assert len(world.started()) == 1
+    world.host("w1", reads=8, holds=(world.writer,), folders=(world.first,))
+    assert world.started() == []
+    world.expire("w0")
+    assert world.started() == [("a", "w1")]
 
 
 def test_a_folder_that_was_unfinished_in_the_backup_is_not_removed(world: Database) -> None:
@@ -212,6 +217,8 @@ def test_a_folder_that_was_unfinished_in_the_backup_is_not_removed(world: Databa
     ((_, worker),) = world.plan()
     folder = world.folder(run, "a").folder
     world.restore_cluster()
+    world.host("w1", reads=8, holds=(world.writer,))
+    world.host("w0", reads=8)
     world.host(worker, incarnation=2, reads=8, folders=(folder,))
     assert ("a" in dict(world.started()), world.folders("log")) == (False, {folder: "unknown"})
     world.must(AdoptFolder(name="log", empty=True))

@@ -129,7 +129,7 @@ class JobView(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""  # with the progress, for people
     decisions: tuple[DecisionView, ...] = ()  # a gate: who decided what and when, all rounds
     subrun: RunId = RunId("")  # a saved pipeline: the run that does its work
-    health: str = ""  # of a service that has not ended: starting, healthy, unhealthy, crash-loop
+    health: str = ""  # of a service that has not ended: see `ServiceView`
     address: str = ""  # host:port of a service that has been started
     command: str = ""  # what it runs, with its values once they are known; of `GetJob` alone
     memory_mb: int = 0  # that it has asked for; its history says what it had

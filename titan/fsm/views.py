@@ -217,7 +217,7 @@ def job_view(run: Run, job: Job, *, reasons: Reasons) -> JobView:
         ranks=ranks.current(reasons.state, job),
         group=group,
         item=item,
-        **service_words(run, job),
+        **service_words(reasons.state, run, job),
     )
 
 

@@ -134,7 +134,8 @@ def _show_wait(worker: WorkerView) -> None:
     if not worker.lost_at_ms:
         wait = "services with volumes stay on it: see titan volumes"
     output.say(f"\n{worker.name or worker.id} has been {worker.state} for {away}; {wait}")
-    output.say(f"  to reschedule them now: titan workers shutdown --now {worker.id}")
+    if worker.lost_at_ms:
+        output.say(f"  to reschedule them now: titan workers shutdown --now {worker.id}")
 
 
 def _show_cards(fleet: FleetStatus, names: Mapping[str, str]) -> None:

@@ -19,7 +19,7 @@ from titan.fsm.services.deploy_jobs import current_jobs
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import resolve, versions
 from titan.fsm.services.history import revision_of
-from titan.fsm.services.lifecycle import current_health, shown_health
+from titan.fsm.services.lifecycle import current_health
 from titan.fsm.services.replicas import failed_replicas, live_replicas, name_of, wanted
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Service
@@ -27,12 +27,12 @@ from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX
 
 
-def service_words(run: Run, job: Job) -> dict[str, Any]:
+def service_words(state: State, run: Run, job: Job) -> dict[str, Any]:
     """What a job's view says beyond other jobs when it is a service."""
     service = run.services.get(job.id) if run.services else None
     if service is None:
         return {}
-    health = "" if job.state.is_over else shown_health(service)
+    health = "" if job.state.is_over else current_health(state, job, service)
     return {"health": health, "address": service.address}
 
 

@@ -93,11 +93,16 @@ def obstacle(state: State, run: Run, job: Job) -> Obstacle | None:
     new = [plain(key) for key in keys if key not in state.volumes]
     if new and len(state.volumes) + len(new) > VOLUMES_MAX:
         return Obstacle(new[0], f"there are {VOLUMES_MAX} volumes already", "titan volumes delete")
-    if new and (awaited := next(folders.awaited_workers(state), None)):
+    for awaited in folders.awaited_workers(state):
         which = f"worker {awaited.name or awaited.id}"
         why = f"{which} may have it, and has not connected since the cluster was restored"
-        remedy = f"starting {which}, or `titan volumes adopt {new[0]} --empty` to start empty"
-        return Obstacle(new[0], why, remedy)
+        if new:
+            remedy = (
+                f"starting {which}, or `titan volumes adopt {new[0]} --empty --yes` to start empty"
+            )
+            return Obstacle(new[0], why, remedy)
+        if awaited.online:  # for a few seconds: the volume may have moved there after the backup
+            return Obstacle(plain(keys[0]), why)
     if not placed and not any(one.online and may_host(one) for one in state.workers.values()):
         why = "no worker that can hold it is online; ephemeral and outdated workers cannot"
         return Obstacle(plain(keys[0]), why, "a permanent worker")
@@ -119,7 +124,9 @@ def of_folders(state: State, key: str) -> Obstacle | None:
         if folders.online_worker(state, one.folder):
             return Obstacle(name, f"its previous writer on {which} has not exited yet")
         why = f"its previous writer may still be running on {which}, which is offline"
-        remedy = f"reconnecting {which}, or if it is off, `{_repeated(state, key)} {_RISK}`"
+        remedy = (
+            f"reconnecting {which}, or if that machine is off, `{_repeated(state, key)} {_RISK}`"
+        )
         return Obstacle(name, why, remedy)
     return None
 
@@ -159,7 +166,7 @@ def way_out(state: State, key: str) -> str:
         way = f"`titan volumes restore {name} {flags}` to continue from its latest snapshot"
     else:
         way = f"`titan volumes delete {name} {flags}` to start with an empty volume"
-    return f"if it is off, {way}" if _RISK in flags else way
+    return f"if that machine is off, {way}" if _RISK in flags else way
 
 
 def is_pinned(state: State, attempt: Attempt) -> bool:
