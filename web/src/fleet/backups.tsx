@@ -29,7 +29,17 @@ export function Backups() {
               <td data-label="state">
                 <StateBadge {...standing(plan)} />
               </td>
-              <td data-label="last backup">{plan.done_ms === 0 ? "never" : <RelativeTime ms={plan.done_ms} />}</td>
+              <td data-label="last backup">
+                {plan.done_ms === 0 ? "never" : <RelativeTime ms={plan.done_ms} />}
+                {plan.volume_gaps.map((gap) => (
+                  <div key={`${gap.namespace}/${gap.name}`} className="last-error">
+                    Lacks volume {gap.name}
+                    {gap.namespace !== "default" && ` in ${gap.namespace}`}
+                    {gap.snapshot_ms > 0 && <> since its snapshot <RelativeTime ms={gap.snapshot_ms} /></>}
+                  </div>
+                ))}
+                {plan.volume_gap_count > plan.volume_gaps.length && <div className="last-error">and {plan.volume_gap_count - plan.volume_gaps.length} more</div>}
+              </td>
               <td data-label="last error">
                 <LastError of={{ ...plan, problem: plan.problem || leftOut(plan), last_error_ms: plan.failed_ms }} />
               </td>

@@ -1,4 +1,4 @@
-// Persistent volumes: where they are, who uses them, and their snapshots.
+// Persistent volumes: where they are, who uses them, their snapshots, and the folders that are kept of them.
 
 import { useState } from "react";
 import { Link } from "wouter";
@@ -10,11 +10,11 @@ import { Confirm } from "../ui/confirm";
 import { Panel, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { sizeWords } from "../ui/size";
-import { dateTime } from "../ui/time";
+import { dateTime, roughly } from "../ui/time";
 
-const LOOKS: Readonly<Record<string, string>> = { available: "COMPLETED", in_use: "RUNNING", snapshotting: "WAITING", unavailable: "FAILED", missing: "FAILED" };
+const LOOKS: Readonly<Record<string, string>> = { available: "COMPLETED", in_use: "RUNNING", snapshotting: "WAITING", unavailable: "FAILED", missing: "FAILED", undecided: "FAILED" };
 
-type Action = "snapshot" | "restore" | "delete";
+type Action = "snapshot" | "restore" | "delete" | "schedule" | "folders";
 
 export function Volumes({ volumes }: { readonly volumes: readonly VolumeView[] }) {
   const [asked, setAsked] = useState<{ readonly name: string; readonly action: Action } | null>(null);
@@ -50,6 +50,7 @@ function Row({ volume, onAsk }: { readonly volume: VolumeView; readonly onAsk: (
       <td>{volume.name}</td>
       <td data-label="state">
         <StateBadge state={LOOKS[volume.state] ?? "PENDING"} label={volume.restores > 0 ? `restoring snapshot ${volume.restores}` : volume.state.replace("_", " ")} />
+        {volume.problem !== "" && <div className="last-error is-current">{volume.problem}</div>}
       </td>
       <td data-label="worker">
         <code title={volume.worker}>{volume.worker_name || "–"}</code>
@@ -57,6 +58,7 @@ function Row({ volume, onAsk }: { readonly volume: VolumeView; readonly onAsk: (
       <td data-label="used by">{volume.run === "" ? "–" : <Link href={runPath(volume.run, volume.job)}>{volume.job}</Link>}</td>
       <td data-label="latest snapshot">
         {latest === undefined ? "–" : <><RelativeTime ms={latest.created_ms} />, {sizeWords(latest.size_bytes)}</>}
+        {volume.schedule && volume.schedule.next_ms > 0 && <div>next: {dateTime(volume.schedule.next_ms)}</div>}
         {volume.snapshot_error !== "" && <div className="last-error is-current">The last one failed: {volume.snapshot_error}</div>}
       </td>
       <td>
@@ -68,7 +70,15 @@ function Row({ volume, onAsk }: { readonly volume: VolumeView; readonly onAsk: (
             <button type="button" disabled={latest === undefined} onClick={() => onAsk("restore")}>
               Restore…
             </button>
-            <button type="button" disabled={volume.run !== ""} onClick={() => onAsk("delete")}>
+            <button type="button" disabled={volume.created_ms === 0} onClick={() => onAsk("schedule")}>
+              Schedule…
+            </button>
+            {volume.folders.some((one) => one.state !== "current") && (
+              <button type="button" onClick={() => onAsk("folders")}>
+                Folders…
+              </button>
+            )}
+            <button type="button" disabled={volume.created_ms === 0 || (volume.run !== "" && volume.unreachable_writer === "")} onClick={() => onAsk("delete")}>
               Delete…
             </button>
           </Allowed>
@@ -82,12 +92,16 @@ function Question({ volume, action, onClose }: { readonly volume: VolumeView; re
   const { client } = useLive();
   const [snapshot, setSnapshot] = useState(volume.snapshots.at(-1)?.number ?? 0);
   const path = `/api/v1/volumes/${encodeURIComponent(volume.name)}`;
+  const risk = useRisk(volume);
   const stop = volume.run !== "";
   const stops = stop && ` ${volume.job} is stopped, and starts again afterwards.`;
+  if (action === "schedule") return <Schedule volume={volume} onClose={onClose} />;
+  if (action === "folders") return <Folders volume={volume} onClose={onClose} />;
   if (action === "delete") {
     return (
-      <Confirm title={`Delete ${volume.name}?`} verb="Delete" onClose={onClose} act={() => client.change("DELETE", path)}>
-        Its data and snapshots are deleted. Jobs that name it get an empty volume.
+      <Confirm title={`Delete ${volume.name}?`} verb="Delete" isReady={risk.isSettled} onClose={onClose} act={() => client.change("DELETE", `${path}?allow_two_writers=${risk.isAccepted}`)}>
+        <p>Its data, snapshots and replaced folders are deleted. Jobs that name it get an empty volume.</p>
+        {risk.question}
       </Confirm>
     );
   }
@@ -99,8 +113,9 @@ function Question({ volume, action, onClose }: { readonly volume: VolumeView; re
     );
   }
   return (
-    <Confirm title={`Restore ${volume.name}?`} verb="Restore" onClose={onClose} act={() => client.change("POST", `${path}/restore`, { snapshot, stop })}>
-      <p>All changes since the snapshot are lost.{stops}</p>
+    <Confirm title={`Restore ${volume.name}?`} verb="Restore" isReady={risk.isSettled} onClose={onClose} act={() => client.change("POST", `${path}/restore`, { snapshot, stop, allow_two_writers: risk.isAccepted })}>
+      <p>The volume loses all changes since the snapshot. Its old folder is kept.{stops}</p>
+      {risk.question}
       <label>
         Snapshot
         <select value={snapshot} onChange={(event) => setSnapshot(Number(event.target.value))}>
@@ -111,6 +126,86 @@ function Question({ volume, action, onClose }: { readonly volume: VolumeView; re
           ))}
         </select>
       </label>
+    </Confirm>
+  );
+}
+
+/** The confirmation that replacing a writer on an offline worker needs. */
+function useRisk(volume: VolumeView) {
+  const [isChecked, setChecked] = useState(false);
+  const isAsked = volume.unreachable_writer !== "";
+  const question = isAsked && (
+    <label>
+      <input type="checkbox" checked={isChecked} onChange={(event) => setChecked(event.target.checked)} /> Allow two writers: worker {volume.unreachable_writer} is offline, and the last
+      writer may still be running there and accepting writes, which the volume will not have.
+    </label>
+  );
+  return { question, isAccepted: isAsked && isChecked, isSettled: !isAsked || isChecked };
+}
+
+function Folders({ volume, onClose }: { readonly volume: VolumeView; readonly onClose: () => void }) {
+  const { client } = useLive();
+  const [folder, setFolder] = useState(volume.folders.find((one) => one.state !== "current")?.name ?? "");
+  const [isDeleting, setDeleting] = useState(false);
+  const risk = useRisk(volume);
+  const path = `/api/v1/volumes/${encodeURIComponent(volume.name)}`;
+  const isCurrent = volume.folders.some((one) => one.name === folder && one.state === "current");
+  const stop = volume.run !== "";
+  const act = () =>
+    isDeleting ? client.change("DELETE", `${path}/folders/${encodeURIComponent(folder)}`) : client.change("POST", `${path}/adopt`, { folder, stop, allow_two_writers: risk.isAccepted });
+  return (
+    <Confirm title={`Folders of ${volume.name}`} verb={isDeleting ? "Delete folder" : "Adopt"} isReady={isDeleting ? !isCurrent : isCurrent || risk.isSettled} onClose={onClose} act={act}>
+      <div className="stack">
+        <label>
+          Folder
+          <select value={folder} onChange={(event) => setFolder(event.target.value)}>
+            {volume.folders.map((one) => (
+              <option key={one.name} value={one.name}>
+                {one.state}, on {one.worker_name}, created {dateTime(one.created_ms)}
+              </option>
+            ))}
+          </select>
+        </label>
+        <code>{folder}</code>
+        <label>
+          Action
+          <select value={isDeleting ? "delete" : "adopt"} onChange={(event) => setDeleting(event.target.value === "delete")}>
+            <option value="adopt">Make it the volume's content, and keep the others</option>
+            <option value="delete">Delete its data</option>
+          </select>
+        </label>
+        {!isDeleting && !isCurrent && stop && <p>{volume.job} is stopped, and starts again afterwards.</p>}
+        {!isDeleting && !isCurrent && risk.question}
+      </div>
+    </Confirm>
+  );
+}
+
+function Schedule({ volume, onClose }: { readonly volume: VolumeView; readonly onClose: () => void }) {
+  const { client } = useLive();
+  const known = volume.schedule;
+  const [cron, setCron] = useState(known ? known.cron : "0 3 * * *");
+  const [timezone, setTimezone] = useState(known?.timezone || "UTC");
+  const [stop, setStop] = useState(known?.stop ?? false);
+  const path = `/api/v1/volumes/${encodeURIComponent(volume.name)}/schedule`;
+  const isEnding = cron.trim() === "";
+  const act = () => (isEnding ? client.change("DELETE", path) : client.change("PUT", path, { cron, timezone, stop }));
+  return (
+    <Confirm title={`Schedule snapshots of ${volume.name}`} verb={isEnding ? "End schedule" : "Schedule"} isDanger={isEnding} onClose={onClose} act={act}>
+      <div className="stack">
+        {known && known.every_ms > 0 && <p>This replaces its interval of {roughly(known.every_ms)}.</p>}
+        <label>
+          Cron expression, or none to end the schedule
+          <input value={cron} onChange={(event) => setCron(event.target.value)} />
+        </label>
+        <label>
+          Time zone
+          <input value={timezone} onChange={(event) => setTimezone(event.target.value)} />
+        </label>
+        <label>
+          <input type="checkbox" checked={stop} onChange={(event) => setStop(event.target.checked)} /> Stop its service for each snapshot
+        </label>
+      </div>
     </Confirm>
   );
 }
