@@ -44,6 +44,7 @@ function Service({ service }: { readonly service: ServiceStatus }) {
         <h1>{service.name}</h1>
         <StateBadge state={ready >= wanted ? "COMPLETED" : ready > 0 ? "WAITING" : "FAILED"} label={`${ready} of ${wanted} ready`} />
         {service.rollout !== "" && <StateBadge state="RUNNING" label={service.rollout === "rolling" ? "rolling out" : "rolling back"} />}
+        {!!service.waiting_for?.length && <span className="tag">waiting for {service.waiting_for.join(", ")}</span>}
         {service.max > service.min && <span className="tag">autoscales from {service.min} to {service.max}</span>}
         <span className="spacer" />
         <ServiceActions service={service} />
@@ -115,7 +116,7 @@ function Replicas({ replicas, measured }: { readonly replicas: readonly ServiceV
                 </td>
                 <td data-label="revision" className="number">{replica.revision || "–"}</td>
                 <td data-label="address" className="word">
-                  <code>{isLive ? replica.address : "–"}</code>
+                  <code>{(isLive && replica.address) || "–"}</code>
                 </td>
                 <td data-label="worker" className="word">{isLive ? <WorkerName id={replica.worker} /> : "–"}</td>
                 <td data-label="CPU" className="number">{usage === undefined ? "–" : cores(usage.cpu_milli)}</td>
@@ -159,7 +160,11 @@ function Revisions({ service }: { readonly service: ServiceStatus }) {
                 </td>
                 <td data-label="status">
                   <StateBadge state={REVISION_LOOKS[one.status] ?? "SKIPPED"} label={one.status.replace("_", " ")} />
-                  {one.reason && <div className="last-error">{one.reason}</div>}
+                  {one.reason && (
+                    <div className="last-error">
+                      <Link href={runPath(one.run, one.failed_job)}>{one.failed_job}</Link>: {one.reason}
+                    </div>
+                  )}
                 </td>
                 <td data-label="action" className="word">{one.action}</td>
                 <td data-label="by">{one.owner || "–"}</td>
