@@ -56,14 +56,11 @@ class Site(Disks):
     async def _propose(self, command: Any) -> Any:
         return SimpleNamespace(outcome=self.apply(command))
 
-    def deploy(self, *jobs: JobSpec) -> RunId:
+    def deploy(self, *jobs: JobSpec, **fields: Any) -> RunId:
         run = RunId(f"v{len(self.state.runs)}")
         prints = {one.id: {"env": run} for one in jobs if one.type == "service"}
-        self.must(
-            DeployServices(
-                run=run, name="app", jobs=jobs, wait_ms=10_000, action="deploy", fingerprints=prints
-            )
-        )
+        fields |= {"wait_ms": 10_000, "action": "deploy", "fingerprints": prints}
+        self.must(DeployServices(run=run, name="app", jobs=jobs, **fields))
         return run
 
     def batch(self, count: int = 8, **fields: Any) -> RunId:
@@ -84,7 +81,11 @@ class Site(Disks):
                 crowded = self.planner.services.crowded(run, now_ms=self.now_ms)
                 if crowded or next_steps(Facts(self.state, self.now_ms, lambda _: True), run):
                     idle = tuple(self.state.attempts)
-                    self.must(ReconcileServices(run=run.id, idle=idle, crowded=crowded))
+                    jobs = (one for run in self.state.runs.values() for one in run.jobs.values())
+                    exited = tuple(one.history[-1].attempt for one in jobs if one.history)
+                    self.must(
+                        ReconcileServices(run=run.id, idle=idle, crowded=crowded, exited=exited)
+                    )
                     self.started()
             self.sleep(1000)
 
@@ -211,6 +212,28 @@ def test_the_next_version_inherits_and_gives_back(site: Site, what: str, version
     assert not site.planner.kept.watched
 
 
+@pytest.mark.parametrize("version", ["2", "bad"])
+@pytest.mark.parametrize("change", ["migration", "rename", "stop_first"])
+def test_a_deploy_on_a_full_worker_loses_no_slot(site: Site, change: str, version: str) -> None:
+    count = 3 if change == "stop_first" else 1
+    site.host("a", slots=count)
+    fields: Any = {"count": 3, "update": "stop_first"} if count > 1 else {"volumes": DB}
+    old = site.deploy(service("db", **fields))
+    site.run(5)
+    batch = site.batch()
+    if change == "migration":
+        migration = job("test-migrate", volumes=DB)
+        new = site.deploy(migration, service("db", migration.id, v=version, **fields))
+    elif change == "rename":
+        new = site.deploy(service("store", v=version, **fields), removed={"db": old})
+    else:
+        new = site.deploy(service("db", v=version, **fields))
+    site.run(24)
+    assert all(one.attempts for one in site.state.runs[new].jobs.values())
+    assert (site.places(old if version == "bad" else new), site.running(batch)) == ({"a": count}, 0)
+    assert not site.planner.kept.watched
+
+
 def test_a_version_that_keeps_crashing_gives_way_to_its_fix(site: Site) -> None:
     site.host("a", slots=1)
     old = site.deploy(service("web"))
@@ -318,6 +341,16 @@ def test_test_databases_leave_room_for_their_tests(site: Site, by_quota: bool) -
     assert site.started() == [("test-other", "a")], "the room is not kept idle"
     site.run(8)
     assert {site.state.runs[run].state for run in runs} == {"COMPLETED"}
+
+
+def test_later_test_databases_do_not_starve_a_large_test(site: Site) -> None:
+    site.host("a", slots=4)
+    ci(site)
+    large = ci(site, resources={"slots": 3})
+    for _ in range(4):
+        ci(site)
+        site.run(1)
+    assert site.job(large, "test0").state == "COMPLETED"
 
 
 def test_a_test_database_leaves_the_only_capable_worker_to_its_test(site: Site) -> None:

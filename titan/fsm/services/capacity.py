@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from titan.api.states import JobState
+from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.replicas import Replica, all_replicas, name_of, wanted
 from titan.fsm.state.model import Demand, Job, Run, State, is_ready
@@ -53,10 +54,20 @@ def kept_by(state: State, run: Run, *, proposed: Mapping[JobKey, WorkerId]) -> I
 def versions_of(state: State, run: Run, name: JobId) -> tuple[Run, Run] | None:
     """The old and the new run, if this is one of them and the service is being replaced or restored."""
     known = state.services.get(key_of(run, name))
-    if known is None or not known.current or not known.candidate:
+    if known is None or not known.current:
         return None
-    is_version = run.id in (known.current, known.candidate)
-    return (state.runs[known.current], state.runs[known.candidate]) if is_version else None
+    # A deploy also stays open while it removes the service, and until the old version is back.
+    rivals = (
+        one
+        for one in state.deploys
+        if one != known.current and state.runs[one].namespace == run.namespace
+        if (rollout := state.runs[one].rollout) is not None
+        if name in rollout.removed or (rollout.failure and name in rollout.revisions)
+    )
+    new = known.candidate or min(rivals, default=None)
+    if new is None or run.id not in (known.current, new):
+        return None
+    return state.runs[known.current], state.runs[new]
 
 
 def is_between_attempts(job: Job) -> bool:
@@ -89,7 +100,11 @@ def _in_rollout(
         for job in islice(new.jobs.values(), SERVICE_RUN_JOBS_MAX)
         if name_of(new, job.id) != name and not (missing and job.id in new.services)
     ]
-    waiting = [(new.id, job.id) for job in others if is_ready(job)]
+    waiting = [
+        (new.id, job.id)
+        for job in others
+        if job.state is JobState.PENDING and not job.waiting_for and asks_for_worker(job)
+    ]
     restarting = sum(
         one.run is leaving and is_between_attempts(one.job) and not one.service.out_ms
         for one in unplaced
@@ -103,7 +118,8 @@ def _in_rollout(
         for job in others
         if job.live or (new.id, job.id) in proposed
     ]
-    for one in vacancies[::-1][: missing + restarting + len(waiting)]:
+    is_removed = name not in staying.services  # all of it may be needed for a rollback
+    for one in vacancies[::-1][: None if is_removed else missing + restarting + len(waiting)]:
         left = dict(one.job.demand.resources)
         for borrower in [b for b in borrowers if b[1] == one.worker and b[0] >= one.since_ms]:
             if any(left.values()):

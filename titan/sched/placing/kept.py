@@ -58,7 +58,8 @@ class KeptCapacity:
         """Bring fleet and quotas up to date."""
         changed, self._changed = self._changed, {}
         for name in list(changed):
-            changed |= dict.fromkeys((*self._rivals.get(name, ()), *self._versions(name)))
+            before = (other for other, rivals in self._rivals.items() if name in rivals)
+            changed |= dict.fromkeys((*before, *self._versions(name)))
         is_other = False
         for name in changed:
             self._rivals[name] = list(self._versions(name))

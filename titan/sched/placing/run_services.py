@@ -2,7 +2,8 @@
 
 Such a service ends only after the jobs of its run. It may start if every run that could finish before still
 can, one after the other: the banker's algorithm (Dijkstra 1965). Only services count as taking room, since
-other jobs end by themselves, so nothing stays idle for this.
+other jobs end by themselves, so nothing stays idle for this. A run's first service also yields to earlier
+runs whose jobs lack room now: a stream of small runs would starve those.
 """
 
 from __future__ import annotations
@@ -86,11 +87,28 @@ class RunServices:
             return self._verdicts[key]
         self._count(run.namespace, (load.id, job.demand), sign=1)
         stuck = self._stuck({run.id: after, **others})
+        is_early = not before.holds and any(
+            self._competes(after, other) and not self._can_finish(other)
+            for other in {group: None for name, group in others.items() if name not in stuck}
+        )
         self._count(run.namespace, (load.id, job.demand), sign=-1)
-        verdict = not stuck or stuck <= self._stuck({run.id: before, **others})
+        verdict = not is_early and (not stuck or stuck <= self._stuck({run.id: before, **others}))
         if is_typical:
             self._verdicts[key] = verdict
         return verdict
+
+    def _competes(self, new: _Group, other: _Group) -> bool:
+        """Whether the only service of `new` takes anything that the other run could use."""
+        ((worker, demand),) = new.holds
+        team = self._state.teams.get(new.team) if new.team == other.team else None
+        return any(
+            (worker in self._fleet.pool(self._need(ask).shape).members or bool(team and team.quota))
+            and any(amount and ask[0].of(name) for name, amount in demand.resources)
+            for ask in (*other.jobs, *other.services)
+        )
+
+    def _can_finish(self, group: _Group) -> bool:
+        return all(self._fit(group.team, (job, *group.services)) for job in group.jobs)
 
     def others(self, run: Run) -> dict[RunId, _Group]:
         """The runs whose end it could wait for. Those above it wait for it instead."""
@@ -140,7 +158,7 @@ class RunServices:
         while left:
             count = len(left)
             for name, group in list(left.items()):
-                if all(self._fit(group.team, (job, *group.services)) for job in group.jobs):
+                if self._can_finish(group):
                     finished.append(left.pop(name))
                     for place in group.holds:
                         self._count(group.team, place, sign=-1)
