@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import datetime
 import enum
+import threading
 import typing
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -250,3 +251,40 @@ def test_classes_of_attrs_arrive_by_their_annotation() -> None:
     from tests.sdk import models
 
     assert arrived(models.move, models.Place(1, 2)) == [models.Place(1, 2)]
+
+
+@dataclass
+class Cart:
+    name: str
+
+    def __post_init__(self):
+        self.items, self.lock, self.shapes = [], threading.Lock(), (Shape(self.name),)
+
+
+@task
+def carted(cart: Cart) -> None: ...
+
+
+def test_attributes_that_are_not_fields_arrive_or_are_refused() -> None:
+    cart = Cart("a")
+    cart.items += [1, 2]
+    (found,) = arrived(carted, cart)
+    assert (found.items, found.shapes, found.lock.locked()) == ([1, 2], cart.shapes, False)
+    cart.items.append(Shape("s"))
+    with pytest.raises(TypeError, match=r"\.items"):
+        arrived(carted, cart)
+
+
+def test_private_attributes_of_a_model_arrive() -> None:
+    import pydantic
+
+    class Counted(pydantic.BaseModel):
+        name: str
+        _count: int = 0
+
+    def counted(one) -> None: ...
+
+    counted.__annotations__["one"], counted.__qualname__ = Counted, "counted"
+    sent = Counted(name="a")
+    sent._count = 3
+    assert arrived(task(counted), sent)[0]._count == 3

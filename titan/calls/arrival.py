@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import msgspec
 
-from titan.calls import named_data, notes, subclasses
+from titan.calls import named_data, notes, other_attributes, subclasses
 from titan.calls.conversion import (
     accepts_class,
     as_type,
@@ -358,7 +358,7 @@ class _ClassCheck:
             return self._members(node[1], sent, arrived, hints_of_parts(hint, 1)[0])
         if type(node) is str and node[0] == notes.NAMED and is_named_data(type(arrived)):
             self._own(node, sent, arrived, hint)  # the usual item of a long list
-            self._arrival.needs_classes |= named_data.restore_set_fields(arrived, node)
+            self._restore_rest(arrived, node)
             return arrived
         text, kind, restores = node if type(node) is str else node[1], None, self._restores
         if text is not None:
@@ -377,9 +377,21 @@ class _ClassCheck:
             self._restores = restores
         if kind is not None:
             arrived = self._object(kind, text, sent, arrived)
-        if text is not None and named_data.restore_set_fields(arrived, text):
-            self._arrival.needs_classes = True
+        if text is not None and text[0] == notes.NAMED:
+            self._restore_rest(arrived, text)
         return arrived
+
+    def _restore_rest(self, arrived: Any, text: str) -> None:
+        """What an object has beside the values of its fields."""
+        self._arrival.needs_classes |= named_data.restore_set_fields(arrived, text)
+        if other_attributes.MARK in text and notes.name_of(type(arrived)) == _name_in(text):
+            try:
+                self._arrival.needs_classes |= other_attributes.restore(arrived, text)
+            except ValueError as name:
+                raise _Changed(
+                    f"{_name_in(text)} would lose its attribute .{name}, which is not a field; make it "
+                    "one, or give the task serializer='pickle'"
+                ) from None
 
     def _values(self, run: Any, sent: Any, arrived: Any, hint: Any) -> Any:
         changes = []

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from titan.calls import subclasses
+from titan.calls import other_attributes, subclasses
 from titan.calls.data_classes import fields_of, is_model
 
 _MODULE, _SET = " @", " +"
@@ -28,14 +28,14 @@ def words_of(value: Any) -> str:
     if isinstance(value, enum.Enum):
         return words
     attributes, names = getattr(value, "__dict__", None), _names(kind)
-    # A class attribute of the same name, such as a cached property, makes its value again.
-    if attributes and not names.issuperset(attributes):
-        others = attributes.keys() - names
-        words = words if all(one[:2] == "__" or hasattr(kind, one) for one in others) else ""
-    if _is_model(kind):
-        words = "" if _has_hidden_state(value) else words
-        if not names.issubset(value.model_fields_set):
-            words += _SET + ",".join(sorted(value.model_fields_set))
+    is_pydantic = _is_model(kind)
+    if is_pydantic and _has_hidden_state(value):
+        words = ""
+    if (attributes and not names.issuperset(attributes)) or (is_pydantic and not words):
+        word, is_whole = other_attributes.word_of(other_attributes.of(value, names))
+        words = words * is_whole + word
+    if is_pydantic and not names.issubset(value.model_fields_set):
+        words += _SET + ",".join(sorted(value.model_fields_set))
     return words
 
 
