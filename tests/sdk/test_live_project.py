@@ -183,3 +183,35 @@ def test_output_in_the_project_is_named_once_and_at_the_limit(
         project.now()
     (root / ".titanignore").write_text("results")
     assert "results" not in files(project)
+
+
+SCRIPT = """
+import os
+import settings
+from titan.sdk import pipeline, task
+from titan.sdk.graph.project_layout import ProjectLayout, check_start
+SCALE = 1
+os.environ["EARLY"] = "repeated by the import"
+def factor(): return SCALE
+@task(env={"DECLARED": "1"})
+def scaled(x): return x * factor(), [os.environ[one] for one in ("MODE", "DECLARED", "EARLY")]
+if __name__ == "__main__":
+    x = SCALE = settings.LEVEL = 10
+    os.environ["MODE"] = os.environ["DECLARED"] = os.environ["THREADS"] = "1"
+    with pipeline("p"):
+        scaled(x)
+    for folder in (".", "data", "."):
+        os.chdir(folder)
+        check_start(ProjectLayout(settings.HERE))
+"""
+
+
+def test_settings_and_a_directory_that_calls_do_not_get_are_named(root: Path) -> None:
+    (root / "main.py").write_text(SCRIPT)
+    (root / "settings.py").write_text("import pathlib\nHERE = pathlib.Path(__file__).parent")
+    done = subprocess.run(
+        [sys.executable, "main.py"], cwd=root, capture_output=True, text=True, check=True
+    )
+    named = (" SCALE;", " settings.LEVEL;", " MODE;", f" {root}/data,")
+    lines = done.stderr.splitlines()
+    assert [[name for name in named if name in line] for line in lines] == [[one] for one in named]

@@ -41,6 +41,7 @@ from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import (
     ProjectLayout,
+    check_start,
     defaults_of,
     environment_root,
     layout_of,
@@ -283,6 +284,8 @@ class CallsApi(RunsApi, ValuesApi):
         )
         if layout is not None:
             graph.apply_defaults(defaults_of(layout.root))
+            if graph.project is None:
+                check_start(layout)
         specs = checked(graph.name, graph.specs(), open_world=bool(attempt_id(os.environ)))
         bundle, times = await self._bundle_of(layout)
         await self._store_blobs(graph.blobs())

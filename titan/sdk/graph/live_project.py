@@ -21,7 +21,7 @@ from titan.errors import Conflict, InvalidSpec, LimitExceeded
 from titan.limits import PROJECT_CHANGES_QUIET_MAX, PROJECT_PACK_TRIES_MAX, PROJECTS_WATCHED_MAX
 from titan.project.bundle import Bundle
 from titan.project.watch import ProjectWatch
-from titan.sdk.graph.project_layout import ProjectLayout, packed
+from titan.sdk.graph.project_layout import ProjectLayout, packed, start_of
 
 log = logging.getLogger(__name__)
 
@@ -91,7 +91,7 @@ class LiveProject:
 
     def __init__(self, layout: ProjectLayout, *, split: bool) -> None:
         self._split = split
-        self._cwd = Path.cwd() if layout.imports else layout.root
+        self._cwd = start_of(layout)
         self._lock = threading.Lock()
         self._follow(layout)
         self._pinned: dict[str, bytes] = {}

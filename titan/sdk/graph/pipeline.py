@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 from titan.calls.by_value import INVOKE
 from titan.errors import LimitExceeded, UserError
 from titan.limits import CALL_BLOBS_MAX
+from titan.sdk.graph import lost_state
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.projects import FunctionHome, home_by_value, home_in_module, home_of
 from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
@@ -143,6 +144,9 @@ class Pipeline:
 
     def _function(self, task: Task[..., Any]) -> _Function:
         function = task.__wrapped__
+        lost_state.warn(
+            function, is_by_value=task.is_by_value, env=task.task_options.get("env") or ()
+        )
         if not task.is_by_value:
             return _Function(home_of(function))
         if function is operator.call and not callable(task.task_options.get("setup")):

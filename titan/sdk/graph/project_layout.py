@@ -19,6 +19,7 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 import titan
+from titan.calls.arrival import warn_once
 from titan.errors import InvalidSpec, UserError
 from titan.files import data_folders
 from titan.project.import_roots import FILE_NAME, ImportRoots
@@ -87,6 +88,28 @@ def environment_root(home: Path, *, is_wanted: bool) -> Path | None:
     from titan.project.environment import DECLARING_FILES
 
     return root or _project_above(home, names=(*DECLARING_FILES, "package.json"))
+
+
+@functools.lru_cache(maxsize=64)
+def start_of(layout: ProjectLayout) -> Path:
+    """Where calls start. The first submission decides."""
+    return layout.imports[0] if layout.imports[:1] == (Path.cwd(),) else layout.root
+
+
+def check_start(layout: ProjectLayout) -> None:
+    """Warn unless calls start in the working directory. Released programs rely on where they do."""
+    with contextlib.suppress(OSError):
+        _check_start(layout, os.getcwd())  # noqa: PTH109 - once per call
+
+
+@functools.lru_cache(maxsize=64)
+def _check_start(layout: ProjectLayout, cwd: str) -> None:
+    if not bundle_here(layout.root) and not (start := start_of(layout)).samefile(cwd):
+        other = ", or pass project='.'" if start.is_relative_to(cwd) else ""
+        warn_once(
+            f"calls start in {start}, not in the working directory {cwd}, so a relative path means "
+            f"another file to them; submit from there{other}"
+        )
 
 
 def defaults_of(root: Path) -> Mapping[str, Any]:

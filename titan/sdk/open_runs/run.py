@@ -25,7 +25,7 @@ from titan.sdk.caller import labels_of
 from titan.sdk.calls import _layout
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.pipeline import numbered_call
-from titan.sdk.graph.project_layout import ProjectLayout, defaults_of
+from titan.sdk.graph.project_layout import ProjectLayout, check_start, defaults_of
 from titan.sdk.graph.projects import FunctionHome, home_in_module, is_installed
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.graph.values import Snapshots
@@ -115,6 +115,8 @@ class OpenRun:
         if layout is not None:
             self._root = layout.root
             graph.apply_defaults(defaults_of(layout.root))
+            if not self._project.is_given:
+                check_start(layout)
         future: Future[R] = Future()
         try:
             project, sent = self._projects.now(layout)
@@ -271,6 +273,7 @@ class CallerProject:
         self._caller = _calling_module()
         self._modules = 0
         self._homes: dict[str, FunctionHome] = {}
+        self.is_given = project is not None
         self._layouts: dict[tuple[tuple[FunctionHome, ...], bool], ProjectLayout | None] = {}
 
     def homes_of(self, arguments: Iterable[Any]) -> tuple[FunctionHome, ...]:
