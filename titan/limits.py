@@ -620,6 +620,8 @@ ARTIFACT_LINK_COPIES_MAX: Final = (
 )
 LEFT_BEHIND_BYTES_MAX: Final = 64 * MIB  # undeclared files of a `titan run` job that are kept
 LEFT_BEHIND_FILES_MAX: Final = 1_000  # more are a build tree, not a result
+REPLACED_BYTES_MAX: Final = 1024 * MIB  # of local files that earlier downloads have replaced
+REPLACED_FOLDERS_MAX: Final = 100  # one for each such download
 LEFT_ON_WORKER_BYTES_MAX: Final = (
     100 * 1024 * MIB
 )  # larger sets, of all jobs together: a few models

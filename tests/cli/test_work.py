@@ -15,7 +15,8 @@ from titan.cli import main as cli_main
 from titan.cli.output import JSON_KEY
 from titan.cli.servers import process
 from titan.cli.submit.embedded import embedded
-from titan.cli.submit.many import download_outputs, items_of
+from titan.cli.submit.many import items_of
+from titan.cli.submit.out_files import download_outputs
 from titan.cli.submit.run import run as run_command
 from titan.cli.submit.work import Asked, Words, folder_that_travels, work_of
 from titan.errors import UserError
@@ -148,8 +149,9 @@ def test_patterns_may_be_absolute_or_recursive(here: Path, monkeypatch: pytest.M
 async def test_copies_do_not_overwrite_each_others_files(digests, together, capsys) -> None:
     client = AsyncMock()
     client.run_artifacts.return_value = [JobFile("x.1", "r.txt", 1, 0, one) for one in digests]
-    await download_outputs(client, "r-1")
-    assert client.download_artifacts.call_args.kwargs["together"] is together
+    client._plan_download.return_value = SimpleNamespace(files={}, links={})
+    await download_outputs(client, "r-1", sent={})
+    assert client._plan_download.call_args.kwargs["together"] is together
     assert ("r.txt" in capsys.readouterr().err) is not together
 
 

@@ -92,9 +92,9 @@ def test_a_file_that_no_call_has_seen_is_never_lost(
         do(executor, APPEND)
     with pytest.raises(Conflict, match="journal was not uploaded"):
         executor.download_files()
-    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     executor.download_files(overwrite=True)
-    (copy,) = tmp_path.glob("titan-replaced-*/journal")
+    (copy,) = tmp_path.glob("titan/replaced/*/journal")
     assert (copy.read_text(), (project / "journal").read_text()) == ("history", "x")
     assert str(copy.parent) in caplog.messages[-1]
 

@@ -366,6 +366,19 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         Files keep their relative paths. For a whole run or a `foreach` job, each job gets a subfolder
         named after it, unless `together` is true.
         """
+        return await self._download_planned(
+            await self._plan_download(run, job, pattern, to, together=together)
+        )
+
+    async def _plan_download(
+        self,
+        run: object,
+        job: str | None,
+        pattern: str,
+        to: str | os.PathLike[str],
+        *,
+        together: bool,
+    ) -> _Download:
         wanted = pattern if pattern == "**" else clean(pattern)
         if job is None:
             sets = await self._file_sets(RunId(str(run)), "")
@@ -376,6 +389,9 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         download = _Download()
         for one in sets:
             download.add(one, pattern=wanted, root=Path(to) if is_one else Path(to) / one.job)
+        return download
+
+    async def _download_planned(self, download: _Download) -> list[Path]:
         total = sum(file.size for file in download.files.values())
         with progress.shown("Downloading", total_bytes=total):
             await self._get_outputs(download.files)

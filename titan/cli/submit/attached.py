@@ -73,7 +73,7 @@ async def follow_job(
     await client.wait(run)
     ended = await client.get_job(job, run)
     if (
-        _finding(ended)[:1] == (LEFT_FILES,)
+        has_left_files(ended)
         and ended.state == "COMPLETED"
         and (ON_WORKER in _finding(ended) or await client.run_artifacts(run))
     ):
@@ -91,6 +91,11 @@ def _finding(job: JobView) -> Finding:
     if not job.history:
         return ()
     return job.history[-1].finding or finding_of_released_worker(job.history[-1].detail)
+
+
+def has_left_files(job: JobView) -> bool:
+    """Whether its last attempt wrote files that it did not declare."""
+    return _finding(job)[:1] == (LEFT_FILES,)
 
 
 def _missing_program(job: JobView) -> str:
@@ -144,7 +149,7 @@ def _programs() -> list[str]:
 def tell_remark(job: JobView, *, how: str = "use --out to download such files") -> None:
     """What its author may not expect of a job that has ended well."""
     if job.reason:
-        how = f"; {how}" if _finding(job)[:1] == (LEFT_FILES,) else ""
+        how = f"; {how}" if has_left_files(job) else ""
         output.say(Styled(f"{job.id}: {job.reason}{how}", "dim"), err=True)
 
 

@@ -1,4 +1,4 @@
-"""The local side of `titan run`: notes about input that the job will not get, and `--out` downloads."""
+"""The local side of `titan run`: notes about input that the job will not get."""
 
 from __future__ import annotations
 
@@ -10,16 +10,13 @@ import termios
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from titan.cli import output
 from titan.cli.text import Styled
 from titan.errors import UserError
 from titan.limits import BUNDLE_FILES_MAX
 from titan.spec import globs
-
-if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
 
 _SYSTEM_FOLDERS: Final = ("/bin/", "/dev/", "/etc/", "/proc/", "/sys/", "/usr/")
 _NOTES_MAX: Final = 5
@@ -142,25 +139,3 @@ def out_patterns(patterns: Sequence[str]) -> tuple[str, ...]:
         return tuple(map(globs.clean, patterns))
     except ValueError as error:
         raise UserError(f"--out: {error}") from None
-
-
-async def download_matching(client: AsyncClient, run: str, patterns: Sequence[str]) -> bool:
-    """Download a pipeline's matching artifacts. Returns whether every pattern matched."""
-    files = await client.run_artifacts(run)
-    is_complete = True
-    for pattern in patterns:
-        hits = {(one.path, one.digest) for one in files if globs.matches(pattern, one.path)}
-        if not hits:
-            note(
-                f"no artifact matches --out {pattern}; a job must list it in `artifacts: {{out: …}}`"
-            )
-            is_complete = False
-            continue
-        has_clash = len(dict(hits)) < len(hits)
-        if has_clash:
-            note(
-                f"jobs wrote different files for {pattern}; each job's files are in a folder "
-                "named after it"
-            )
-        await client.download_artifacts(run, pattern=pattern, together=not has_clash)
-    return is_complete

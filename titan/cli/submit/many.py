@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from titan.cli import ask, output
-from titan.cli.submit.attached import last_line, tell_remark
+from titan.cli.submit.attached import has_left_files, last_line, tell_remark
 from titan.cli.submit.interrupts import Gate
 from titan.cli.text import Styled, Text, is_screen, log_line
 from titan.errors import LimitExceeded, UserError
@@ -104,22 +104,6 @@ def _numbers(array: str) -> dict[str, bytes]:
     return found
 
 
-async def download_outputs(client: AsyncClient, run: RunId) -> None:
-    """Download the `--out` files of all copies. If their paths collide, each copy gets a folder."""
-    digests: dict[str, str] = {}
-    files = await client.run_artifacts(run)
-    clash = next(
-        (one for one in files if digests.setdefault(one.path, one.digest) != one.digest), None
-    )
-    await client.download_artifacts(run, together=clash is None)
-    if clash is not None:
-        output.say(
-            f"several jobs wrote {clash.path}, so each job's files are in its own folder, "
-            f"such as {clash.job}/; put {{}} in the file name to avoid this",
-            err=True,
-        )
-
-
 async def follow_copies(
     client: AsyncClient, run: RunId, items: Mapping[JobId, bytes], gate: Gate
 ) -> int:
@@ -131,13 +115,13 @@ async def follow_copies(
         printing = asyncio.create_task(outputs.print_all(tuple(items)), name="outputs")
         view: RunView | None = None
         failed: dict[JobId, JobView] = {}
-        remark: JobView | None = None  # the first one stands for all
+        remarks: dict[JobId, JobView] = {}
         try:
             async for change in client.watch_run(run):
                 view = change.run
                 for job in change.jobs:
                     if job.state == "COMPLETED" and job.reason:
-                        remark = remark or job
+                        remarks[job.id] = job
                     if job.state in ("FAILED", "DEAD", "CANCELLED"):
                         failed[job.id] = job
                     elif failed:
@@ -154,14 +138,31 @@ async def follow_copies(
             printing.cancel()
             await asyncio.gather(printing, return_exceptions=True)
     view = await client.get_run(run) if view is None or not view.over else view
+    _tell_remarks([remarks[job] for job in items if job in remarks])
     if failed:
         order = {job: place for place, job in enumerate(items)}
         await _tell_failed(
             client, view, sorted(failed.values(), key=lambda job: order[job.id]), items
         )
-    elif remark is not None:
-        tell_remark(remark)
     return 0 if view.state == "COMPLETED" else 1
+
+
+def _tell_remarks(jobs: list[JobView]) -> None:
+    """The first of those that left files stands for all of them, and likewise the first of the others."""
+    left = [job for job in jobs if has_left_files(job)]
+    others = [job for job in jobs if not has_left_files(job)]
+    if left:
+        count = "1 job" if len(left) == 1 else f"{len(left):,} jobs"
+        text = (
+            f"{count} left files, which were not kept ({left[0].id}: {left[0].reason}); "
+            "to download them, run it again with --out PATTERN, where {} stands for the item"
+        )
+        output.say(Styled(text, "dim"), err=True)
+    if others:
+        tell_remark(others[0])
+    if others[1:]:
+        how = f"titan jobs {others[0].run}{output.here()}"
+        output.say(Styled(f"and remarks on {len(others) - 1:,} more: {how}", "dim"), err=True)
 
 
 class _Outputs:

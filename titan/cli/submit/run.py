@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -44,6 +44,7 @@ from titan.sdk.runs import Parameter
 from titan.sdk.transport.discovery import first_masters
 
 if TYPE_CHECKING:
+    from titan.project.stat_index import Status
     from titan.sdk import AsyncClient, AsyncRunHandle
     from titan.spec.model import ScheduleSpec
 
@@ -329,6 +330,7 @@ class _Submission:
         is_service: bool = False,
         out: tuple[str, ...] = (),
         root: Path | None = None,
+        sent: Callable[[], Mapping[str, Status]] = dict,
         watches_stdin: bool = False,
         hint: Callable[[str, str], str] | None = None,
         debugging: Debugging = _PLAIN,
@@ -340,6 +342,7 @@ class _Submission:
         self._items = items
         self._out = out
         self._root = root  # where the paths of a job's files start, if not in the current folder
+        self._sent = sent  # the local files that its jobs get, as they are now
         self._watches_stdin = watches_stdin
         self._hint = hint
 
@@ -347,17 +350,18 @@ class _Submission:
         """Submit it and follow it to its end; the exit code."""
         from titan.cli.submit.interrupts import EXIT_LEFT
 
+        sent = self._sent() if self._out else {}
         handle = await self.submit(client)
         code = await self._follow(client, handle, outlives_us=outlives_us)
         if self._watches_stdin:  # a slow producer had written nothing at the start
             local_files.note_unread_input()
         if self._out and code != EXIT_LEFT:
-            if self._job:
-                from titan.cli.submit.many import download_outputs
+            from titan.cli.submit.out_files import download_matching, download_outputs
 
+            if self._job:
                 with contextlib.chdir(self._root or Path()):
-                    await download_outputs(client, handle.id)
-            elif not await local_files.download_matching(client, handle.id, self._out):
+                    await download_outputs(client, handle.id, sent=sent)
+            elif not await download_matching(client, handle.id, self._out):
                 return code or 1
         return code
 
@@ -518,6 +522,11 @@ def _of_work(
         named = None if items is None else items.items()
         return await client._submit_copies(job, named, labels=labels, project=project, streams=how)
 
+    def sent() -> Mapping[str, Status]:
+        from titan.cli.submit.out_files import sent_files
+
+        return sent_files(work.folder, work.inputs.files)
+
     def hint(said: str, program: str) -> str:
         missing = local_files.missing_file_hint(said, folder=work.folder, is_sent=work.inputs.has)
         return missing or missing_package_hint(
@@ -531,6 +540,7 @@ def _of_work(
         is_service=keeps_alive,
         out=asked.out,
         root=work.folder if work.member else None,
+        sent=sent,
         watches_stdin=watches_stdin,
         hint=hint,
         debugging=debugging,

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import shutil
 import tempfile
 import threading
 from collections.abc import Iterable, Iterator, Mapping
@@ -23,10 +22,10 @@ from titan.errors import Conflict, NotFound
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of
 from titan.ids import RunId
-from titan.limits import LEFT_BEHIND_BYTES_MAX
 from titan.project.ignore import walk
 from titan.project.stat_index import Status
 from titan.sdk.artifacts import _Download, _FileSet
+from titan.sdk.replaced_files import keep_copies, named
 from titan.spec.file_names import readable, to_name, to_text
 from titan.spec.manifest import is_inside
 from titan.wire.attempt_details import (
@@ -142,6 +141,8 @@ class CallFiles:
                 names,
                 run,
             )
+        elif code == CALL_FILES_LOST and not self._lost:
+            _log.warning("titan: call %s changed files on its worker: %s", view.id, names)
         if code == CALL_FILES_LOST:
             self._lost = self._lost or f"files of call {view.id} are missing: {names}"
         call = _Call(run, view.id, code, place, len(self._calls), knows)
@@ -283,20 +284,10 @@ def _conflict(path: str, version: _Version, *, was_sent: bool, is_project: bool)
 
 
 def _save_copies(folder: Path, paths: list[str]) -> None:
-    """A call that appended to one of these has started from nothing. Large ones are results, not logs."""
-    copies, left_bytes = Path(tempfile.mkdtemp(prefix="titan-replaced-")), LEFT_BEHIND_BYTES_MAX
-    for name in sorted(map(to_name, paths), key=lambda it: (folder / it).stat().st_size):
-        left_bytes -= (folder / name).stat().st_size
-        if left_bytes >= 0:
-            (copies / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(folder / name, copies / name)
-    _log.warning(
-        "titan: replacing %s%s, which the calls did not get; %s in %s",
-        readable(to_name(paths[0])),
-        f" and {len(paths) - 1} more" if paths[1:] else "",
-        "the old contents are" if left_bytes >= 0 else "only the smaller old files are",
-        copies,
-    )
+    """A call that appended to one of these has started from nothing."""
+    names = list(map(to_name, paths))
+    where = keep_copies(folder, names)
+    _log.warning("titan: replacing %s, which the calls did not get; %s", named(names), where)
 
 
 def _arrange(folder: Path, final: dict[str, _Version]) -> None:

@@ -95,6 +95,8 @@ Files and outputs:
   METADATA_BYTES_MAX: Listing of files, times or links
   LEFT_BEHIND_BYTES_MAX: Size of undeclared files kept by `titan run`
   LEFT_BEHIND_FILES_MAX: Undeclared files kept by `titan run`
+  REPLACED_BYTES_MAX: Size of the kept copies of local files that earlier downloads replaced
+  REPLACED_FOLDERS_MAX: Downloads whose replaced local files are kept
   LEFT_ON_WORKER_BYTES_MAX: Size of the larger undeclared files that one worker keeps
   LEFT_ON_WORKER_JOBS_MAX: Jobs whose larger undeclared files one worker keeps
   LEFT_ON_WORKER_S: How long a worker keeps larger undeclared files
