@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
 from titan.files.inotify import FolderEvents, Inbox, is_in_memory
@@ -34,8 +34,11 @@ class Entry(NamedTuple):
 class FolderChanges:
     """Creating it walks the folder. Use it from one thread at a time, and close it."""
 
-    def __init__(self, root: str, *, events: FolderEvents | None) -> None:
+    def __init__(
+        self, root: str, *, events: FolderEvents | None, without: Collection[str] = ()
+    ) -> None:
         self.root = root
+        self._without = without  # entries that count as absent
         self.pid = 0  # of the program, whose memory maps write without an event
         self._events, self._inbox = events, Inbox()
         self._opened: set[str] = set()
@@ -43,10 +46,17 @@ class FolderChanges:
         self._has_blind_maps = is_in_memory(root)  # tmpfs does not stamp such writes
         self.entries = dict(self._walk(""))  # as of the last `take`
 
-    def take(self) -> dict[str, bool]:
+    @property
+    def has_writes(self) -> bool:
+        """Whether the events delivered so far tell of a change. Memory maps send none."""
+        inbox = self._inbox
+        return inbox.has_news and bool(inbox.written or inbox.folders or inbox.is_incomplete)
+
+    def take(self, *, is_delivered: bool = False) -> dict[str, bool]:
         """The names that have changed since the last call, and whether each existed then."""
         if self._events is not None:
-            self._events.deliver()
+            if not is_delivered:
+                self._events.deliver()
             if not (self._inbox.has_news or self._opened):
                 return {}
         inbox, changes = self._inbox.take(), dict[str, bool]()
@@ -126,6 +136,8 @@ class FolderChanges:
                     waiting += [prefix + one for one in os.listdir(path)]  # noqa: PTH208 - speed
 
     def _entry(self, name: str) -> Entry | None:
+        if name in self._without:
+            return None
         try:
             seen = os.lstat(f"{self.root}/{name}")
         except OSError:

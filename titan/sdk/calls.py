@@ -60,7 +60,12 @@ from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.wire.attempt_details import CALL_FILES_UNKNOWN, is_of_call, read_call_finding
+from titan.wire.attempt_details import (
+    CALL_FILES_DROPPED,
+    CALL_FILES_UNKNOWN,
+    is_of_call,
+    read_call_finding,
+)
 from titan.wire.messages import Read, ReadDone
 
 if TYPE_CHECKING:
@@ -72,6 +77,8 @@ R = TypeVar("R")
 H = TypeVar("H")
 
 
+_UPSTREAM_MAX: Final = 32
+_UPSTREAM_S: Final = 2.0
 _ANCESTORS_MAX: Final = 50  # looked at to say why a call was never made
 _ENDED: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 
@@ -413,6 +420,7 @@ class CallsApi(RunsApi, ValuesApi):
         """
         timeout = seconds_of(timeout)
         found = await self._results(str(run), [job], timeout=timeout)
+        await self._warn_of_upstream(str(run), [job])
         return next(iter(found.values()))
 
     async def get_results(
@@ -429,7 +437,11 @@ class CallsApi(RunsApi, ValuesApi):
         """
         timeout = seconds_of(timeout)
         nodes = several(nodes) if isinstance(nodes, str) else nodes
-        return await self._results(str(run), nodes, timeout=timeout, skips_transient=skip_transient)
+        found = await self._results(
+            str(run), nodes, timeout=timeout, skips_transient=skip_transient
+        )
+        await self._warn_of_upstream(str(run), nodes)
+        return found
 
     async def _results(
         self,
@@ -520,6 +532,28 @@ class CallsApi(RunsApi, ValuesApi):
                 elif not found.skips_transient:
                     raise unreadable(view.id)
 
+    async def _warn_of_upstream(self, run: str, jobs: Sequence[Any]) -> None:
+        """A caller may read only the end of its pipeline. This costs one request for each such run."""
+        if self._has_warned_of_dropped or run == self._run_with_upstream_read:
+            return
+        if upstream := _upstream(jobs):
+            self._run_with_upstream_read = run
+            with contextlib.suppress(TitanError, TimeoutError):  # the result matters more
+                async with asyncio.timeout(_UPSTREAM_S):
+                    for view in await self._ask_results(run, upstream, stale=False):
+                        self._warn_of_dropped(view)
+
+    def _warn_of_dropped(self, view: ResultView) -> None:
+        if CALL_FILES_DROPPED in view.finding and not self._has_warned_of_dropped:
+            self._has_warned_of_dropped = True
+            logging.getLogger(__name__).warning(
+                "titan: call %s: %s. Other calls may do the same. To keep a file, write it inside the "
+                "project, declare it with @task(artifacts={'out': ['NAME']}) and fetch it with "
+                "client.download_artifacts(run). Put scratch files in $TMPDIR",
+                view.id,
+                view.reason,
+            )
+
     def _warn_of_files(self, run: str, view: ResultView) -> None:
         """Once for each client: a task may have thousands of such calls."""
         is_known = is_of_call(view.finding) and view.finding[0] != CALL_FILES_UNKNOWN
@@ -572,6 +606,7 @@ class CallsApi(RunsApi, ValuesApi):
         if SETUP_KILLED in view.finding and not self._has_warned_of_setup:
             self._has_warned_of_setup = True
             logging.getLogger(__name__).warning("titan: call %s: %s", view.id, view.reason)
+        self._warn_of_dropped(view)
         data = view.output if view.blob is None else await self._fetched_value(view.blob.digest)
         if isinstance(job, Node):
             return job.task.typed_result(data, view.notes)
@@ -586,6 +621,21 @@ def _as_child(spec: JobSpec, bundle: Digest, *, keeps_files: bool) -> JobSpec:
     if keeps_files and call and not (spec.cache_ms or spec.transient or spec.artifacts_out):
         call = msgspec.structs.replace(call, keeps_files=not call.workspace)
     return msgspec.structs.replace(spec, bundle=bundle, call=call)
+
+
+def _upstream(jobs: Sequence[Any]) -> list[str]:
+    """The nearest calls that these nodes depend on, without themselves."""
+    nodes = [one for one in jobs if isinstance(one, Node) and one.parents]
+    seen, found = set(map(_job_id, jobs)) if nodes else set(), list[str]()
+    for node in nodes:  # it grows
+        for parent in node.parents:
+            if parent.id not in seen:
+                seen.add(parent.id)
+                nodes.append(parent)
+                found.append(parent.id)
+                if len(found) == _UPSTREAM_MAX:
+                    return found
+    return found
 
 
 def _last(wanted: dict[str, Any]) -> tuple[JobId, ...]:

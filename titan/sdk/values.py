@@ -30,6 +30,8 @@ class ValuesApi(BlobsApi):
     """Values that a client stores for its calls."""
 
     _carries_notes = _has_warned_of_notes = _has_warned_of_files = _has_warned_of_setup = False
+    _has_warned_of_dropped = False
+    _run_with_upstream_read = ""
 
     async def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.

@@ -29,6 +29,7 @@ from titan.exec.files.call_folder import CallFolder, Written, copied, record_of
 from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.left_files import LeftFiles
+from titan.exec.files.unkept import named, names_above
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import remove_tree
 from titan.exec.launch import secret_env
@@ -50,7 +51,6 @@ from titan.limits import (
     SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
-from titan.spec.file_names import readable
 from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since
@@ -74,7 +74,6 @@ MISSING: Final = "artifact_missing"
 NOT_STORED: Final = "artifacts_not_stored"
 AFTER_RESTART: Final = (CALL_FILES_UNKNOWN, "was restarted")  # it has no earlier state to compare
 _LATE: Final = "this rank resumed before its own first save, so its result does not count"
-_NAMES_TOLD: Final = 3
 _SPACE_RETRY_S: Final = 2.0
 
 
@@ -294,6 +293,7 @@ class AttemptFiles:
         small, large = _what_to_keep(written.files)
         scratch, left = self._scratch / f"written-{order.attempt}", None
         lost = "symlinks are not stored" if written.links else ""
+        lost = "files outside the project's folder" if written.above else lost
         try:
             copies = await undisturbed(partial(copied, small, to=scratch, mapped=written.mapped))
             has_secret = await undisturbed(_has_secret, order, copies) if order.secrets else False
@@ -310,7 +310,7 @@ class AttemptFiles:
         if lost:
             return Ending(left, finding=not_kept(written, lost))
         code = CALL_FILES_ON_WORKER if large else CALL_FILES
-        return Ending(left, finding=call_finding(code, written.place, _named(written.names)))
+        return Ending(left, finding=call_finding(code, written.place, named(written.names)))
 
     def _free_last_inputs(self, order: RunAttempt) -> None:
         """The next result reuses their pages, and they displace nothing from the cache."""
@@ -395,7 +395,7 @@ class AttemptFiles:
             left = None
         if large and order.rank:  # clients fetch such files from the worker of rank 0 only
             return Ending(
-                left, detail=f"too large to keep without --out: {_named(_top_names(large))}"
+                left, detail=f"too large to keep without --out: {named(_top_names(large))}"
             )
         if large and await self._keep_here(order, workspace, large, say):
             names = [*_top_names(large), *(one.path for one in found)]
@@ -410,7 +410,7 @@ class AttemptFiles:
         large: list[Found],
         say: Callable[[str], None],
     ) -> bool:
-        names = _named(_top_names(large))
+        names = named(_top_names(large))
         try:
             if await self._left.keep(order.run, order.attempt, cwd=workspace.cwd, found=large):
                 say(f"too large to store without --out, so kept on the worker for an hour: {names}")
@@ -545,14 +545,12 @@ def _remark(astray: list[str]) -> str:
 
 def left_behind(names: list[str]) -> str:
     """The remark about files that the job wrote and did not declare."""
-    return f"{LEFT_BEHIND} {_named(names)}" if names else ""
+    return f"{LEFT_BEHIND} {named(names)}" if names else ""
 
 
 def not_kept(written: Written, why: str) -> Finding:
     """The finding that makes the caller warn, and its download fail."""
-    return call_finding(
-        CALL_FILES_LOST, written.place, f"{_named(written.names)} (not kept: {why})"
-    )
+    return call_finding(CALL_FILES_LOST, written.place, f"{named(written.names)} (not kept: {why})")
 
 
 def _has_secret(order: RunAttempt, found: Iterable[Found]) -> bool:
@@ -561,7 +559,7 @@ def _has_secret(order: RunAttempt, found: Iterable[Found]) -> bool:
 
 
 def _written_in(workspace: Workspace, attempt: int) -> Written | None:
-    if workspace.copy is not None and workspace.copy.is_untouched():
+    if workspace.copy is not None and workspace.copy.is_untouched() and not names_above(workspace):
         return None
     refuse_link(workspace.cwd)
     return CallFolder(workspace.cwd, events=None, attempt=attempt).written_in(workspace)
@@ -569,11 +567,6 @@ def _written_in(workspace: Workspace, attempt: int) -> Written | None:
 
 def _keeps_call_files(order: RunAttempt) -> bool:
     return order.spec.call is not None and order.spec.call.keeps_files
-
-
-def _named(names: Sequence[str]) -> str:
-    more = f" and {len(names) - _NAMES_TOLD} more" if len(names) > _NAMES_TOLD else ""
-    return f"{', '.join(map(readable, names[:_NAMES_TOLD]))}{more}"
 
 
 def _what_to_keep(changed: Iterable[Found]) -> tuple[list[Found], list[Found]]:

@@ -5,23 +5,25 @@ from __future__ import annotations
 import os
 import shutil
 import stat
+import time
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.calls.by_value import SCRIPT_MODULE
+from titan.exec.files.unkept import OWN_FOLDERS, SCRIPT_LINK, is_own_file, names_above
 from titan.exec.workspaces.workspace import Workspace
 from titan.files.fileset import Found
-from titan.files.folder_changes import FolderChanges
+from titan.files.folder_changes import Entry, FolderChanges
 from titan.files.inotify import FolderEvents
 from titan.files.mappings import stamp_next_write
 from titan.project import import_roots
 from titan.spec.file_names import to_name, to_text
 from titan.wire.attempt_details import CALL_CHANGES_FILE, CallChanges, CallPlace
 
-_SCRIPT_LINK: Final = f"{SCRIPT_MODULE}.py"
+_ABOVE: Final = "../"
+_LOOK_PAUSES: Final = 200  # looking for changes that send no event takes one part in so many
 
 
 class Written(NamedTuple):
@@ -32,13 +34,14 @@ class Written(NamedTuple):
     links: list[str]  # which are not stored
     place: CallPlace
     mapped: Collection[str] = ()
+    above: Sequence[str] = ()  # beside the project's copy; they are not stored either
 
     @property
     def names(self) -> list[str]:
         """All of it, for people."""
         deleted = (f"{path} (deleted)" for path in self.changes.deleted)
         links = (f"{path} (a link)" for path in self.links)
-        found = [*(one.path for one in self.files), *deleted, *links]
+        found = [*self.above, *(one.path for one in self.files), *deleted, *links]
         return found or [f"{path}/" for path in self.changes.folders]
 
 
@@ -48,21 +51,51 @@ class CallFolder:
     def __init__(self, cwd: Path, *, events: FolderEvents | None, attempt: int) -> None:
         self._place = CallPlace(attempt, 0)
         self.changes = FolderChanges(os.fspath(cwd), events=events)
-        self._own = {_SCRIPT_LINK, *import_roots.aliases(self.changes.root)}  # Titan changes them
+        self._above = FolderChanges(os.fspath(cwd.parent), events=events, without=OWN_FOLDERS)
+        self._events = events
+        self._next_look_s = 0.0
+        self._own = {SCRIPT_LINK, *import_roots.aliases(self.changes.root)}  # Titan changes them
         # By name, whether it existed before:
         self._since_load: dict[str, bool] = {}
         self._unreported: dict[str, bool] = {}
         self._of_failed: dict[object, dict[str, bool]] = {}  # by job
 
-    def mark_loaded(self) -> None:
+    def close(self) -> None:
+        """Stop watching."""
+        self.changes.close()
+        self._above.close()
+
+    def mark_loaded(self, *, keeps_files: bool) -> None:
         """Imports and `setup` have run. What they have made belongs to the process."""
         self._refresh()
         self._since_load.clear()
+        if not keeps_files:
+            self._unreported.clear()
 
     def first_change(self) -> str:
         """A path that calls have added, changed or removed; "" if there is none."""
         self._refresh()
+        self._next_look_s = 0.0  # another run may follow
         return min(self._lasting(self._since_load), default="")
+
+    def take_names(self) -> list[str]:
+        """The files that have changed since the last call, for people. One system call if none has."""
+        if self._events is not None:
+            self._events.deliver()
+        began_s = time.monotonic()
+        if began_s >= self._next_look_s or self.changes.has_writes or self._above.has_writes:
+            self._refresh()
+            now_s = time.monotonic()
+            self._next_look_s = now_s + (now_s - began_s) * _LOOK_PAUSES
+        if not self._unreported:
+            return []
+        changed, self._unreported = self._unreported, {}
+        found = ((name, self._entry(name)) for name in sorted(self._lasting(changed)))
+        return [
+            name if one else f"{name} (deleted)"
+            for name, one in found
+            if not (one and stat.S_ISDIR(one.mode))
+        ]
 
     def take_written(self, job: object = None, *, has_failed: bool = False) -> Written | None:
         """What has changed since the last call of this method, and in failed attempts of this job:
@@ -90,22 +123,37 @@ class CallFolder:
             and not (one.mtime_ns <= workspace.provided_ns and f"{name}/".startswith(provided))
             and not self.changes.is_bytecode(name)
         ]
-        return self._written([*changed, *(given.keys() - entries.keys() - self._own)])
+        deleted = given.keys() - entries.keys() - self._own
+        return self._written([*changed, *deleted], above=names_above(workspace))
 
     def _refresh(self) -> None:
-        for name, existed in self.changes.take().items():
+        if self._events is not None:
+            self._events.deliver()
+        changed = self.changes.take(is_delivered=True)
+        for name, existed in self._above.take(is_delivered=True).items():
+            if not is_own_file(name):
+                changed[_ABOVE + name] = existed
+        for name, existed in changed.items():
             if name not in self._own:
                 self._since_load.setdefault(name, existed)
                 self._unreported.setdefault(name, existed)
 
     def _lasting(self, changed: dict[str, bool]) -> list[str]:
-        return [one for one, existed in changed.items() if existed or one in self.changes.entries]
+        return [one for one, existed in changed.items() if existed or self._entry(one)]
 
-    def _written(self, names: Iterable[str]) -> Written | None:
+    def _entry(self, name: str) -> Entry | None:
+        if name.startswith(_ABOVE):
+            return self._above.entries.get(name.removeprefix(_ABOVE))
+        return self.changes.entries.get(name)
+
+    def _written(self, names: Iterable[str], *, above: Sequence[str] = ()) -> Written | None:
+        outside = list(above)
         files, deleted, links, folders = [], [], [], set()
         for name in sorted(names):
-            path, one = to_text(name), self.changes.entries.get(name)
-            if one is None:
+            path, one = to_text(name), self._entry(name)
+            if name.startswith(_ABOVE):
+                outside += [path] if one and not stat.S_ISDIR(one.mode) else []
+            elif one is None:
                 deleted.append(path)
                 if (parent := name.rpartition("/")[0]) in self.changes.entries:
                     folders.add(to_text(parent))
@@ -117,11 +165,11 @@ class CallFolder:
             elif stat.S_ISLNK(one.mode):
                 links.append(path)
         folders -= {path.rpartition("/")[0] for path in (*folders, *(one.path for one in files))}
-        if not (files or deleted or links or folders):
+        if not (files or deleted or links or folders or outside):
             return None
         self._place = self._place._replace(turn=self._place.turn + 1)
         changes = CallChanges(tuple(deleted), tuple(sorted(folders)))
-        return Written(files, changes, links, self._place, self.changes.mapped())
+        return Written(files, changes, links, self._place, self.changes.mapped(), outside)
 
 
 def record_of(changes: CallChanges, *, to: Path) -> list[Found]:

@@ -22,7 +22,7 @@ from titan.exec.handover.records import ProcessRecord, ResultRecord
 from titan.exec.handover.wardens import Wardens
 from titan.exec.host.resources import in_mb
 from titan.exec.launch import secret_env
-from titan.exec.lifecycle.completion import KILLED_UNSTORED, Completion
+from titan.exec.lifecycle.completion import KILLED_UNSTORED, Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Stage, Upload
 from titan.exec.lifecycle.function_pool import FunctionPool
 from titan.exec.lifecycle.function_process import FunctionProcess, process_of
@@ -146,6 +146,8 @@ class CallExecutor:
             end = replace(end, finding=not_kept(written, "the call was interrupted"))
         elif process.has_unknown_files:
             end = replace(end, finding=AFTER_RESTART)
+        elif (dropped := process.take_dropped()) and execution.has_succeeded(end):
+            end = with_dropped_files(execution, end, dropped)
         if process.end is None or execution.is_signalled:
             written = None
         if process.end is None or not process.end.is_large:

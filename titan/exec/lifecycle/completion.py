@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from titan.exec.attempt_errors import reason_of
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files.attempts import NOT_STORED, Ending
+from titan.exec.files.unkept import remark_of_call
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
 from titan.exec.launch import secret_env
@@ -23,7 +24,7 @@ from titan.exec.lifecycle.execution import Execution, Executions, Stage, Upload
 from titan.exec.logs.store import LogStore
 from titan.limits import UPLOAD_RECONNECTS_MAX
 from titan.spec.call_marks import RAISED
-from titan.wire.attempt_details import ON_WORKER, is_of_call
+from titan.wire.attempt_details import CALL_FILES_DROPPED, ON_WORKER, is_of_call
 
 KILLED_UNSTORED: Final = "it was killed before its result was stored"
 
@@ -143,6 +144,13 @@ class Completion:
             end = replace(end, finding=ending.finding)
         end = replace(end, artifacts=ending.artifacts, store_ms=ending.store_ms)
         self._executions.on_ended(execution, end)
+
+
+def with_dropped_files(execution: Execution, end: ProcessEnded, names: list[str]) -> ProcessEnded:
+    """The end of a call that has changed these files, which nobody keeps."""
+    remark = secret_env.masked(execution.order, remark_of_call(names))
+    detail = "; ".join(filter(None, (end.detail, remark)))
+    return replace(end, detail=detail, finding=(CALL_FILES_DROPPED,))
 
 
 def _unjudged(end: ProcessEnded, error: Exception) -> ProcessEnded:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import enum
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -122,6 +122,8 @@ class Execution(Holder):
         # Of an attempt with a process of its own:
         self.pid = 0
         self.has_daemonized = False
+        self.names_above: Collection[str] = ()  # what `setup` has put beside the project's copy
+        self.wrote_above = ""  # the remark about what the job has put there
         self.left_running = ""  # the remark about background processes that were killed
         self.exit: Exit | None = None
         # Of a call in a shared process:
@@ -274,8 +276,10 @@ class Executions:
     def on_ended(self, execution: Execution, end: ProcessEnded) -> None:
         """Everything about its end is known and stored."""
         of_setup = (execution.function_process or execution).python.remark
-        if killed := "; ".join(filter(None, (of_setup, execution.left_running))):
-            details = (killed, end.detail)  # added last, so that no other detail replaces it
+        if remarks := "; ".join(
+            filter(None, (of_setup, execution.left_running, execution.wrote_above))
+        ):
+            details = (remarks, end.detail)  # added last, so that no other detail replaces it
             ordered = details[::-1] if end.exit_code or end.cause else details
             end = replace(end, detail="; ".join(filter(None, ordered)))
         if of_setup and execution.has_succeeded(end):

@@ -110,7 +110,8 @@ class FunctionProcess(Holder):
         self.keep_warm_s = execution.order.spec.call.keep_warm_ms / 1000
         if (keeps_files := execution.order.spec.call.keeps_files) != self._keeps_files:
             self._keeps_files = keeps_files
-            self.take_written()  # by earlier calls
+            if self.folder is not None:
+                self.folder.take_written()  # by earlier calls
         execution.function_process, execution.workspace = self, self.workspace
 
     def call(self, order: CallOrder, *, on_end: OnEnd, lend: LendSpare | None) -> None:
@@ -179,7 +180,7 @@ class FunctionProcess(Holder):
 
     def _mark_loaded(self) -> None:
         if self.folder is not None:
-            self.folder.mark_loaded()
+            self.folder.mark_loaded(keeps_files=self._keeps_files)
         self._outbox += SPARE_ANSWER
         self._send()
 
@@ -204,6 +205,10 @@ class FunctionProcess(Holder):
         order, has_failed = self.execution.order, bool(self.end and self.end.exit_code)
         return self.folder.take_written((order.run, order.spec.id), has_failed=has_failed)
 
+    def take_dropped(self) -> list[str]:
+        """The files that its call has changed, if the call does not keep them."""
+        return [] if self._keeps_files or self.folder is None else self.folder.take_names()
+
     @property
     def has_unknown_files(self) -> bool:
         """Whether its call keeps its files, but began under an earlier worker process."""
@@ -218,7 +223,7 @@ class FunctionProcess(Holder):
     def release(self, *, down_to: Resource[Any] | None = None) -> None:
         """Stop watching its folder before another process can get it."""
         if self.folder is not None:
-            self.folder.changes.close()
+            self.folder.close()
         super().release(down_to=down_to)
 
     def remove_files(self) -> None:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from titan.exec.attempt_errors import about
 from titan.exec.core_events import ProcessEnded
+from titan.exec.files import unkept
 from titan.exec.files.attempts import AttemptFiles, left_behind
 from titan.exec.functions.orders import call_of
 from titan.exec.functions.protocol import (
@@ -38,7 +39,7 @@ from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch import secret_env
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.launch.script_remarks import exception_in, remark_on
-from titan.exec.lifecycle.completion import Completion
+from titan.exec.lifecycle.completion import Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.sessions.manager import Sessions
@@ -104,6 +105,8 @@ class ProcessExecutor:
             how["tells_left"] = True
         elif not spec.interactive:
             launch = left_processes.watched(launch, spec, env=env)
+        if spec.setup is not None:
+            execution.names_above = unkept.names_above(workspace)
         if spec.tells_files:
             workspace.note_names()
         if spec.stdin:
@@ -213,6 +216,8 @@ class ProcessExecutor:
         end = _explained(execution, end)
         has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
         went_well = execution.has_succeeded(end)
+        if went_well and order.spec.type != "service":
+            end = _with_unkept_files(execution, end)
         has_failed = not went_well and (has_timed_out or not execution.is_signalled)
         how = {"went_well": went_well, "has_failed": has_failed}
         if not self.files.needs_finishing(order, workspace, **how):
@@ -245,6 +250,22 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
         detail = left_behind(workspace.new_names())
         end = replace(end, finding=(LEFT_FILES,) if detail else ())
     return replace(end, detail=detail)
+
+
+def _with_unkept_files(execution: Execution, end: ProcessEnded) -> ProcessEnded:
+    """Name what would otherwise vanish with its folder."""
+    spec, workspace = execution.order.spec, execution.workspace
+    call = None if spec.artifacts_out else spec.call
+    if call is not None and call.keeps_files:
+        return end
+    above = [one for one in unkept.names_above(workspace) if one not in execution.names_above]
+    if call is None:
+        execution.wrote_above = secret_env.masked(execution.order, unkept.remark_above(above))
+        return end
+    # Its inputs, and the files of a `setup` function, cannot be told from its own.
+    is_plain = not (spec.artifacts_in or call.setup or call.workspace)
+    names = above + (unkept.names_inside(workspace) if is_plain else [])
+    return with_dropped_files(execution, end, names) if names else end
 
 
 def _append(execution: Execution, text: str) -> bytes:

@@ -8,6 +8,7 @@ Everything blocks.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import logging
 import os
@@ -76,6 +77,29 @@ class WorkingCopy:
             return False
         self._suspects |= self._changed()
         return not self._suspects
+
+    def written(self) -> list[str]:
+        """The new entries and the rewritten files. Quick: of a large copy that is not watched, only the
+        new entries at its top. Raises `OSError`."""
+        if self._watcher is not None:
+            self._suspects |= self._watcher.changed()
+            suspects = self._suspects
+        elif len(self._items) > WORKSPACE_UNWATCHED_MAX:
+            suspects = {_TOP}
+        else:
+            suspects = self._restamped() if self._is_settled else set(self._stamps)
+        found, root = list[str](), Path(self._root).resolve()
+        for name in suspects:
+            path, prefix = self._path(name), f"{name}/" if name else ""
+            if Path(path).resolve() != root / name:
+                continue  # a link must not lead the worker out of the folder
+            with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+                if name in self._folders:
+                    entries = {prefix + one for one in os.listdir(path)}  # noqa: PTH208 - speed
+                    found += entries - self._folders[name].entries
+                elif name in self.mtimes and os.lstat(path).st_mtime_ns != self.mtimes[name]:
+                    found.append(name)
+        return found
 
     def has_changed_idle(self) -> bool:
         """Whether something is known to have changed it between jobs: a leftover process, or a tool that

@@ -143,6 +143,10 @@ class Workspace:
             return sorted(name for name in found if not name.startswith((".", "__")))
         return []
 
+    def has_same_entries(self) -> bool:
+        """Whether it is certain that nothing was put beside its folders. Raises `OSError`."""
+        return self._outer.is_untouched()
+
     def read_output(self) -> tuple[bytes, str]:
         """What the job wrote as its output, and what is wrong with it ("" when nothing is)."""
         try:

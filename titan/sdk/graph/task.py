@@ -97,6 +97,7 @@ class TaskOptions(_OlderOptions, total=False):
     on_oom: str | Mapping[str, Any]
     preemptible: bool
     nodes: int
+    artifacts: Mapping[str, Any]
     transient: bool
     volumes: str | Sequence[str] | Mapping[str, Any]
     env: Mapping[str, object]
@@ -455,6 +456,11 @@ def _template(name: str, options: TaskOptions) -> JobSpec:
     unknown = sorted(fields.keys() - TaskOptions.__annotations__.keys())
     if unknown:
         raise TypeError(f"{name}: a task has no option {unknown[0]!r}")
+    if options.get("workspace") and options.get("artifacts"):
+        raise UserError(
+            f"{name}: artifacts are files of the project's directory, not of a workspace",
+            hint="remove workspace=True",
+        )
     serializer = options.get("serializer", "")
     if serializer not in ("", "pickle", "cloudpickle"):
         raise UserError(

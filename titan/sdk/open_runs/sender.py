@@ -192,6 +192,7 @@ class Sender:
             ]
         elif self._keeps_files:
             self.files.note_unknown("this cluster's upgrade is not finished")
+            client._has_warned_of_dropped = True  # that would repeat it
         specs = list(await client._readable(specs))
         results = self._current or RunResults(
             client,

@@ -1,0 +1,110 @@
+"""No file vanishes silently: neither one that a job wrote, nor a local one that a download replaces."""
+
+from __future__ import annotations
+
+import importlib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.cluster import Cluster, titan
+from titan.errors import NotFound
+from titan.integrations.futures import TitanExecutor
+from titan.sdk import TitanClient, pipeline
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
+
+TASKS = """
+from pathlib import Path
+from titan.sdk import task
+
+def load():
+    Path("weights").touch()
+
+@task
+def write(names=None):
+    for name in (names or "").split():
+        Path(name).parent.mkdir(exist_ok=True)
+        Path(name).write_text("x")
+
+@task(setup=load)
+def warm():
+    return Path("weights").exists()
+"""
+PIPELINE = "name: p\njobs: [{id: a, command: echo job >> b.log, artifacts: {out: [b.log]}}]"
+
+
+async def test_out_keeps_what_the_job_did_not_get(
+    shared: Cluster, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    cache = tmp_path_factory.mktemp("cache")
+    env = {"TITAN_MASTERS": shared.addresses[0], "XDG_CACHE_HOME": str(cache)}
+    (tmp_path / ".titanignore").write_text("*.log")
+    (tmp_path / "p.yaml").write_text(PIPELINE)
+    for name in ("a.log", "b.log", "1.log", "sent", "edited"):
+        (tmp_path / name).write_text("old\n")
+
+    async def kept(*words: str) -> dict[str, str]:
+        before = set(cache.glob("titan/replaced/*/*"))
+        code, _, err = await titan("run", *words, env=env, cwd=tmp_path)
+        copies = set(cache.glob("titan/replaced/*/*")) - before
+        assert code == 0
+        assert all(str(one.parent) in err for one in copies)
+        return {one.name: one.read_text() for one in copies}
+
+    edit = f"echo mine >> {tmp_path}/edited; echo job | tee -a a.log sent edited"
+    assert await kept("--out", "*", "--", edit) == {"a.log": "old\n", "edited": "old\nmine\n"}
+    now = [(tmp_path / name).read_text() for name in ("a.log", "sent", "edited")]
+    assert now == ["job\n", "old\njob\n", "old\njob\n"]
+    again = ("--array", "1", "--out", "*.log", "--", "echo 2 | tee a.log {}.log")
+    assert await kept(*again) == {"1.log": "old\n"}  # a.log was only downloaded
+    assert await kept("p.yaml", "--out", "b.log") == {"b.log": "old\n"}
+
+
+async def test_commands_name_what_they_left(shared: Cluster, tmp_path: Path) -> None:
+    env = {"TITAN_MASTERS": shared.addresses[0]}
+    code, _, err = await titan("run", "--", "mkdir ../res; touch ../res/x a", env=env, cwd=tmp_path)
+    assert (code, "../res" in err, "it left behind: a;" in err) == (0, True, True)
+    line = "touch res{}.txt; test {} != 4"
+    code, _, err = await titan("run", "--array", "1-4", "--", line, env=env, cwd=tmp_path)
+    assert (code, "3 jobs left files" in err, "--out" in err) == (1, True, True)
+
+
+@pytest.mark.parametrize("options", [{}, {"isolated": True}], ids=["shared", "isolated"])
+def test_calls_name_what_they_left(
+    shared: Any,
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+    options: dict[str, Any],
+) -> None:
+    module = f"lost_files_{len(options)}"
+    (tmp_path / f"{module}.py").write_text(TASKS)
+    monkeypatch.syspath_prepend(tmp_path)
+    tasks = importlib.import_module(module)
+    write = tasks.write.options(**options)
+    with TitanClient(shared.addresses) as client:
+        client.submit(write).result()
+        assert options or client.submit(tasks.warm).result()
+        assert not caplog.messages
+        with pipeline("chain") as graph:
+            last = tasks.write(write("model.txt ../results/r.txt"))
+        graph.submit(client).result(last)
+        (warning,) = caplog.messages
+        assert all(one in warning for one in ("model.txt", "../results", "artifacts="))
+        client.submit(write, "second").result()
+        assert caplog.messages == [warning]
+    caplog.clear()
+    with TitanClient(shared.addresses) as client:
+        handle = client.submit(write.options(artifacts={"out": ["model.txt"]}), "model.txt")
+        handle.result()
+        (file,) = client.download_artifacts(handle, to=tmp_path / "got")
+        assert (file.read_text(), caplog.messages) == ("x", [])
+        with TitanExecutor(1, client=client, project=tmp_path, **options) as executor:
+            for name in ("kept", "../results/r.txt"):
+                executor.submit(tasks.write.__wrapped__, name).result()
+        assert "../results" in caplog.messages[-1]
+        with pytest.raises(NotFound, match="results"):
+            executor.download_files()
+    assert (tmp_path / "kept").exists()
