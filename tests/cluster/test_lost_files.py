@@ -82,6 +82,7 @@ def test_calls_name_what_they_left(
     module = f"lost_files_{len(options)}"
     (tmp_path / f"{module}.py").write_text(TASKS)
     monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.chdir(tmp_path)
     tasks = importlib.import_module(module)
     write = tasks.write.options(**options)
     with TitanClient(shared.addresses) as client:
