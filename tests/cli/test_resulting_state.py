@@ -174,3 +174,11 @@ def test_a_field_of_gates_is_not_dropped_silently(cluster, titan):
     assert (released.code, "approval_timeout" in released.out + released.err) == (0, True)
     Path("g.yaml").write_text(f"edition: 2\n{text}")
     assert titan("validate", "g.yaml").code != 0
+
+
+def test_a_namespace_does_not_seem_to_limit_a_change_of_the_cluster(cluster, titan):
+    before = cluster.machine.digest
+    for line in ("cluster retention set --runs 1", "cluster storage set --disk 20GiB"):
+        assert titan(*line.split(), "--namespace", "research").code == 2
+    assert cluster.machine.digest == before
+    assert "research" in titan("pools", "delete", "none", "--namespace", "research").err

@@ -23,6 +23,8 @@ _COMPUTED_ACTIONS: Final = (
 def state_named(word: str, states: Iterable[str]) -> str:
     """The state in capitals; "" for any. Raises `UserError` for an unknown one."""
     known = [str(one) for one in states]
+    if word and not isinstance(word, str):
+        raise UserError("state takes one state", hint=f"use one of {', '.join(known)}")
     if word and word.upper() not in known:
         raise UserError(f"unknown state {word[:50]!r}", hint=f"use one of {', '.join(known)}")
     return word.upper()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from titan.cli import ask, output
 from titan.cli.log_output import FORMATS, LogOutput
@@ -16,6 +17,7 @@ from titan.cli.paths import EXISTING_FILE
 from titan.cli.units import Duration, Size
 from titan.config import split_addresses
 from titan.errors import UserError
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import DURATION_MS_MAX, MIB, SERVICE_PORTS_FIRST, SERVICE_PORTS_LAST
 from titan.spec.byte_sizes import parse_mib
 from titan.spec.durations import in_words, seconds_in
@@ -91,6 +93,15 @@ def _enter_namespace(ctx: click.Context, _param: click.Parameter, name: str | No
         ctx.call_on_close(lambda: os.environ.pop(VARIABLE, None))
     else:
         ctx.call_on_close(lambda: os.environ.update({VARIABLE: before}))
+
+
+def typed_namespace() -> str:
+    """The one that `--namespace` gives the running command or its noun; "" for the default one."""
+    ctx: click.Context | None = click.get_current_context()
+    while ctx and ctx.get_parameter_source("namespace") is not ParameterSource.COMMANDLINE:
+        ctx = ctx.parent
+    name = os.environ.get(VARIABLE, "") if ctx else ""
+    return "" if name == DEFAULT_NAMESPACE else name
 
 
 def masters_option(**settings: Any) -> Decorator:

@@ -16,13 +16,16 @@ from titan.api.printed import as_printed
 from titan.cli import ask, output
 from titan.cli.groups import flags_of
 from titan.cli.moments import moment
-from titan.cli.options import client_options, json_option
+from titan.cli.options import client_options, json_option, typed_namespace
 from titan.sdk import listing
 
 T = TypeVar("T")
 
 _FILTERS_KEY: Final = "titan.filters"  # in `click.Context.meta`
 _ROW_KEY: Final = "titan.row"  # the same: what `get` found
+_OF_THE_CLUSTER: Final = ("cluster", "workers", "pools", "namespaces")
+_READING: Final = ("list", "get", "status", "locations", "usage", "limits")
+_KNOW_NAMESPACES: Final = ("cluster storage prune", "cluster storage set", "cluster retention set")
 _SHOWN_BY_GET: Final = ("set", "pause", "resume", "cordon", "uncordon", "reset", "logout", "revoke")
 
 
@@ -34,6 +37,11 @@ def complete(noun: click.Group, path: str) -> None:
             if rows.names and "get" not in noun.commands:
                 noun.add_command(_get(path, command))
     for verb, command in noun.commands.items():
+        is_shared = path.split(maxsplit=1)[0] in _OF_THE_CLUSTER and not isinstance(
+            command, click.Group
+        )
+        if is_shared and verb not in _READING and f"{path} {verb}" not in _KNOW_NAMESPACES:
+            _warn_of_namespace(command)
         if verb == "delete" and "--yes" not in flags_of(command):  # it never asks
             click.option("--yes", is_flag=True, hidden=True, expose_value=False)(command)
         if "--json" in flags_of(command) or path.startswith("cluster"):
@@ -104,6 +112,19 @@ def _get(noun: str, lister: click.Command) -> click.Command:
             ctx.invoke(lister)
 
     return get
+
+
+def _warn_of_namespace(command: click.Command) -> None:
+    """Released scripts may give the option to every command."""
+    change = command.callback
+    assert change is not None
+
+    def with_warning(**given: Any) -> Any:
+        if name := typed_namespace():
+            output.say(f"warning: --namespace {name} does not limit this command", err=True)
+        return change(**given)
+
+    command.callback = with_warning
 
 
 def _first_argument(command: click.Command) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
@@ -181,6 +182,8 @@ class PipelinesApi(RunsApi):
         )
         if wait:
             await handle.wait(timeout)
+        elif timeout != 300:
+            warnings.warn("timeout limits only the waiting of wait=True, not the run", stacklevel=2)
         return handle
 
     async def list_saved_dags(self) -> list[PipelineView]:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 import os
 import time
+import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -240,6 +241,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         handle = await self._submit(command, key=idempotency_key, has_default_time=has_default_time)
         if wait:
             await handle.wait(timeout)
+        elif timeout != 300:
+            warnings.warn("timeout limits only the waiting of wait=True, not the run", stacklevel=2)
         return handle
 
     async def deploy_script(

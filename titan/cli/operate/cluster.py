@@ -21,7 +21,7 @@ from titan.cli import ask, output
 from titan.cli.display.attention import print_attention
 from titan.cli.groups import Group
 from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_in, storage
-from titan.cli.options import client_options, json_option
+from titan.cli.options import client_options, json_option, typed_namespace
 from titan.config import split_address
 from titan.errors import Unavailable, UserError
 from titan.limits import BLOB_LEASE_MS_MIN
@@ -251,7 +251,7 @@ def set_retention(
     *, runs: int | None, jobs: int | None, keep_s: float | None, size: str | None,
     files_s: float | None, pipeline: str | None,
 ) -> None:  # fmt: skip
-    """Set retention for finished runs and files.
+    """Set retention for the finished runs and files of all namespaces.
 
     Omitted settings are unchanged.
 
@@ -262,11 +262,16 @@ def set_retention(
     """
     if pipeline is not None and {jobs, files_s} != {None}:
         raise UserError("--jobs and --files-for apply to the cluster, not to one pipeline")
+    is_change = {runs, jobs, keep_s, size, files_s} != {None}
+    if is_change and pipeline is None and (meant := typed_namespace()):
+        raise UserError(
+            f"these limits would delete runs of every namespace, not only of {meant}",
+            hint="add --pipeline NAME for one of its pipelines, or leave out --namespace",
+        )
     if size and size.strip().isdecimal() and 0 < int(size) < 1 << 20:
         _check_bytes(size)
 
     async def work(client: AsyncClient) -> tuple[Retention, list[PipelineRetention]]:
-        is_change = {runs, jobs, keep_s, size, files_s} != {None}
         if is_change and pipeline is not None:
             await client.set_pipeline_retention(pipeline, runs=runs, keep_s=keep_s, size=size)
         elif is_change:

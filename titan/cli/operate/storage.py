@@ -13,7 +13,7 @@ from titan.api.rules import counted
 from titan.api.storage import WHOLE_CLUSTER, StorageView
 from titan.cli import ask, output
 from titan.cli.groups import Group
-from titan.cli.options import client_options
+from titan.cli.options import client_options, typed_namespace
 from titan.errors import UserError
 from titan.files import text_files
 from titan.spec.byte_sizes import format_size
@@ -63,6 +63,11 @@ def set_budget(*, name: str, memory: str | None, disk: str | None) -> None:
     """
     if memory is None and disk is None:
         raise UserError("no budget given", hint="--memory 512MiB, --disk 100GB")
+    if name == WHOLE_CLUSTER and (meant := typed_namespace()):
+        raise UserError(
+            f"this would set the budget of the whole cluster, not of {meant}",
+            hint=f"titan cluster storage set {meant} …, or leave out --namespace",
+        )
 
     async def work(client: AsyncClient) -> list[StorageView]:
         await client.set_storage_budget(name, memory=memory, disk=disk)

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import click
 import msgspec
-from click.core import ParameterSource
 
 from titan.api.teams import Claimant, TeamView
 from titan.cli import ask, output
@@ -48,8 +47,6 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
       titan namespaces set research --share 2 --quota gpus=8,slots=64
       titan namespaces set research --quota none
     """
-    if click.get_current_context().get_parameter_source("namespace") is ParameterSource.COMMANDLINE:
-        output.say(f"warning: --namespace has no effect here; this sets {name}", err=True)
 
     async def work(client: AsyncClient) -> tuple[TeamView, set[str]]:
         await client.set_team(name, share=share, quota=",".join(quotas) if quotas else None)
