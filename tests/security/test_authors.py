@@ -11,7 +11,7 @@ from titan.api.mutations import Add, ChangeEdit, Fields, MutateRun, Rerun, UseCo
 from titan.api.objects import UseStorage
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import AddJobs, SubmitRun
-from titan.api.schedules import FireSchedule, SetSchedule
+from titan.api.schedules import FireSchedule, SetSchedule, TriggerSchedule
 from titan.api.workers import RemovePool, SetPool
 from titan.errors import AccessDenied
 from titan.fsm.views import read
@@ -19,7 +19,7 @@ from titan.limits import DAY_MS
 from titan.master import rights
 from titan.master.exec_relay import authorize
 from titan.master.job_identity import identity_of
-from titan.spec.model import ScheduleSpec
+from titan.spec.model import JobSpec, ScheduleSpec
 from titan.spec.objects import BucketSettings
 from titan.spec.scopes import read_scopes
 from titan.wire.messages import Exec
@@ -145,6 +145,25 @@ def test_a_schedule_acts_as_whoever_has_changed_its_pipeline_since(machine):
     assert fired(machine).name == "olga"
     machine.do(schedule)
     assert fired(machine).name == "ann"
+
+
+def test_whoever_changes_what_another_has_set_up_gains_none_of_their_rights(machine):
+    caller = JobSpec(id="sub", type="pipeline", pipeline="child")
+    machine.do(SavePipeline(name="child", jobs=(job("a"),), owner="olga"))
+    machine.do(SavePipeline(name="etl", jobs=(caller,), owner="olga"))
+    spec = ScheduleSpec(cron="* * * * *", overlap="allow")
+    for name in ("child", "etl"):
+        machine.do(SetSchedule(name=name, pipeline=name, spec=spec, owner="olga"))
+
+    def names():
+        for name in ("child", "etl"):
+            machine.do(TriggerSchedule(name=name, owner="olga"))
+            machine.wait(1000)
+            yield started(machine, next(reversed(machine.state.runs)), "a").name
+
+    assert list(names()) == ["olga", "olga"]
+    machine.do(SavePipeline(name="child", jobs=(job("a"), job("x")), owner="dan"))
+    assert list(names()) == ["dan", "dan"]
 
 
 def test_added_jobs_are_handed_over_and_end_with_their_author(machine, run):

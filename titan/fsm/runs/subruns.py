@@ -26,6 +26,7 @@ from titan.fsm.runs import cancel, subrun_links
 from titan.fsm.runs import submit as runs
 from titan.fsm.security import authors
 from titan.fsm.state.model import Job, Run, inputs_of
+from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.watched import read_only
 from titan.ids import RunId
 from titan.limits import (
@@ -35,7 +36,7 @@ from titan.limits import (
     SUBRUNS_PER_RUN_MAX,
 )
 from titan.spec.messages import msg
-from titan.spec.namespaces import qualified
+from titan.spec.namespaces import plain, qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.templates import expressions_in, filled_in
 from titan.spec.typed_values import output_json
@@ -109,12 +110,26 @@ def _launch(turn: Turn, run: Run, job: Job) -> str:
     child.root, child.depth = root, run.depth + 1
     child.agent_run_id = run.agent_run_id
     child.owner = job.authors[-1].name if job.authors else run.owner
-    authors.inherit(child, authors.of_job(run, job))
+    own = authors.of_job(run, job)
+    authors.inherit(child, own)
+    if version.authors and version.saved_at > _decided_at(turn, run, version):
+        both = authors.joined(own, version.authors)
+        child.authors = both if len(both) > 1 else ()
     if state.version >= Since.INPUT_IDENTITY:
         child.no_cache = run.no_cache or job.id in run.reopened
     runs.launch(turn, stage, last, above=above, own=version.budget)
     state.families.setdefault(root, {})[below] = None
     return ""
+
+
+def _decided_at(turn: Turn, run: Run, called: PipelineVersion) -> int:
+    """The log index before which the authors of a run could have seen the pipeline that it calls."""
+    own = pipelines.find_version(
+        turn.state, qualified(run.namespace, plain(run.pipeline)), run.pipeline_version
+    )
+    if run.pipeline and not isinstance(own, Rejected):
+        return own.saved_at
+    return called.saved_at if called.saved_ms <= run.created_ms else 0
 
 
 def _path(turn: Turn, run: Run, last: str) -> str:

@@ -184,7 +184,7 @@ def start(
         also={SCHEDULED_TIME: nominal_ms},
         owner=owner or schedule.owner,
         token="" if turn.at.client else schedule.token,  # somebody asks just now, or nobody
-        set_at=turn.at.index if kind == "manual" else schedule.revision,
+        set_at=schedule.revision,
         schedule=schedule.name,
         due_ms=due_ms,
         is_backfill=kind == "backfill",
