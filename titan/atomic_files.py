@@ -60,11 +60,11 @@ def move_durably(part: Path, path: Path) -> None:
     sync_folder(path.parent)
 
 
-def make_folder_durably(folder: Path) -> None:
+def make_folder_durably(folder: Path, *, mode: int = 0o777) -> None:
     """Create a folder and its missing parents. A durable file is lost with a folder that is not."""
     if not folder.is_dir():
         make_folder_durably(folder.parent)
-        folder.mkdir(exist_ok=True)
+        folder.mkdir(mode, exist_ok=True)
         sync_folder(folder.parent)
 
 

@@ -19,5 +19,6 @@ def test_every_file_and_folder_of_a_backup_and_its_restored_blobs_is_synced(tmp_
     place.add_stream(streamed, [b"stream", b"ed"])
     place.add("2026-01-01T000000Z-1", source, [copied, streamed])
     assert restoring._brought(place.get_file, streamed, root / "blobs")
+    assert [(root / "backups" / one).stat().st_mode & 7 for one in ("states", "files")] == [0, 0]
     assert place.files() == {copied: 6, streamed: 8}
     assert [one for one in (root, *root.rglob("*")) if one.stat().st_ino not in synced] == []

@@ -204,6 +204,11 @@ class BackupPlace:
     def _make_parent(self, path: str) -> None:
         parent = path.rpartition("/")[0]
         if self._is_folder:
+            for name in (
+                "states",
+                "files",
+            ):  # they hold every namespace's data, and jobs may run here
+                make_folder_durably(Path(self._root, name), mode=0o750)
             make_folder_durably(Path(path).parent)
         elif parent and not self._files.exists(parent):
             with suppress(FileExistsError):  # another thread was faster
