@@ -118,6 +118,20 @@ def test_a_service_that_was_healthy_is_listed_while_it_has_no_healthy_replica() 
         machine.do(FinishAttempt(attempt=attempt, exit_code=1))
 
 
+def test_an_outage_lasts_through_starts_that_fail_slowly() -> None:
+    machine = MachineDriver()
+    machine.host()
+    run = machine.submit([job("web", type="service", port=80)])
+    attempt = machine.assign(run, "web")
+    machine.do(SetServiceHealth(attempt=attempt, health="healthy"))
+    for _ in range(2):
+        machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+        machine.wait(2000)
+        attempt = machine.assign(run, "web")
+        machine.wait(ATTENTION_OUTAGE_MS - 4000)
+    assert listed(machine) == [("service", "web", 1)]
+
+
 def test_the_list_is_bounded_and_a_noisy_namespace_hides_no_other() -> None:
     machine = MachineDriver()
     machine.submit([gate(f"g{n}") for n in range(ATTENTION_ITEMS_MAX + 5)])

@@ -225,6 +225,18 @@ async def test_trouble_of_machines_is_over_when_all_are_heard_and_none_sees_it()
     assert [one.is_over for one in machine.state.notices.values()] == [False, True]
 
 
+async def test_a_full_disk_is_one_alert_also_when_its_name_is_learned_later() -> None:
+    machine = MachineDriver()
+    machine.do(SetChannel(name="ops", address="https://x/", on={"disk-full": 0}))
+    monitor = monitor_of(machine, masters=[])
+    status = msgspec.structs.replace(monitor.problems.status(), full=("m1",))
+    monitor.problems.status = lambda: status
+    await monitor.tick()
+    monitor.problems.own = lambda: (OwnTrouble(kind="disk-full", about="vm:/data", what="full"),)
+    await monitor.tick()
+    assert [one.is_over for one in machine.state.notices.values()] == [False]
+
+
 async def test_backups_that_fail_are_told_until_one_is_made() -> None:
     machine = MachineDriver()
     machine.do(SetChannel(name="ops", address="https://x/", on={"backup": 0}))

@@ -276,10 +276,11 @@ def _services_down(live: list[Run], *, now_ms: int) -> Iterator[Finding]:
             if not run.jobs[name].state.is_over:
                 replicas[service.of or name].append(service)
         for name, own in replicas.items():
-            declared, since_ms = run.services[name], max(one.health_ms for one in own)
+            declared, since_ms = (
+                run.services[name],
+                max(one.down_ms or one.health_ms for one in own),
+            )
             is_wanted = (declared.released or declared.restarts) and wanted(declared) > 0
-            if not declared.released and run.jobs[name].history:
-                since_ms = run.jobs[name].history[0].ended_ms
             is_other = any(one.health == HEALTHY or _is_crashing(one, now_ms=now_ms) for one in own)
             if is_wanted and not is_other and now_ms - since_ms >= ATTENTION_OUTAGE_MS:
                 cause = f"has no healthy replica: {own[0].detail}".rstrip(": ")
@@ -333,7 +334,7 @@ def _triggers(state: State) -> Iterator[Finding]:
     for key, trigger in state.triggers.items():
         if not trigger.is_paused and (cause := triggers.problem_of(trigger)):
             name = plain(key)
-            details = Details(name, cause, ("triggers", "show", name), _path("triggers", name))
+            details = Details(name, cause, ("triggers", "get", name), _path("triggers", name))
             since_ms = trigger.last_error_ms
             yield _known(AttentionKind.TRIGGER, _namespace(state, key), since_ms, details)
 
@@ -343,7 +344,7 @@ def _schedules(state: State) -> Iterator[Finding]:
         last = schedule.firings[-1] if schedule.firings and not schedule.is_paused else None
         if last is not None and last.outcome == "failed" and last.at_ms >= schedule.changed_ms:
             name, cause = plain(key), f"could not start a run: {last.why}"
-            details = Details(name, cause, ("schedules", "show", name), _path("schedules", name))
+            details = Details(name, cause, ("schedules", "get", name), _path("schedules", name))
             yield _known(AttentionKind.SCHEDULE, _namespace(state, key), last.at_ms, details)
 
 
@@ -415,7 +416,7 @@ def _backups(state: State) -> Iterator[Finding]:
     for plan in state.backups.values():
         if plan.problem:
             view = plan_view(plan)
-            details = Details(view.to, view.problem, ("cluster", "backups", "show"), "/cluster")
+            details = Details(view.to, view.problem, ("cluster", "backups", "get"), "/cluster")
             yield _known(AttentionKind.BACKUP, DEFAULT_NAMESPACE, plan.failed_ms, details)
 
 

@@ -24,6 +24,7 @@ from titan.fsm.runs import submit as runs
 from titan.fsm.services import deployments, ports, rollouts
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.endpoints import resolve
+from titan.fsm.services.lifecycle import note_outage
 from titan.fsm.services.reconcile import remove, rescale
 from titan.fsm.services.replicas import Replica, live_replicas, name_of, wanted
 from titan.fsm.services.steps import stops_first
@@ -73,6 +74,8 @@ def set_service_health(state: State, cmd: SetServiceHealth, at: Stamp) -> Outcom
     turn = Turn(state, at)
     if service.health != cmd.health:
         service.health_ms = at.now_ms
+        if cmd.health != HEALTHY:
+            note_outage(turn, service)
     service.health, service.detail, service.host, service.remote_host = told
     turn.events.append(JobChanged(run.id, job.id, job.state))
     if cmd.health == HEALTHY and not service.released and not service.out_ms:

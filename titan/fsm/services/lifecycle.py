@@ -17,10 +17,11 @@ from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.services import deployments, ports
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
-from titan.fsm.state.records import CRASH_LOOP, STARTING, Service
+from titan.fsm.state.records import CRASH_LOOP, HEALTHY, STARTING, Service
 from titan.ids import WorkerId
 from titan.limits import CRASH_LOOP_FAILURES, SERVICE_STABLE_MS
 from titan.spec.service import DEFAULT_RESTART, NO_LIMIT
+from titan.spec.version_gates import Since
 
 MOVED = "moved"  # the worker ended it because it leaves
 _EXITS = ("", "unhealthy", "out_of_memory", "output_limit")  # of its own, not of its worker
@@ -113,8 +114,16 @@ def _why_give_up(state: State, run: Run, job: Job, service: Service, *, cause: s
 
 def down(turn: Turn, service: Service, *, detail: str) -> None:
     """No attempt of it is live any more."""
+    note_outage(turn, service)
     service.health, service.detail = STARTING, detail
     service.health_ms = turn.at.now_ms
+
+
+def note_outage(turn: Turn, service: Service) -> None:
+    """It is about to be down. An outage lasts through the starts that fail."""
+    is_new = service.health == HEALTHY or not service.down_ms
+    if is_new and turn.state.version >= Since.OUTAGE_AGES:
+        service.down_ms = turn.at.now_ms
 
 
 def left_worker(turn: Turn, service: Service, worker: WorkerId) -> None:

@@ -478,12 +478,11 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     scale: Since7[ReplicasSpec | None] = None
     count: Since7[int] = 0  # the autoscaler's choice within `scale`
     ends_with_run: Since7[bool] = False
-    remote_host: Since8[str] = (
-        ""  # of each replica: where other machines reach it, if not at `host`
-    )
+    remote_host: Since8[str] = ""  # where other machines reach a replica, if not at `host`
     is_replaced: Since8[bool] = False  # it has ended because a newer version took over
     # False: it has no address. `bound` is reserved all the same, since `State.ports` lists what runs.
     listens: Since8[bool] = True
+    down_ms: Since8[int] = 0  # of each replica: when it was last healthy, or first ended
 
     @property
     def address(self) -> str:

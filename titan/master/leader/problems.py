@@ -44,6 +44,7 @@ class Problem(NamedTuple):
     command: tuple[str, ...]
     alert: str = PROBLEM
     namespace: str = EVERY_NAMESPACE
+    also: str = ""  # the subject that it had before more was known of it
 
     @property
     def about(self) -> str:
@@ -117,11 +118,11 @@ class ClusterProblems:
             self.address: self.own(),
             **{one.address: one.troubles for one in self.masters or ()},
         }
-        for troubles in told.values():
-            yield from _of_machine(troubles)
+        for address, troubles in told.items():
+            yield from (one._replace(also=address) for one in _of_machine(troubles))
         for address in status.full:
             low = [one for one in _of_machine(told.get(address, ())) if one.alert == DISK_FULL]
-            yield from (one._replace(cause=f"{_REFUSES}: {one.cause}") for one in low)
+            yield from (one._replace(cause=f"{_REFUSES}: {one.cause}", also=address) for one in low)
             if not low:
                 yield Problem(AttentionKind.DISK, address, _REFUSES, _STORAGE, DISK_FULL)
 

@@ -63,7 +63,10 @@ class AlertMonitor(LeaderService):
         what = "" if problem.alert == notify.MASTER_DOWN else problem.cause
         if problem.alert == notify.STORAGE:
             what = self.problems.storage_users().get(problem.subject, what)
-        return NoteTrouble(kind=problem.alert, about=problem.about, what=what[:NOTICE_CHARS_MAX])
+        # An alert keeps its first name, or it would be resolved and raised again.
+        is_known = key_of(problem.alert, problem.also) in self.term.state.troubles
+        about = problem.also if is_known else problem.about
+        return NoteTrouble(kind=problem.alert, about=about, what=what[:NOTICE_CHARS_MAX])
 
     def _of_work(self) -> Iterator[NoteTrouble]:
         """Jobs without a worker are one alert for each demand, however many runs have them."""
