@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import signal
+import sys
 import time
 from collections.abc import Coroutine
 from pathlib import Path
@@ -20,6 +21,8 @@ from chaos.report.summary import last_line, summary
 from chaos.runner import Settings, run
 from chaos.scenarios import SCENARIOS
 from chaos.soak import GROWTH_MAX, Soak
+from chaos.stateful.machines import isolated
+from chaos.stateful.rounds import FAULTS, ON_REQUEST, OPERATIONS, SEQUENCES, Rounds
 
 VIOLATIONS_SHOWN_MAX = 20
 
@@ -114,6 +117,48 @@ def run_soak(*, connections: int, runs: int, out: Path | None) -> None:
     listed = "  ".join(f"{name} {share:+.1%}" for name, share in growth.items())
     click.echo(f"{connections} connections, {runs} runs; growth after the warm-up: {listed}")
     raise SystemExit(0 if max(growth.values()) < GROWTH_MAX else 1)
+
+
+@main.command("stateful")
+@click.option("--duration", type=float, default=600.0, show_default=True, help="Seconds of faults.")
+@click.option("--seed", type=int, default=1, show_default=True, help="Of faults and operations.")
+@click.option("--python", type=click.Path(exists=True, dir_okay=False), default=sys.executable,
+              help="The Python whose Titan runs the cluster.  [default: this one]")  # fmt: skip
+@click.option("--only", multiple=True, type=click.Choice([*FAULTS, *OPERATIONS, *SEQUENCES, *ON_REQUEST]),
+              help="Draw only this fault, or this operation; may be repeated.")  # fmt: skip
+@click.option("--out", type=click.Path(file_okay=False, path_type=Path),
+              help="Where everything is kept; the user nobody must be able to reach it.  "
+                   "[default: /var/tmp/chaos-stateful-SEED-TIME]")  # fmt: skip
+@click.option("--inside", is_flag=True, hidden=True)
+def run_stateful(
+    *,
+    duration: float,
+    seed: int,
+    python: str,
+    only: tuple[str, ...],
+    out: Path | None,
+    inside: bool,
+) -> None:
+    """Hurt PostgreSQL and Redis on six machines; exit code 0 only when every check held."""
+    out = (out or Path(f"/var/tmp/chaos-stateful-{seed}-{int(time.time())}")).resolve()
+    if out.exists() and any(out.iterdir()):
+        raise click.UsageError(f"{out} is not empty; a run starts with nothing")
+    if not inside:
+        try:
+            raise SystemExit(isolated([sys.executable, "-m", "chaos", *sys.argv[1:], "--inside"]))
+        except Broken as error:
+            raise click.ClickException(str(error)) from None
+    click.echo(f"seed {seed}, in {out}")
+    rounds = Rounds(out, seed=seed, python=str(Path(python).absolute()), say=click.echo)
+    violations = asyncio.run(rounds.run(duration_s=duration, steps=only))
+    for violation in violations:
+        click.echo(str(violation))
+    evidence = rounds.evidence
+    click.echo(
+        f"{rounds.count} rounds, {len(evidence.replies)} replies, {len(evidence.deploys)} deploys, "
+        f"{len(evidence.kept)} folders: {len(violations)} violations"
+    )
+    raise SystemExit(1 if violations else 0)
 
 
 @main.command("check")

@@ -34,12 +34,12 @@ class Namespaces(Network):
         self._net = f"10.{random.randrange(64, 250)}.{random.randrange(1, 250)}"
         self._bridge = f"tcb{self._tag}"
         self.places = [
-            Place(f"{self._host(n)}:{PORT}", f"{self._host(n)}:{HTTP_PORT}") for n in range(masters)
+            Place(f"{self.host(n)}:{PORT}", f"{self.host(n)}:{HTTP_PORT}") for n in range(masters)
         ]
 
     def launch(self, master: int) -> Launch:
         """Inside the namespace. These addresses are not loopback, hence `--insecure`."""
-        return Launch(prefix=("ip", "netns", "exec", self._space(master)), options=("--insecure",))
+        return Launch(prefix=("ip", "netns", "exec", self.space(master)), options=("--insecure",))
 
     async def open(self) -> None:
         """Build bridge, namespaces and wires."""
@@ -50,12 +50,12 @@ class Namespaces(Network):
             await self._wire(n)
 
     async def _wire(self, n: int) -> None:
-        space, outside = self._space(n), f"tcv{self._tag}{n}"
+        space, outside = self.space(n), f"tcv{self._tag}{n}"
         await run("ip", "netns", "add", space)
         peer = ("peer", "name", "eth0", "address", self._mac(n), "netns", space)
         await run("ip", "link", "add", outside, "type", "veth", *peer)
         await run("ip", "link", "set", outside, "master", self._bridge, "up")
-        await self._inside(n, "addr", "add", f"{self._host(n)}/24", "dev", "eth0")
+        await self._inside(n, "addr", "add", f"{self.host(n)}/24", "dev", "eth0")
         await self._inside(n, "link", "set", "lo", "up")
         await self._inside(n, "link", "set", "eth0", "up")
 
@@ -63,7 +63,7 @@ class Namespaces(Network):
         """Take everything down; what was never made is passed over."""
         for n in range(len(self.places)):
             await run("ip", "link", "del", f"tcv{self._tag}{n}", check=False)
-            await run("ip", "netns", "del", self._space(n), check=False)
+            await run("ip", "netns", "del", self.space(n), check=False)
         await run("ip", "link", "del", self._bridge, check=False)
 
     async def cut(self, source: int, target: int) -> None:
@@ -88,19 +88,21 @@ class Namespaces(Network):
         return sum(int((counters / name).read_text()) for name in ("rx_bytes", "tx_bytes"))
 
     async def _tc(self, master: int, *arguments: str) -> None:
-        await run("ip", "netns", "exec", self._space(master), "tc", "qdisc", *arguments)
+        await run("ip", "netns", "exec", self.space(master), "tc", "qdisc", *arguments)
 
     async def _neighbour(self, source: int, target: int, mac: str) -> None:
-        entry = (self._host(target), "lladdr", mac, "dev", "eth0", "nud", "permanent")
+        entry = (self.host(target), "lladdr", mac, "dev", "eth0", "nud", "permanent")
         await self._inside(source, "neigh", "replace", *entry)
 
     async def _inside(self, n: int, *arguments: str) -> None:
-        await run("ip", "-n", self._space(n), *arguments)
+        await run("ip", "-n", self.space(n), *arguments)
 
-    def _space(self, n: int) -> str:
+    def space(self, n: int) -> str:
+        """The name of its namespace."""
         return f"titan-chaos-{self._tag}-{n}"
 
-    def _host(self, n: int) -> str:
+    def host(self, n: int) -> str:
+        """Its IP address."""
         return f"{self._net}.{n + 11}"
 
     @staticmethod
