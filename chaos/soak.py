@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import ssl
 import sys
 import time
 from collections import Counter
@@ -23,10 +24,8 @@ from chaos.control import Member
 from chaos.joins import Broken
 from chaos.network.base import free_ports
 from chaos.secure import log_in, tokens_of
-from titan.api.runs import ListRuns
 from titan.errors import TitanError
 from titan.sdk import AsyncClient, TitanJob, task
-from titan.security.credentials import Credentials
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import ROLE_CLIENT, Hello, LeaderNamed, Message, Read, TransferLeadership
@@ -48,6 +47,7 @@ from titan.master.membership import local
 local.RaftConfig = functools.partial(local.RaftConfig, snapshot_entries=1000, keep_entries=200)
 runpy.run_module("titan.cli.main", run_name="__main__")
 """
+_LIST_ONE_RUN: Final = msgspec.msgpack.encode({"?": "runs", "limit": 1})
 _SERVER: Final = """
 import os, socket
 with socket.create_server(("", int(os.environ["TITAN_PORT"]))) as server:
@@ -71,7 +71,7 @@ class Soak:
         self._addresses, self._pages = places[:3], places[3:]
         self._members: list[Member] = []
         self._client: AsyncClient
-        self._credentials: Credentials
+        self._tls: ssl.SSLContext | None = None
 
     async def run(self, *, connections: int, runs: int) -> None:
         """Raises `Broken` if the cluster fails."""
@@ -80,6 +80,7 @@ class Soak:
             await self._found()
             async with AsyncClient(self._addresses) as self._client:
                 await self._until(self._is_complete, "three voters and a worker")
+                self._tls = self._client._transport._tls
                 await self._client.set_retention(runs=RUNS_KEPT)
                 for number in range(ROUNDS):
                     await self._round(number, _share(connections, number), _share(runs, number))
@@ -105,8 +106,7 @@ class Soak:
         await self._until(has_tokens, "the first master's tokens")
         tokens = tokens_of(first)
         assert tokens is not None
-        folder = await log_in(self._addresses[0], tokens.admin, home=self._home)
-        self._credentials = Credentials(folder)
+        await log_in(self._addresses[0], tokens.admin, home=self._home)
         for place in (1, 2):
             self._master(place, "--join", self._addresses[0], "--token", tokens.master)
         options = ["--masters", ",".join(self._addresses), "--token", tokens.worker]
@@ -171,10 +171,9 @@ class Soak:
         """A full handshake and one request. A client would load its certificate each time."""
         address = self._addresses[number % len(self._addresses)]
         hello = Hello(role=ROLE_CLIENT, id=os.urandom(8).hex())
-        tls = self._credentials.client
-        connection = await dial(address, hello, Refusing(), timeout_s=STEP_TIMEOUT_S, tls=tls)
+        connection = await dial(address, hello, Refusing(), timeout_s=STEP_TIMEOUT_S, tls=self._tls)
         try:
-            request = Read(query=msgspec.msgpack.encode(ListRuns(limit=1)), stale=True)
+            request = Read(query=_LIST_ONE_RUN, stale=True)
             return await connection.call(request, timeout_s=STEP_TIMEOUT_S)
         finally:
             connection.close()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import socket
+from collections import deque
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -63,14 +64,17 @@ class Network:
         raise NotImplementedError("loopback cannot be slowed")
 
 
+_promised: deque[int] = deque(maxlen=256)
+
+
 def free_ports(count: int) -> list[int]:
-    """Ports of the loopback that are free now."""
+    """Ports of the loopback that are free now, and that no earlier call has promised to another."""
     found: list[int] = []
     for _ in range(TRIES_MAX):
         if len(found) == count:
             return found
         port = random.choice(PORTS)
-        if port in found:
+        if port in _promised:
             continue
         with socket.socket() as probe:
             try:
@@ -78,6 +82,7 @@ def free_ports(count: int) -> list[int]:
             except OSError:
                 continue
         found.append(port)
+        _promised.append(port)
     raise RuntimeError(f"no {count} free ports in {PORTS}")
 
 

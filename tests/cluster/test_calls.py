@@ -287,7 +287,9 @@ def test_each_executor_runs_its_own_initializer(client, calls) -> None:
 
 def test_a_script_sees_its_initializers_globals_and_ctrl_c_cancels_calls(client, calls) -> None:
     script = Path(calls.__file__).with_name("initialized.py")
-    done = subprocess.run([sys.executable, script], capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        [sys.executable, script], cwd=script.parent, capture_output=True, text=True, check=False
+    )
     expected = "[(101, 1), (111, 1), (121, 1), (131, 1)]\nCANCELLED True\n"
     assert (done.stdout, done.stderr) == (expected, "")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import signal
 import urllib.request
 
@@ -11,10 +12,20 @@ import pytest
 from tests.cluster.cluster import Cluster, running, titan, wait_until
 from tests.exec.support import is_alive, until
 from titan.api.coordination import KvPut
-from titan.errors import Unavailable
+from titan.errors import Unavailable, UnknownOutcome
 from titan.sdk import TitanJob
 
 pytestmark = pytest.mark.cluster
+
+
+async def write_as(client, attempt):
+    """On a busy machine, the short deadline may cut a request off before its refusal."""
+    for timeout_s in (0.3, 0.7, 1.5, 3.0):
+        with contextlib.suppress(UnknownOutcome):
+            return await client._write(
+                KvPut(key="k", value=b"v"), attempt=attempt, timeout_s=timeout_s
+            )
+    return None
 
 
 async def test_jobs_start_once_through_a_restart_and_a_disconnection(tmp_path):
@@ -44,7 +55,7 @@ async def test_jobs_start_once_through_a_restart_and_a_disconnection(tmp_path):
         assert (await client.get_job("short", run)).state == "PENDING"
         lost = (await client.get_job("short", run)).history[-1].attempt
         with pytest.raises(Unavailable):  # retryable, and no obstacle to its adoption
-            await client._write(KvPut(key="k", value=b"v"), attempt=lost, timeout_s=0.3)
+            await write_as(client, lost)
         why = await client.why("patient", run)
         assert why.code == "disconnected"
         _, listed, _ = await titan("workers", "--masters", cluster.addresses[0])

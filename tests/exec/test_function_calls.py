@@ -78,7 +78,9 @@ async def test_the_folder_is_put_back_after_each_call(do: Caller) -> None:
     folder, *names = await do.value("here", workspace=True)
     assert names == ["new"]
     assert not Path(folder).exists()
-    assert "mod.py" in await do.value("here")
+    in_project = await do("here")
+    assert (in_project.exit_code, in_project.detail.endswith(": new")) == (0, True)
+    assert "mod.py" in decode_result(in_project.output)
 
 
 async def test_an_exception_is_the_reason_and_its_traceback_begins_in_the_function(

@@ -7,7 +7,6 @@ The script's source is read, so what other modules assign goes unnoticed.
 from __future__ import annotations
 
 import ast
-import dis
 import functools
 import os
 import sys
@@ -16,7 +15,6 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
-from titan.calls.arrival import warn_once
 from titan.sdk.graph.projects import is_installed
 
 _GLOBAL, _ATTRIBUTE, _VARIABLE = range(3)
@@ -47,6 +45,8 @@ def warn(function: Callable[..., Any], *, is_by_value: bool, env: Container[str]
 
 
 def _say(what: str, setting: _Setting, remedy: str) -> None:
+    from titan.calls.arrival import warn_once
+
     warn_once(f"calls do not see that line {setting.line} of this script sets {what}; {remedy}")
 
 
@@ -114,6 +114,8 @@ def _is_read(variable: str, script: bytes, folder: Path) -> bool:
 @functools.lru_cache(maxsize=1024)
 def _globals_of(function: Callable[..., Any]) -> set[str]:
     """The names that it reads, also through other functions of its module."""
+    import dis
+
     names: set[str] = set()
     codes = [function.__code__] if isinstance(function, FunctionType) else []
     while codes:
