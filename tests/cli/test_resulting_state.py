@@ -182,3 +182,27 @@ def test_a_namespace_does_not_seem_to_limit_a_change_of_the_cluster(cluster, tit
         assert titan(*line.split(), "--namespace", "research").code == 2
     assert cluster.machine.digest == before
     assert "research" in titan("pools", "delete", "none", "--namespace", "research").err
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "named"),
+    [
+        (("pause", "--pipeline", "a", "--pipeline", "b"), 0, "--pipeline"),
+        (
+            ("run", "-d", "--no-files", "--worker-tags", "A", "--worker-tags", "B", "--", "true"),
+            0,
+            "--worker-tags",
+        ),
+        (("cancel", RUN, ""), 0, "empty"),
+        (("dlq", "replay", "--all", "--pipeline", ""), 2, "--pipeline"),
+        (("jobs", "add", RUN, "add.yaml"), 0, "region"),
+    ],
+)
+@pytest.mark.usefixtures("cluster")
+def test_what_a_command_passes_over_is_named(titan, caplog, words, code, named):
+    Path("add.yaml").write_text(
+        "name: add\nproject: false\nparameters: {region: eu}\njobs: [{id: z, command: 'true'}]"
+    )
+    said = titan(*words)
+    told = [one for one in (*said.err.splitlines(), *caplog.messages) if named in one]
+    assert (said.code, len(told)) == (code, 1)

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from titan.cli import aliases
+from titan.cli import aliases, slips
 from titan.errors import UserError
 from titan.spec.file_names import readable
 
@@ -155,6 +155,8 @@ def mount(command: click.Command, path: str, *, root: Group) -> None:
 
     command.context_class = Context
     aliases.add_option_aliases(command, path)
+    if not isinstance(command, click.Group):
+        slips.watch(command, path)
     for param in command.params:
         if param.type is click.STRING:
             param.type = _Text()

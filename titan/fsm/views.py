@@ -228,6 +228,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         id=worker.id,
         name=worker.name,
         state=lost_after.state_of(worker),
+        was_drained=worker.is_gone and worker.mode == "draining",
         disconnected_ms=worker.disconnected_ms,
         lost_at_ms=lost_after.last_due_ms(state, worker),
         ends_ms=worker.ends_ms,

@@ -27,6 +27,7 @@ from titan.api.mutations import (
     VertexView,
 )
 from titan.api.states import JobState
+from titan.calls.arrival import warn_once
 from titan.errors import Conflict, NotFound
 from titan.ids import Digest, JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX
@@ -101,8 +102,18 @@ class MutationsApi(CodeApi):
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
-        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        They may depend on existing jobs, and get the run's parameters. Pipeline-level settings are
+        ignored, with a warning if the file's parameters are not the run's.
         """
+        from titan.pipeline_file.loader import load_pipeline
+
+        own = (await asyncio.to_thread(load_pipeline, path, open_world=True)).spec.inputs
+        has = (await self.get_run(run)).parameters if own else {}
+        if lacking := [name for name in own if name not in has]:
+            warn_once(
+                f"added jobs get the run's parameters, which lack {', '.join(lacking)} of {path}; "
+                "give them such values under `env`"
+            )
         added = await self._yaml_edit(path)
         return await self.mutate(run, [added], if_revision=if_revision, note=note)
 

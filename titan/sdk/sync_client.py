@@ -914,7 +914,8 @@ class TitanClient(ClientBase):
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
-        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        They may depend on existing jobs, and get the run's parameters. Pipeline-level settings are
+        ignored, with a warning if the file's parameters are not the run's.
         """
         return self._call(self._there().add_yaml(run, path, if_revision=if_revision, note=note))
 

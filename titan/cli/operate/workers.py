@@ -81,6 +81,8 @@ def show() -> None:
                 worker.name,
                 Styled("resting", "yellow")
                 if worker.id in resting
+                else Styled("lost (drained)", "dim")
+                if worker.was_drained
                 else output.styled(worker.state),
                 worker.pool or ("ephemeral" if worker.ephemeral else "-"),
                 ", ".join(worker.capabilities),

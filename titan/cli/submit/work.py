@@ -40,6 +40,7 @@ _VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _PORT_OPTION: Final = re.compile(r"--port(?:=(.*))?")
 _HOST_OPTION: Final = re.compile(r"(?:--host|--hostname|--server)(?:=(.*))?")
 _FIELD_OF: Final = {
+    "--timeout": "timeout",
     **dict.fromkeys(("--environment", "--extra", "--group"), "environment"),
     **{f"--{name}": name for name in ("python", "setup", "image", "network")},
     "--with": "requirements",

@@ -380,7 +380,8 @@ class AsyncRuns:
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
-        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        They may depend on existing jobs, and get the run's parameters. Pipeline-level settings are
+        ignored, with a warning if the file's parameters are not the run's.
         """
         run = await self._client._run_named(run, Pick.ACTIVE)
         return await self._client.add_yaml(run=run, path=path, if_revision=if_revision, note=reason)

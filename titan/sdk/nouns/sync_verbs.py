@@ -395,7 +395,8 @@ class Runs:
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
-        They may depend on existing jobs. Pipeline-level settings, such as parameters, are ignored.
+        They may depend on existing jobs, and get the run's parameters. Pipeline-level settings are
+        ignored, with a warning if the file's parameters are not the run's.
         """
         run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
         return TitanClient.add_yaml(
