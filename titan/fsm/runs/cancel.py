@@ -5,6 +5,7 @@ Either may reach further than one entry does: then it is an operation of its run
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import islice
 
 from titan.api.runs import CancelJob, CancelRun
@@ -100,12 +101,14 @@ def cancel_from(turn: Turn, run: Run, job: Job, *, reason: str = "cancelled") ->
     return len(endings)
 
 
-def end_alone(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) -> None:
-    """End a live job, and leave its children to their triggers."""
-    endings = BulkEnd(turn, run, to=to, reason=reason)
-    _cancel(turn, run, job, endings)
-    endings.done()
-    lifecycle.settle(turn, run, [job])
+def end_together(turn: Turn, run: Run, ends: Sequence[tuple[Job, JobState, str]]) -> None:
+    """End live jobs, each in its state and with its reason. Only then are their children left to their
+    triggers, so that the outcome does not depend on how far one entry settles."""
+    for job, to, reason in ends:
+        endings = BulkEnd(turn, run, to=to, reason=reason)
+        _cancel(turn, run, job, endings)
+        endings.done()
+    lifecycle.settle(turn, run, [job for job, _, _ in ends])
 
 
 def begin(turn: Turn, run: Run, job: Job) -> CancellingJob:

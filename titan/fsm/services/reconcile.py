@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import count
 
 from msgspec.structs import replace
@@ -81,11 +81,11 @@ def reconcile_services(state: State, cmd: ReconcileServices, at: Stamp) -> Outco
     facts = Facts(state, at.now_ms, is_idle, lambda job: job.history[-1].attempt in cmd.exited)
     found = next_steps(facts, run)
     # Admitting may leave the run unsettled, and jobs are added to settled runs only.
+    _cancel(turn, run, found)
     for one in sorted(found, key=lambda one: one.action is not Action.ADD):
         _apply_live(turn, one)
     if run.rollout is not None and run.rollout.failure and deployments.is_open(run):
-        for one in list(deploy_jobs.abandoned(facts, run, run.rollout)):  # before any can start
-            _apply_live(turn, one)
+        _cancel(turn, run, deploy_jobs.abandoned(facts, run, run.rollout))  # before any can start
     if (
         found
         and run.rollout is not None
@@ -93,6 +93,13 @@ def reconcile_services(state: State, cmd: ReconcileServices, at: Stamp) -> Outco
     ):
         run.rollout.progress_ms = at.now_ms
     return turn.done(len(found))
+
+
+def _cancel(turn: Turn, run: Run, steps: Iterable[Step]) -> None:
+    ends = [(run.jobs[one.job], one.to, one.reason) for one in steps if one.action is Action.CANCEL]
+    if ends:
+        cancel.end_together(turn, run, ends)
+        jobs.refresh_run(turn, run)
 
 
 def _apply_live(turn: Turn, step: Step) -> None:
@@ -126,8 +133,6 @@ def _apply(turn: Turn, step: Step) -> None:
             _commit(turn, run)
         case Action.UNPARK:
             _unpark(turn, run, job)
-        case Action.CANCEL:
-            cancel.end_alone(turn, run, job, to=step.to, reason=step.reason)
         case Action.CLOSE:
             _close(turn.state, run)
 
