@@ -8,9 +8,9 @@ task's SDK find them. Everything blocks.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
@@ -21,6 +21,7 @@ GIVEN_CHECKPOINT: Final = "given-checkpoint"  # names of the notes, beside the f
 GIVEN_ARTIFACTS: Final = "given-artifacts"
 # In every publication of a rank, and empty if its saves have no numbers: see `exec/files/rank_saves.py`.
 RECORD: Final = ".titan-saves"
+SAVES: Final = "checkpoint-saves"  # a note with that record, for what the SDK publishes
 
 _decode: Final = msgspec.msgpack.Decoder(dict[str, tuple[int, int]]).decode
 
@@ -52,6 +53,18 @@ def own_paths(path: Path, found: Iterable[Found]) -> set[str]:
 def own_checkpoint(path: Path, look: Look) -> Look:
     """The part of a checkpoint folder that the rank has written. Raises `OSError`."""
     return {name: look[name] for name in own_paths(path, all_found(look))}
+
+
+def saves_of(path: Path, digests: Mapping[str, str]) -> bytes | None:
+    """The record for a publication of these files; None while the worker has yet to number them."""
+    try:
+        saves: dict[str, list[Any]] = msgspec.msgpack.decode(path.read_bytes())
+    except (OSError, msgspec.DecodeError):
+        return None
+    if any(name not in saves or saves[name][-1][1] != digest for name, digest in digests.items()):
+        return None
+    is_kept = {name: name in digests or name.startswith("/") for name in saves}  # "/": a late path
+    return msgspec.msgpack.encode({name: one for name, one in saves.items() if is_kept[name]})
 
 
 def _stamp(one: Found) -> tuple[int, int]:

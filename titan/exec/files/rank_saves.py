@@ -19,9 +19,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from titan.atomic_files import replace_file
 from titan.exec.files.rank_peers import is_state, shape_of
 from titan.files.fileset import Found, sha256_of
-from titan.files.given_files import RECORD
+from titan.files.given_files import RECORD, SAVES
 from titan.files.inotify import SaveEvents
 from titan.ids import Digest
 from titan.limits import RANK_EARLIER_BYTES_MAX, RANK_SAVES_MAX
@@ -98,6 +99,7 @@ class RankSaves:
         self._lacking = lacking
         self._kept: dict[str, int] = {}  # the sizes of the copies, by digest
         self._lock = threading.Lock()
+        self._noted = b""
         copies.mkdir(exist_ok=True)
         self._task = asyncio.create_task(self._follow(), name=f"saves in {folder}")
 
@@ -130,6 +132,16 @@ class RankSaves:
             for digest in self._kept.keys() - wanted:
                 del self._kept[digest]
                 (self._copies / digest).unlink(missing_ok=True)
+            self._note()
+
+    def _note(self) -> None:
+        record = msgspec.msgpack.encode(
+            {} if self._events.has_lost else {**self._saves, **self._late()}
+        )
+        if record != self._noted:
+            with contextlib.suppress(OSError):  # the SDK then publishes without numbers
+                replace_file(self._folder.parent / SAVES, record, durable=False, concurrent=True)
+                self._noted = record
 
     def _count(self) -> None:
         for path in self._events.read():

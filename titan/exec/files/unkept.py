@@ -12,7 +12,7 @@ from titan.exec.functions.protocol import NO_RETRY_FILE_NAME, NOTES_FILE_NAME, U
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.workspaces.workspace import Workspace
 from titan.files import outage_marker
-from titan.files.given_files import GIVEN_ARTIFACTS, GIVEN_CHECKPOINT
+from titan.files.given_files import GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES
 from titan.spec.file_names import readable
 
 SCRIPT_LINK: Final = f"{SCRIPT_MODULE}.py"
@@ -23,7 +23,7 @@ _OWN_FILES: Final = re.compile(
     "|".join(
         (
             *(CALL_FILE_NAME, UNFINISHED_FILE_NAME, NOTES_FILE_NAME, NO_RETRY_FILE_NAME),
-            *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, outage_marker.NAME),
+            *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES, outage_marker.NAME),
             r"output(\.line|\.pipe)?|command|exit-code|left-running|value-.{32,}",
         )
     )
