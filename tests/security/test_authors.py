@@ -164,6 +164,8 @@ def test_whoever_changes_what_another_has_set_up_gains_none_of_their_rights(mach
     assert list(names()) == ["olga", "olga"]
     machine.do(SavePipeline(name="child", jobs=(job("a"), job("x")), owner="dan"))
     assert list(names()) == ["dan", "dan"]
+    machine.do(SetSchedule(name="child", pipeline="child", spec=spec, owner="ann"))
+    assert next(names()) == "ann"
 
 
 def test_added_jobs_are_handed_over_and_end_with_their_author(machine, run):

@@ -12,6 +12,7 @@ from titan.fsm.pipelines.rules import rules_of
 from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
 from titan.fsm.security import authors
+from titan.fsm.state.records import Authors
 from titan.ids import RunId
 from titan.spec.model import Scalar
 from titan.spec.namespaces import plain
@@ -28,6 +29,7 @@ def start_saved(
     owner: str,
     token: str,
     set_at: int,
+    set_by: Authors = (),
     also: Mapping[str, Scalar] | None = None,
     schedule: str = "",
     trigger: str = "",
@@ -38,7 +40,8 @@ def start_saved(
     """Make the run and let it start, or answer why there is none.
 
     `token`: the access token that its jobs go by. `set_at`: the log index at which `owner` asked for
-    it; whoever saved the pipeline later is an author too. `also`: parameters that the pipeline need
+    it; whoever saved the pipeline later is an author too, as is `set_by`, who chose what
+    `owner` starts. `also`: parameters that the pipeline need
     not declare. `schedule`, `trigger`: which of them started it; `hops`: how many events of the
     cluster itself led to it. `due_ms`: when a schedule wanted it.
     """
@@ -60,8 +63,9 @@ def start_saved(
     staging.drop(state, run)
     stage.run.owner = owner
     stage.run.token = token
-    if found.saved_at > set_at:
-        both = authors.joined(authors.of_run(stage.run), found.authors)
+    others = (*set_by, *(found.authors if found.saved_at > set_at else ()))
+    if others:
+        both = authors.joined(authors.of_run(stage.run), tuple(dict.fromkeys(others)))
         stage.run.authors = both if len(both) > 1 else ()
     stage.run.is_backfill = is_backfill and state.version >= Since.KEY_LINEAGE
     stage.run.schedule, stage.run.trigger, stage.run.hops = plain(schedule), plain(trigger), hops

@@ -17,6 +17,7 @@ from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.pipelines.starting import start_saved
 from titan.fsm.propagation import pending
 from titan.fsm.runs import cancel
+from titan.fsm.security import authors
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Backfill, Firing, Schedule
 from titan.ids import RunId, run_id_of
@@ -185,6 +186,7 @@ def start(
         owner=owner or schedule.owner,
         token="" if turn.at.client else schedule.token,  # somebody asks just now, or nobody
         set_at=schedule.revision,
+        set_by=authors.of_schedule(turn.state, schedule) if kind == "manual" else (),
         schedule=schedule.name,
         due_ms=due_ms,
         is_backfill=kind == "backfill",

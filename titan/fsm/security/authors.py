@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.state.model import Attempt, Job, Run, State
-from titan.fsm.state.records import Author, Authors
+from titan.fsm.state.records import Author, Authors, Schedule
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.spec.version_gates import Since
@@ -31,6 +31,12 @@ def of_job(run: Run, job: Job) -> Authors:
 def of_attempt(state: State, attempt: Attempt) -> Authors:
     """Those of its job when it was assigned: later changes do not reach it."""
     return attempt.authors or of_run(state.runs[attempt.run])
+
+
+def of_schedule(state: State, schedule: Schedule) -> Authors:
+    """Who has set it. Empty if authors are not recorded."""
+    is_known = state.version >= Since.AUTHORS and state.trust.issuer and schedule.owner
+    return (Author(schedule.owner, schedule.token),) if is_known else ()
 
 
 def of_command(state: State, at: Stamp, *, by: str) -> Authors:
