@@ -33,8 +33,10 @@ from titan.wire.messages import GetStorage, MasterInfo, Read, ReadDone
 TIMEOUT_S: Final = 5.0
 RECENT_MS: Final = 86_400_000  # an error that has ended is a note for this long
 _STATES: Final = {
-    **dict.fromkeys(("disk", "certificate", "service", "volume"), WRONG),
-    **dict.fromkeys(("master", "bucket", "worker", "pool", "crash_loop", "schedule"), NOTE),
+    **dict.fromkeys(("disk", "certificate", "service", "crash_loop", "volume"), WRONG),
+    **dict.fromkeys(
+        ("master", "bucket", "worker", "pool", "schedule", "budget", "no_worker"), NOTE
+    ),
 }
 T = TypeVar("T")
 

@@ -52,6 +52,7 @@ class Seen(NamedTuple):
     workers: list[WorkerView]
     plans: list[BackupPlanView]
     problems: Attention | None
+    others: int = 0  # items that are about its work
 
 
 @click.group(cls=Group, bare="status")
@@ -144,6 +145,8 @@ def _print_rest(seen: Seen) -> None:
     if seen.problems is not None and seen.problems.total:
         output.say("")
         print_attention(seen.problems)
+    if seen.others:
+        output.say(f"\nwork that needs attention: {seen.others}; to list it: titan status")
 
 
 def _about_impostor(master: MasterInfo) -> str:
@@ -445,4 +448,5 @@ async def look(client: AsyncClient) -> tuple[ClusterInfo, Seen | None]:
         info = await client.cluster_info()
     plans = await client.list_backup_plans() if version_of(info) >= Since.BACKUPS else []
     found = await client._attention_if_supported()
-    return info, Seen(workers, plans, found and found.of_kinds(OF_THE_CLUSTER))
+    own = found and found.of_kinds(OF_THE_CLUSTER)
+    return info, Seen(workers, plans, own, found.total - own.total if found and own else 0)

@@ -392,7 +392,7 @@ def _buckets(state: State) -> Iterator[Finding]:
         if store.is_detached and not is_replaced and not cause:
             cause = (
                 "detached by a restore, so new files fill the masters' disks; "
-                "attach it with `titan cluster storage use --adopt`"
+                "only if the original cluster is gone, attach it with `titan cluster storage use --adopt`"
             )
         if cause:
             command = ("cluster", "storage", "locations")
