@@ -60,6 +60,12 @@ async def test_out_keeps_what_the_job_did_not_get(
     again = ("--array", "1", "--out", "*.log", "--", "echo 2 | tee a.log {}.log")
     assert await kept(*again) == {"1.log": "old\n"}  # a.log was only downloaded
     assert await kept("p.yaml", "--out", "b.log") == {"b.log": "old\n"}
+    line = ("run", "--out", "c.txt", "--", "touch c.txt weights.bin")
+    _, _, err = await titan(*line, env=env, cwd=tmp_path)
+    assert (
+        "weights.bin" in err,
+        "c.txt" in err.partition("weights.bin")[0].rpartition("\n")[2],
+    ) == (True, False)
 
 
 async def test_commands_name_what_they_left(shared: Cluster, tmp_path: Path) -> None:

@@ -186,32 +186,51 @@ def test_output_in_the_project_is_named_once_and_at_the_limit(
 
 
 SCRIPT = """
-import os
+import os, sys
 import settings
 from titan.sdk import pipeline, task
 from titan.sdk.graph.project_layout import ProjectLayout, check_start
 SCALE = 1
+TABLE = {}
+SAME = 1
+UNUSED = 1
+RATE = sys.argv[1:]
 os.environ["EARLY"] = "repeated by the import"
-def factor(): return SCALE
+def factor(): return SCALE * SAME * settings.level() * len(TABLE)
 @task(env={"DECLARED": "1"})
-def scaled(x): return x * factor(), [os.environ[one] for one in ("MODE", "DECLARED", "EARLY")]
+def scaled(x): return x * factor(), os.getenv("MODE"), os.environ["DECLARED"], os.environ["EARLY"]
 if __name__ == "__main__":
-    x = SCALE = settings.LEVEL = 10
-    os.environ["MODE"] = os.environ["DECLARED"] = os.environ["THREADS"] = "1"
+    SCALE = UNUSED = TABLE["a"] = 10
+    settings.configure(os.environ["ONLY_HERE"])
     with pipeline("p"):
-        scaled(x)
+        scaled(1)
     for folder in (".", "data", "."):
         os.chdir(folder)
         check_start(ProjectLayout(settings.HERE))
 """
+SETTINGS = """
+import pathlib
+HERE = pathlib.Path(__file__).parent
+LEVEL = 1
+def level(): return LEVEL
+def configure(to):
+    global LEVEL
+    LEVEL = to
+"""
 
 
-def test_settings_and_a_directory_that_calls_do_not_get_are_named(root: Path) -> None:
+def test_state_and_a_directory_that_calls_do_not_get_are_named(root: Path) -> None:
     (root / "main.py").write_text(SCRIPT)
-    (root / "settings.py").write_text("import pathlib\nHERE = pathlib.Path(__file__).parent")
+    (root / "settings.py").write_text(SETTINGS)
+    env = os.environ | dict.fromkeys(("MODE", "DECLARED", "ONLY_HERE"), "1")
     done = subprocess.run(
-        [sys.executable, "main.py"], cwd=root, capture_output=True, text=True, check=True
+        [sys.executable, "main.py", "5"],
+        cwd=root,
+        env=env,
+        capture_output=True,
+        text=True,
+        check=True,
     )
-    named = (" SCALE;", " settings.LEVEL;", " MODE;", f" {root}/data,")
+    named = (" MODE;", " SCALE;", " TABLE;", " command line;", " settings.LEVEL;", f" {root}/data,")
     lines = done.stderr.splitlines()
     assert [[name for name in named if name in line] for line in lines] == [[one] for one in named]

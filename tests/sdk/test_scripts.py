@@ -37,6 +37,7 @@ def python(addresses, tmp_path):
         return subprocess.run(
             [sys.executable, "-Wd", tmp_path / "script.py"],
             env={**os.environ, "TITAN_MASTERS": addresses[0]},
+            cwd=tmp_path,
             capture_output=True,
             text=True,
             timeout=50,

@@ -38,6 +38,10 @@ _DATA_FILE: Final = re.compile(
     r"(?:\.(?:gz|bz2|xz|zst|zip))?$",
     re.IGNORECASE,
 )
+_SETTINGS: Final = re.compile(  # programs go on with their defaults if these are missing
+    r"(?:^|[/_.-])(?:config|conf|settings|params)(?:[_.-][\w.-]*)?\.(?:ya?ml|json|toml|ini|cfg|py)$",
+    re.IGNORECASE,
+)
 _DATA_FOLDER: Final = re.compile(r"(?:^|[/_-])(?:data|datasets?|inputs?|fixtures|samples)[/_-]")
 _PLACEHOLDERS: Final = (".gitkeep", ".keep")
 
@@ -60,6 +64,7 @@ def warn_of_ignored_data(root: Path, ignored: Iterable[str], *, sent: Container[
             files = (os.path.relpath(one, root) for one in _files_in(root / name))
         elif (
             _DATA_FILE.search(name)
+            or _SETTINGS.search(name)
             or _DATA_FOLDER.search(folder)
             or any(folder + one in sent for one in _PLACEHOLDERS)
         ):

@@ -111,7 +111,7 @@ def prune(*, age: str) -> None:
 @click.option("--min-size", default="0", metavar="SIZE", help="Keep smaller blobs on the masters.")
 @click.option("--migrate", is_flag=True, help="Also move existing blobs, in the background.")
 @click.option("--adopt", is_flag=True,
-              help="After a restore, take over the objects of an original cluster that is gone.")  # fmt: skip
+              help="After a restore, take over the objects of a cluster that is gone.")  # fmt: skip
 @client_options(json=True)
 def use(*, location: str, ca_file: BinaryIO | None, **options: Any) -> None:
     """Store new blobs in an S3 bucket or on the masters.

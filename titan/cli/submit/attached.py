@@ -51,6 +51,7 @@ async def follow_job(
     gate: Gate,
     *,
     outlives_us: bool = True,
+    has_out: bool = False,
     hint: Callable[[str, str], str] | None = None,
 ) -> int:
     """Print what the job writes until it has ended; its exit code.
@@ -74,6 +75,7 @@ async def follow_job(
     ended = await client.get_job(job, run)
     if (
         has_left_files(ended)
+        and not has_out
         and ended.state == "COMPLETED"
         and (ON_WORKER in _finding(ended) or await client.run_artifacts(run))
     ):

@@ -94,7 +94,7 @@ async def _download(
     places = {**download.files, **dict.fromkeys(download.links)}
     if unseen := await asyncio.to_thread(_unseen, places, sent):
         where = await asyncio.to_thread(keep_copies, Path(), unseen)
-        note(f"replacing {named(unseen)}, whose contents the job may not have had; {where}")
+        note(f"replacing {named(unseen)}, whose contents may be lost otherwise; {where}")
     await client._download_planned(download)
     await asyncio.to_thread(_record, download.files)
 

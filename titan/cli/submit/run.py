@@ -360,7 +360,7 @@ class _Submission:
 
             if self._job:
                 with contextlib.chdir(self._root or Path()):
-                    await download_outputs(client, handle.id, sent=sent)
+                    await download_outputs(client, handle.id, sent={} if code else sent)
             elif not await download_matching(client, handle.id, self._out):
                 return code or 1
         return code
@@ -401,6 +401,7 @@ class _Submission:
                 handle.id,
                 JobId(self._job),
                 gate,
+                has_out=bool(self._out),
                 outlives_us=outlives_us,
                 hint=self._hint,
             )

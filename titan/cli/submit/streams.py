@@ -39,15 +39,17 @@ async def prepared(
 
     how: dict[str, Any] = {}
     tells = is_attached and _go_apart()
-    tells_files = is_attached and "artifacts" not in work.how
+    tells_files, has_out = is_attached, "artifacts" in work.how
     if tells or tells_files or given is not None:
         version = await client._transport.cluster_version()
         if given is not None and version < Since.STANDARD_STREAMS:
             raise UserError("--stdin needs newer masters", hint="upgrade all of them")
         if version >= Since.STANDARD_STREAMS:
+            # Older workers would name the files of --out too.
+            tells_files = tells_files and (not has_out or version >= Since.CALL_FILES)
             asked = {"tells_stderr": tells, "tells_files": tells_files}
             how = {name: True for name, is_asked in asked.items() if is_asked}
-        if tells_files and is_single and version >= Since.FAILED_ARTIFACTS:
+        if tells_files and is_single and not has_out and version >= Since.FAILED_ARTIFACTS:
             how["keeps_files"] = True
     beside = dict(work.inputs.files)
     if external := work.inputs.external:  # so that `titan rerun --code` keeps them

@@ -48,6 +48,7 @@ from titan.exec.warden.custody import Exit
 from titan.exec.warden.helpers import last_of
 from titan.ids import AttemptId
 from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.spec import globs
 from titan.spec.call_marks import RAISED
 from titan.wire.attempt_details import LEFT_FILES
 from titan.wire.log_streams import MARKS, without_marks
@@ -247,7 +248,9 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
             spec, cwd=workspace.cwd, output=workspace.output, exit_code=end.exit_code
         )
     if not detail and spec.tells_files and not end.exit_code:
-        detail = left_behind(workspace.new_names())
+        kept = [one.partition("/")[0] for one in spec.artifacts_out]
+        names = workspace.new_names()
+        detail = left_behind([one for one in names if globs.first_match(kept, one) is None])
         end = replace(end, finding=(LEFT_FILES,) if detail else ())
     return replace(end, detail=detail)
 
