@@ -105,6 +105,7 @@ async def test_a_hundred_deciders_and_a_leader_that_dies_give_one_outcome(
     await until_waiting(reused, run.id, "ok")
     clients = [AsyncClient([reused.addresses[n % 3]]) for n in range(DECIDERS)]
     try:
+        await asyncio.gather(*(one.cluster_info() for one in clients))  # each learns of all masters
         votes = [
             asyncio.create_task(decide(client, run.id, n), name=f"decider {n}")
             for n, client in enumerate(clients)

@@ -106,12 +106,13 @@ async def test_background_processes_are_named_and_a_term_reaches_the_job(
     master: FakeMaster, start: StartWorker, config: dict[str, Any], engine: TestEngine
 ) -> None:
     running = await start(**config, kill_grace_ms=20_000)
-    master.say(contained(1, shell=b"sleep 600 & exit 3"))
     master.say(
         contained(
-            2, shell=b"trap 'echo caught; exit 7' TERM; sleep 600 & echo up; wait", timeout_ms=4000
+            2, shell=b"trap 'echo caught; exit 7' TERM; sleep 600 & echo up; wait", timeout_ms=6000
         )
     )
+    await until(lambda: log_text(running, 2))  # others would slow its start until it times out
+    master.say(contained(1, shell=b"sleep 600 & exit 3"))
     script = bundle(master, a_sh="sleep 600 &\ngrep SigIgn /proc/self/status")
     master.say(contained(3, shell=b". ./a.sh", bundle=script))
     master.say(contained(4, argv=(b"ash", b"a.sh"), bundle=script, env={"a.b": "c"}))
