@@ -10,8 +10,11 @@ import pytest
 from tests.cli.test_names import OTHER, RUN, cluster  # noqa: F401  a fixture
 from tests.cli.test_targets import titan  # noqa: F401  a fixture
 from tests.fsm.driver import job
+from titan.api.retention import SetPipelineRetention
 from titan.api.runs import ListRuns, RunView, SubmitRun
 from titan.api.security import UserView
+from titan.api.workers import SetWorkerMode
+from titan.cli.security.audit import in_plain_units
 from titan.errors import NotFound, UserError
 from titan.sdk import TitanClient
 from titan.sdk.access import _beyond
@@ -206,3 +209,13 @@ def test_what_a_command_passes_over_is_named(titan, caplog, words, code, named):
     said = titan(*words)
     told = [one for one in (*said.err.splitlines(), *caplog.messages) if named in one]
     assert (said.code, len(told)) == (code, 1)
+
+
+def test_the_audit_log_has_units_that_people_read():
+    kept = SetPipelineRetention(name="etl", keep_ms=7 * 86_400_000, bytes_max=4 << 30)
+    drain = SetWorkerMode(worker="w", mode="draining", timeout_ms=2000, reason="in 5 ms")
+    shown = [
+        in_plain_units(one.__struct_config__.tag, one.rules.audit.detail(one, None))
+        for one in (kept, drain)
+    ]
+    assert shown == ["for 7d, size 4.0 GiB", "draining within 2s: in 5 ms"]

@@ -184,6 +184,8 @@ def wait(*, run: str, timeout_s: float | None) -> int:
             output.say(f"stopped waiting for run {run} after {timeout_s:g}s", err=True)
             if pause := (await client.get_run(run)).pause:
                 output.say(f"{pause_words(pause)}; to resume: {how_to_end(pause)}", err=True)
+            if as_json:
+                output.print_json({"run": run, "timed_out": True})
             return _EXIT_TIMED_OUT
         if code in (0, EXIT_LEFT) or as_json or not view.is_command:
             return code

@@ -307,7 +307,9 @@ def pause(*, name: str, reason: str) -> None:
         return await client.pause_schedule(name, reason=reason)
 
     output.say(
-        f"{name} is paused" if ask.run(among(name, _all, work)) else f"{name} is already paused"
+        f"{name} is paused"
+        if ask.run(among(name, _all, work))
+        else f"{name} is already paused{'; the reason is not recorded' * bool(reason)}"
     )
 
 
@@ -389,6 +391,7 @@ def backfill(*, name: str, since: str, until: str, dry_run: bool) -> None:
         from_ms, until_ms = round(start * 1000), round(end * 1000)
         span = f"{name} from {local(from_ms)} until before {local(until_ms)}"
         if times is None:
+            span += ", although it is paused" * one.is_paused
             text = f"backfilling {span}; check progress: titan schedules get {name}{output.here()}"
             output.report(text, name=name, from_ms=from_ms, until_ms=until_ms)
             return

@@ -2,17 +2,45 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import re
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from titan.api.retention import SetPipelineRetention
 from titan.cli import ask, output
 from titan.cli.moments import moment_ms
 from titan.cli.options import client_options
+from titan.spec.byte_sizes import format_size
+from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.api.cluster import OrderView
     from titan.sdk import AsyncClient
+
+
+def _date(number: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(number / 1000))
+
+
+# Entries are stored, and programs read them, so their numbers are converted only here.
+_UNITS: Final[dict[str, tuple[tuple[str, Callable[[int], str]], ...]]] = {
+    "schedule.backfill": ((r"(\d{1,13})", _date),),
+    "worker.mode": ((r"(?<=^draining within )(\d+) ms", in_words),),
+    str(SetPipelineRetention.__struct_config__.tag): (
+        (r"(?<=for )ms (\d+)", in_words),
+        (r"bytes (\d+)", lambda size: f"size {format_size(size)}"),
+    ),
+}
+
+
+def in_plain_units(action: str, detail: str) -> str:
+    """An entry's detail with dates, durations and sizes as people read them."""
+    for pattern, words in _UNITS.get(action, ()):
+        detail = re.sub(pattern, lambda found: words(int(found[1])), detail)  # noqa: B023 - at once
+    return detail
 
 
 @click.command()
@@ -82,7 +110,7 @@ def audit(
                 one.who,
                 one.action,
                 one.object,
-                one.detail,
+                in_plain_units(one.action, one.detail),
             )
             for one in found
         ],

@@ -276,6 +276,8 @@ def checked_pipeline(ctx: click.Context, given: Words, asked: Asked) -> Path | N
         what = option or f"an argument like {given.words[1]!r}"
         field = _FIELD_OF.get(option)
         hint = f"set `{field}` on its jobs, or under `defaults`" if field else "--param NAME=VALUE"
+        if option == "--name":
+            hint = f"set `name` in {file}"
         raise UserError(f"{what} is for a script; {file} is a pipeline", hint=hint)
     _check_typed_defaults(ctx, file)
     if asked.out and ctx.params.get("detach", True):  # `titan deploy` always detaches
