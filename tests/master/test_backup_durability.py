@@ -2,7 +2,12 @@
 
 import hashlib
 import os
+from unittest import mock
 
+import pytest
+
+from titan.cli.operate import backup
+from titan.errors import Unavailable
 from titan.master.state import restoring
 from titan.master.state.backup_place import BackupPlace
 
@@ -22,3 +27,9 @@ def test_every_file_and_folder_of_a_backup_and_its_restored_blobs_is_synced(tmp_
     assert [(root / "backups" / one).stat().st_mode & 7 for one in ("states", "files")] == [0, 0]
     assert place.files() == {copied: 6, streamed: 8}
     assert [one for one in (root, *root.rglob("*")) if one.stat().st_ino not in synced] == []
+
+
+async def test_a_file_that_cannot_be_fetched_fails_the_backup_with_its_own_error(tmp_path):
+    client = mock.Mock(_get=mock.AsyncMock(side_effect=Unavailable("the bucket refuses")))
+    with pytest.raises(Unavailable):
+        await backup._copy(client, BackupPlace(str(tmp_path)), ["a" * 64], tmp_path)

@@ -235,6 +235,9 @@ async def test_a_full_disk_is_one_alert_also_when_its_name_is_learned_later() ->
     monitor.problems.own = lambda: (OwnTrouble(kind="disk-full", about="vm:/data", what="full"),)
     await monitor.tick()
     assert [one.is_over for one in machine.state.notices.values()] == [False]
+    machine.do(NoteTrouble(kind="disk-full", about="vm:/before", what="full"))
+    await monitor.tick()
+    assert not any(one.is_over for one in machine.state.notices.values())
 
 
 async def test_backups_that_fail_are_told_until_one_is_made() -> None:

@@ -17,7 +17,7 @@ from titan.cli.operate import recovery_key
 from titan.cli.operate.scheduled_backups import volumes_lacking
 from titan.cli.options import client_options, json_option
 from titan.config import DEFAULT_LISTEN, split_address
-from titan.errors import ConnectionLost, NotFound, TitanError, UserError
+from titan.errors import ConnectionLost, NotFound, UserError
 from titan.files import text_files
 from titan.limits import MIB
 from titan.spec.byte_sizes import format_size
@@ -251,7 +251,7 @@ async def _copy(
         async with asyncio.TaskGroup() as group:
             for digest in wanted:
                 group.create_task(one(digest))
-    except* TitanError as errors:
+    except ExceptionGroup as errors:  # before Python 3.11.4, `except*` would wrap it again
         raise errors.exceptions[0] from None
     return lost
 

@@ -96,7 +96,9 @@ class AlertMonitor(LeaderService):
             case notify.DISK_FULL | notify.CERTIFICATE:
                 masters = self.problems.masters
                 is_any_down = masters is None or any(one.role == DOWN for one in masters)
-                return not is_any_down and next(silent, None) is None
+                # After a restart, a full disk may be known by its master's address, not by its path.
+                is_any_full = kind == notify.DISK_FULL and bool(self.problems.status().full)
+                return not (is_any_down or is_any_full) and next(silent, None) is None
             case notify.PROBLEM:  # one lost worker must not keep every other problem open
                 return all(one.disconnected_ms for one in silent)
             case notify.NO_WORKER:
