@@ -52,7 +52,7 @@ async def test_the_end_of_a_task_reaches_its_children_unless_they_are_detached(
     how: str,
 ) -> None:
     client = shared.client
-    patient = many.patient.options(timeout=3) if how == "timeout" else many.patient
+    patient = many.patient.options(timeout=5) if how == "timeout" else many.patient
     call = await client.submit(patient)
     if how == "cancel":
 

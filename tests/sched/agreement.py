@@ -35,6 +35,7 @@ CODES: Final = [
         (r"^waiting for lock ", "lock circle"),
         (r" to be processed$", "settling"),
         (r"^budget: ", "budget"),
+        (r"^waiting for the old version of ", "rollout"),
         (r"^waiting for volume ", "volume circle"),
         (r"paused", "paused"),
         (r"concurrency|^deadlock: ", "concurrency circle"),

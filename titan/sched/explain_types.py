@@ -75,7 +75,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     size, nodes, port, no_services, offline, no_session, cordoned, draining, resting,
     disk_full, building,
     affinity, lent, lock, returning, suspended, lenders, circle, disconnected,
-    attempts, resources, slots, behind, unread, reserved, concurrency, quota, rate, volume, time_limit.
+    attempts, resources, slots, behind, unread, reserved, concurrency, quota, rate, volume, time_limit,
+    rollout.
     """
 
     run: RunId

@@ -11,6 +11,7 @@ from titan.fsm.blockers.find import unfinished_parents
 from titan.fsm.budgets import debits
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.pauses.standing import pause_over, view_of
+from titan.fsm.services.deployments import is_held
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.volumes.placement import keys_of, obstacle, way_out
@@ -79,6 +80,8 @@ def _binding(state: State, run: Run, job: Job, blocker: Blocker, *, now_ms: int)
             return _unpaid(state, run)
         case BlockerKind.PAUSED:
             return _paused(view_of(state, blocker.holder), now_ms=now_ms)
+        case BlockerKind.DELAY | BlockerKind.RETRY if is_held(state, job):
+            return Binding("rollout", f"a deploy holds it back: {words()}")
         case BlockerKind.DELAY | BlockerKind.RETRY:
             return _timer(job, blocker, now_ms=now_ms)
         case BlockerKind.VOLUME if (found := obstacle(state, run, job)) and found.remedy:
