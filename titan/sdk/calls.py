@@ -549,7 +549,7 @@ class CallsApi(RunsApi, ValuesApi):
             logging.getLogger(__name__).warning(
                 "titan: call %s: %s. Other calls may do the same. To keep a file, write it inside the "
                 "project, declare it with @task(artifacts={'out': ['NAME']}) and fetch it with "
-                "client.download_artifacts(run). Put scratch files in $TMPDIR",
+                "client.artifacts.download(run). Put scratch files in $TMPDIR",
                 view.id,
                 view.reason,
             )
@@ -561,7 +561,7 @@ class CallsApi(RunsApi, ValuesApi):
             self._has_warned_of_files = True
             logging.getLogger(__name__).warning(
                 "titan: call %s changed files in its own copy of the project, not in this task's: %s. "
-                "Return their contents, or fetch them with client.download_artifacts(%r, %r)",
+                "Return their contents, or fetch them with client.artifacts.download(%r, %r)",
                 view.id,
                 read_call_finding(view.finding)[1],
                 str(run),
