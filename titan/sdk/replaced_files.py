@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from titan.limits import REPLACED_BYTES_MAX, REPLACED_FOLDERS_MAX
-from titan.spec.file_names import readable
+from titan.spec.file_names import named
 
 
 def store_of(project: Path) -> Path:
@@ -59,12 +59,6 @@ def keep_copies(folder: Path, names: Sequence[str]) -> str:
         lost.append(name)
     but = f", except for {named(lost)}, for which there is no room" if lost else ""
     return f"the old contents are in {copies}{but}"
-
-
-def named(names: Sequence[str]) -> str:
-    """The first few, for people."""
-    more = f" and {len(names) - 3:,} more" if names[3:] else ""
-    return ", ".join(map(readable, names[:3])) + more
 
 
 def _linked(source: Path, copy: Path) -> bool:

@@ -7,6 +7,7 @@ surrogates. `to_text` and `to_name` are each other's reverse; `readable` is for 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import Any, Final
 
 _ODD: Final = re.compile("[\ud800-\udfff]")
@@ -50,3 +51,9 @@ def all_readable(value: Any) -> Any:
     if isinstance(value, list | tuple):
         return [all_readable(one) for one in value]
     return value
+
+
+def named(names: Sequence[str]) -> str:
+    """The first three file names, and how many more there are."""
+    more = f" and {len(names) - 3:,} more" if names[3:] else ""
+    return ", ".join(map(readable, names[:3])) + more

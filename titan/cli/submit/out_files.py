@@ -21,8 +21,9 @@ from titan.files.fileset import digest_of
 from titan.limits import BUNDLE_FILES_MAX
 from titan.project.ignore import walk
 from titan.project.stat_index import Status, is_coarse_and_recent
-from titan.sdk.replaced_files import keep_copies, named, store_of
+from titan.sdk.replaced_files import keep_copies, store_of
 from titan.spec import globs
+from titan.spec.file_names import named
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient

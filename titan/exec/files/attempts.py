@@ -29,7 +29,7 @@ from titan.exec.files.call_folder import CallFolder, Written, copied, record_of
 from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.left_files import LeftFiles
-from titan.exec.files.unkept import named, names_above
+from titan.exec.files.unkept import names_above
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import remove_tree
 from titan.exec.launch import secret_env
@@ -51,6 +51,7 @@ from titan.limits import (
     SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
+from titan.spec.file_names import named
 from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since

@@ -13,11 +13,10 @@ from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.workspaces.workspace import Workspace
 from titan.files import outage_marker
 from titan.files.given_files import GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES
-from titan.spec.file_names import readable
+from titan.spec.file_names import named
 
 SCRIPT_LINK: Final = f"{SCRIPT_MODULE}.py"
 OWN_FOLDERS: Final = frozenset(("cwd", "tmp", "checkpoint"))
-_NAMES_TOLD: Final = 3
 # What Titan writes into a workspace, beside those folders.
 _OWN_FILES: Final = re.compile(
     "|".join(
@@ -76,12 +75,6 @@ def _is_empty(path: str) -> bool:
             return next(entries, None) is None
     except OSError:
         return False
-
-
-def named(names: Sequence[str]) -> str:
-    """The first few, for people."""
-    more = f" and {len(names) - _NAMES_TOLD} more" if len(names) > _NAMES_TOLD else ""
-    return f"{', '.join(map(readable, names[:_NAMES_TOLD]))}{more}"
 
 
 def remark_of_call(names: Sequence[str]) -> str:

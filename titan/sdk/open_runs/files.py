@@ -25,8 +25,8 @@ from titan.ids import RunId
 from titan.project.ignore import walk
 from titan.project.stat_index import Status
 from titan.sdk.artifacts import _Download, _FileSet
-from titan.sdk.replaced_files import keep_copies, named
-from titan.spec.file_names import readable, to_name, to_text
+from titan.sdk.replaced_files import keep_copies
+from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.manifest import is_inside
 from titan.wire.attempt_details import (
     CALL_CHANGES_FILE,
