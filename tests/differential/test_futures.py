@@ -26,6 +26,7 @@ from titan.sdk import TaskFuture, TitanClient, task
 from titan.sdk.futures import session
 from titan.sdk.futures.fixed_code import FixedCode
 from titan.sdk.graph.node import NotThereYet
+from titan.sdk.graph.pipeline import default_client
 from titan.sdk.open_runs import sender
 
 pytestmark = pytest.mark.cluster
@@ -141,6 +142,17 @@ def test_a_large_result_is_downloaded_only_on_request(cluster, monkeypatch):
     assert (mix.submit([first, last]).result(), fetched) == (mix(spread(1, 50_000)[::2]), [])
     assert (last.result()[0], len(parts.result()), fetched) == (3, 3, [1])
     assert type(parts[7].exception()) is IndexError
+
+
+def test_a_large_result_comes_from_where_its_call_ran(cluster, monkeypatch):
+    _, _, spread, _ = tasks()
+    parts = spread.submit(1, 50_000)
+    monkeypatch.setenv("TITAN_MASTERS", "127.0.0.1:1")
+    default_client.cache_clear()
+    try:
+        assert parts.result()[2][0] == 3
+    finally:
+        default_client.cache_clear()
 
 
 def test_futures_of_the_other_ways_are_arguments_too(cluster):

@@ -16,13 +16,13 @@ from titan.api.jobs import ResultView
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.graph.node import Node, NotThereYet
-from titan.sdk.graph.pipeline import default_client
 from titan.sdk.open_runs.edges import CallFuture, error_of
 from titan.sdk.task.context import attempt_id
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.task import Task
+    from titan.sdk.sync_client import TitanClient
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -170,9 +170,12 @@ class TaskFuture(Future[R]):
 class JobFuture(TaskFuture[R], CallFuture[R]):
     """The future of one call. It stays pending until its job ends, so that it can be cancelled."""
 
-    def __init__(self, task: Task[..., R], *, cancel: Callable[[JobFuture[R]], bool]) -> None:
+    def __init__(
+        self, task: Task[..., R], client: TitanClient, *, cancel: Callable[[JobFuture[R]], bool]
+    ) -> None:
         super().__init__()
         self._made_by = task
+        self._client = client
         self._cancel = cancel
         self._is_taken = False
         self._is_seen = bool(task.task_options.get("allow_failure"))
@@ -235,8 +238,8 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
                 view = self._view()
                 data: bytes | bytearray = view.output
                 if view.blob is not None:
-                    client = default_client(os.getpid())
-                    data = client._call(client._there()._result_bytes(view))
+                    download = self._client._there()._result_bytes(view)
+                    data = self._client._call(download)
                 self._loaded = (self._made_by.typed_result(data, view.notes),)
         return self._loaded[0]
 
@@ -348,9 +351,14 @@ class MapFuture(JobFuture[list[T]]):
     """
 
     def __init__(
-        self, task: Task[..., Any], *, cancel: Callable[..., bool], of: Task[..., T]
+        self,
+        task: Task[..., Any],
+        client: TitanClient,
+        *,
+        cancel: Callable[..., bool],
+        of: Task[..., T],
     ) -> None:
-        super().__init__(task, cancel=cancel)
+        super().__init__(task, client, cancel=cancel)
         self._mapped = of
         self._items: ListFuture[T] | None = None
 
@@ -379,7 +387,7 @@ class MapFuture(JobFuture[list[T]]):
         return failed[0]._failure() or error
 
     async def _item(self, view: ResultView, client: AsyncClient) -> JobFuture[T]:
-        item = JobFuture(self._mapped, cancel=lambda _: False)
+        item = JobFuture(self._mapped, self._client, cancel=lambda _: False)
         item.job_id, item._run, item._sender = view.id, self._run, self._sender
         if view.state == "COMPLETED":
             item.set_result(cast("T", view))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import functools
 import logging
 import operator
 import os
@@ -22,6 +23,7 @@ from titan.spec.namespaces import VARIABLE
 
 if TYPE_CHECKING:
     from titan.sdk.graph.task import Task
+    from titan.sdk.sync_client import TitanClient
 
 _log = logging.getLogger(__name__)
 NewFuture = Callable[..., JobFuture[Any]]
@@ -31,6 +33,10 @@ class _ProcessRun(OpenRun):
     """Sends calls at once, since the cluster knows which can start. It shows what they print."""
 
     _is_implicit = True
+
+    def __init__(self) -> None:
+        super().__init__(_name(), keep_files=True)
+        self.reader = _reader(_key())
 
 
 _lock = threading.RLock()
@@ -46,7 +52,7 @@ def submit(
 ) -> JobFuture[Any]:
     """Add a call."""
     run = _current()
-    made = future(task, cancel=run._thread.cancel_call)
+    made = future(task, run.reader, cancel=run._thread.cancel_call)
     run._submit(made, task, args, kwargs)
     return made
 
@@ -57,6 +63,14 @@ def _key() -> tuple[object, ...]:
     return (os.getpid(), *map(os.environ.get, variables))
 
 
+@functools.lru_cache(maxsize=1)
+def _reader(_key: tuple[object, ...]) -> TitanClient:
+    """Downloads large results from the cluster and namespace of this moment."""
+    from titan.sdk.sync_client import TitanClient
+
+    return TitanClient()
+
+
 def _current() -> _ProcessRun:
     if (run := _runs.get(_key())) is not None and not run._sender.is_closing:
         return run
@@ -65,7 +79,7 @@ def _current() -> _ProcessRun:
         if not attempt_id(os.environ):
             temporary_cluster.start_if_needed()
         if (run := _runs.get(_key())) is None or run._sender.is_closing:
-            run = _runs[_key()] = _ProcessRun(_name(), keep_files=True)
+            run = _runs[_key()] = _ProcessRun()
         return run
 
 
