@@ -165,3 +165,126 @@ async def test_changes_are_named_where_no_import_was_seen(shared: Cluster, tmp_p
     first, _, then = (await python(shared, tmp_path, "main.py"))[1].partition("then")
     assert named(first) == {"OWN", "LATER"}  # workers import the script, and repeat the rest
     assert named(then) == {"settings.EARLY", "tasks.EARLY", "tasks.DERIVED"}
+
+
+HIDDEN = """
+import contextvars, functools, threading, types
+
+VARIABLE, LOCAL, BY_NAME = contextvars.ContextVar("v", default=1), threading.local(), 1
+
+def _make():
+    value = 1
+    def get():
+        return value
+    def put(new):
+        nonlocal value
+        value = new
+    return get, put
+
+get, put = _make()
+
+@functools.lru_cache
+def settings():
+    return types.SimpleNamespace(rate=1)
+
+@functools.cache
+def only_read():
+    return dict(rate=1)
+
+@functools.singledispatch
+def show(value):
+    return 1
+
+def memoized(function):
+    seen, calls = {}, 0
+    def wrapper(key):
+        nonlocal calls
+        calls += 1
+        return seen.setdefault(key, function(key))
+    return wrapper
+
+@memoized
+def double(value):
+    return 2 * value
+"""
+HIDDEN_CHANGES = """
+import importlib
+import hidden
+
+HERE = Path(__file__).parent
+DATA, NAME = HERE / "data", Path(__file__).stem
+
+def unchanged():
+    return hidden.only_read()["rate"], hidden.double(2), NAME
+
+def read():
+    local = getattr(hidden.LOCAL, "rate", 1)
+    return hidden.VARIABLE.get(), local, hidden.get(), hidden.settings().rate, hidden.show(1.5)
+
+def by_name():
+    return vars(importlib.import_module("hid" + "den"))["BY" + "_NAME"]
+
+def files():
+    return len(list(DATA.glob("*")))
+
+if __name__ == "__main__":
+    table = hidden.only_read()
+    print(table["rate"], unchanged(), file=open(os.devnull, "w"))
+    task(unchanged).submit().result()
+    print("quiet", file=sys.stderr)
+    hidden.VARIABLE.set(2)
+    hidden.LOCAL.rate = hidden.BY_NAME = 2
+    hidden.put(2)
+    chosen = hidden.settings()
+    chosen.rate = 2
+    hidden.show.register(float, abs)
+    task(read).submit().result()
+    task(files).submit().result()
+    print(task(by_name).submit().result())
+"""
+
+
+async def test_state_that_cannot_travel_is_named(shared: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "hidden.py").write_text(HIDDEN)
+    (tmp_path / "main.py").write_text(HEAD + HIDDEN_CHANGES)
+    found, said = await python(shared, tmp_path, "main.py")
+    assert (found, said[:5]) == (2, "quiet")
+    expected = {"VARIABLE", "LOCAL", "get", "settings", "show"}
+    assert set(re.findall(r"\bhidden\.(\w+)", said)) == expected
+    assert set(re.findall(r"\b(?:DATA|HERE|NAME)\b", said)) == {"DATA"}
+
+
+KEPT = """
+import os
+
+SEEN, RATE = set(), 1
+
+def new(items):
+    found = sorted(set(items) - SEEN)
+    SEEN.update(items)
+    return found
+
+def price(rate=None):
+    global RATE
+    RATE = rate or RATE
+    return RATE
+"""
+KEPT_CALLS = """
+import kept
+
+if __name__ == "__main__":
+    found = [task(kept.new).submit([1]).result()]
+    for rate in (5, None):
+        with TitanExecutor(1) as pool:
+            found += [pool.submit(kept.new, [1]).result(), pool.submit(kept.price, rate).result()]
+    print(json.dumps(found))
+"""
+
+
+async def test_what_calls_keep_in_globals_reaches_no_other_program_or_executor(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "kept.py").write_text(KEPT)
+    (tmp_path / "main.py").write_text(HEAD + KEPT_CALLS)
+    for _ in range(2):
+        assert (await python(shared, tmp_path, "main.py"))[0] == [[1], [1], 5, [1], 1]

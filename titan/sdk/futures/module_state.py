@@ -42,6 +42,10 @@ def carried_globals(function: Any, beside: Sequence[Any] = ()) -> Values:
             if one.is_unsure:
                 one.warn(is_sure=False)
             continue
+        if one.is_sent_by_name:
+            if is_changed:
+                one.warn(is_sure=True)
+            continue
         try:
             where = f"{getattr(function, '__qualname__', 'a task')} uses the variable {one.label!r}"
             serialize(value := one.value, where, with_code=True)

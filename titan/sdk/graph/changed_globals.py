@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import atexit
+import functools
 import sys
 import time
 from collections.abc import Hashable, Iterator, Sequence, Sized
@@ -25,6 +26,7 @@ _FUNCTIONS_MAX: Final = 256
 _SHARE_OF_TIME: Final = 0.05  # that comparing large values may take in the long run
 _SLOW_TIMES: Final = 3  # once may be a busy machine
 _REFLECTION: Final = frozenset(("getattr", "vars", "globals", "__dict__"))
+_CACHED: Final = type(functools.cache(id))
 
 
 class _Allowance:
@@ -61,6 +63,12 @@ class Global:
     def value(self) -> Any:
         """`MISSING` if it has been deleted."""
         return imports.value_at(self.module, self.place)
+
+    @property
+    def is_sent_by_name(self) -> bool:
+        """Whether it is still the function of the import, so that a change inside it cannot travel."""
+        is_function = type(value := self.value) is FunctionType
+        return is_function and type(self.mark) is tuple and self.mark[0] == id(value)
 
     def differs(self, *, may_skip: bool = True) -> bool:
         """Whether it has certainly changed."""
@@ -222,6 +230,8 @@ class _Study:
             one.is_unsure = is_touched
         elif one.literal is MISSING and is_late:
             one.is_unsure = _is_touched(one, names, sources.touched(self._early_code()))
+        if name in self._by_caller.results and type(one.value) is _CACHED:
+            one.is_unsure = True
         return one
 
     def _tasks(self, module: ModuleType) -> set[str]:

@@ -34,7 +34,7 @@ class Imported:
         self.is_done = False
         # The mark that it has left, then those that imports of other modules have, with their names.
         self.marks: dict[Place, list[tuple[str, Hashable]]] = {}
-        self.data: list[Place] = []  # those that are not functions or classes
+        self.data: list[Place] = []  # those that can change in place
         self.names: frozenset[str] = frozenset()  # that its top-level code uses
         self.found: dict[tuple[str, Place], Hashable] = {}  # in those modules, when it began
         self.lines: dict[Place, int] = {}  # of a script: where each mark was taken
@@ -134,8 +134,8 @@ def _end(module: ModuleType, one: Imported) -> None:
 def _note(module: ModuleType, one: Imported, *, line: int = 0) -> None:
     for place, value in places_in(module):
         if place not in one.marks:
-            one.marks[place] = [(module.__name__, _mark(value))]
-            if not issubclass(type(value), type | FunctionType):
+            one.marks[place] = [(module.__name__, mark := _mark(value))]
+            if not issubclass(type(value), type | FunctionType) or mark != id(value):
                 one.data.append(place)
             if line:
                 one.lines[place] = line

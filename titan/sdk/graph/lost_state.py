@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from titan.sdk.graph import changed_globals
+from titan.sdk.graph import changed_globals, script_paths
 from titan.sdk.graph.changed_globals import say
 from titan.sdk.graph.imports import SCRIPTS
 from titan.sdk.graph.sources import (
@@ -42,6 +42,8 @@ _OWN_RANDOMNESS: Final = frozenset(
 _DRAWS: Final = frozenset(
     ("random", "rand", "randn", "randint", "randperm", "shuffle", "choice", "sample", "uniform")
 )
+_ESTIMATES: Final = frozenset(("fit", "transform", "fit_transform", "predict"))
+_SKLEARN_SETTINGS: Final = ("transform_output", "assume_finite", "enable_metadata_routing")
 _NUMPY_ERRORS: Final = frozenset(("raise", "call"))  # the modes of `seterr` that change a result
 
 
@@ -115,11 +117,17 @@ def _read_source(function: FunctionType, *, is_by_value: bool) -> _Watched:
     if reads is not None and script is not None:
         imported = [one for one in trees if one is not main or is_main_imported]
         _warn_of_process(reads)
+        if is_in_main and not is_main_imported and not is_session:
+            for name in script_paths.used_by(function, script, reads):
+                say(
+                    f"in calls, {name} names this machine's files, not the project as it was "
+                    "submitted; use a relative path, or move the function to a module"
+                )
         repeated = _called(one for it in imported for one in on_import(trees[it]))
         names = reads | {one.rpartition(".")[2] for one in repeated}
         found.numpy.update(_numpy_settings(names))
         called = _called(one for tree in (script, *trees.values()) for one in ast.walk(tree))
-        if _draws(names) and any(one.endswith(_SEEDS) for one in called):
+        if _draws(names - {function.__name__}) and any(one.endswith(_SEEDS) for one in called):
             _warn_of_seed()
     return found
 
@@ -164,6 +172,20 @@ def _warn_of_process(reads: set[str]) -> None:
         now, usual = decimal.getcontext(), decimal.DefaultContext
         if (now.prec, now.rounding) != (usual.prec, usual.rounding):
             say("calls do not get this process's decimal context; set it inside the function")
+    for setting in _library_settings(reads):
+        say(f"calls do not get this process's {setting}; call that inside the function")
+
+
+def _library_settings(reads: set[str]) -> Iterator[str]:
+    """The setters that have changed what a library computes."""
+    sklearn, torch = sys.modules.get("sklearn._config"), sys.modules.get("torch")
+    if sklearn and reads.isdisjoint(("set_config", "config_context")) and reads & _ESTIMATES:
+        now, usual = sklearn.get_config(), getattr(sklearn, "_global_config", {})
+        if any(now.get(one) != usual[one] for one in usual.keys() & _SKLEARN_SETTINGS):
+            yield "sklearn.set_config"
+    is_in_use = torch and "torch" in reads and "set_default_dtype" not in reads
+    if torch and is_in_use and torch.get_default_dtype() != torch.float32:
+        yield "torch.set_default_dtype"
 
 
 @functools.cache

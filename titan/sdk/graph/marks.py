@@ -7,12 +7,22 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import contextvars
+import functools
 import io
 import pickle
 import sys
+import threading
 import zlib
 from collections.abc import Hashable, Mapping
-from types import FunctionType, MemberDescriptorType, MethodType, ModuleType
+from types import (
+    CodeType,
+    FunctionType,
+    MappingProxyType,
+    MemberDescriptorType,
+    MethodType,
+    ModuleType,
+)
 from typing import Any, Final
 
 from titan.limits import GLOBAL_COMPARED_BYTES_MAX, GLOBAL_COMPARED_OBJECTS_MAX
@@ -35,6 +45,8 @@ def mark_of(value: Any) -> Hashable:
     kind = type(value)
     if kind in SCALARS:
         return kind, value
+    if kind is FunctionType and (inside := _inside(value)):
+        return id(value), inside
     if issubclass(kind, CODE) or kind.__module__ == "titan.sdk.graph.task":
         return id(value)
     total = _Checksum()
@@ -43,6 +55,31 @@ def mark_of(value: Any) -> Hashable:
     except Exception:  # also one that another thread is changing
         return None
     return total.size, total.crc
+
+
+def _inside(function: Any) -> tuple[Hashable, ...]:
+    """What `singledispatch` has registered, or the enclosing variables that only others assign."""
+    if type(registry := vars(function).get("registry")) is MappingProxyType:
+        return tuple((id(kind), id(one)) for kind, one in registry.items())
+    if not function.__closure__ or not is_users_module(function.__globals__.get("__name__", "")):
+        return ()
+    found: list[Hashable] = []
+    code = function.__code__
+    for name, cell in zip(code.co_freevars, function.__closure__, strict=True):
+        if name not in _assigned_by(code):
+            with contextlib.suppress(ValueError):  # not assigned yet
+                value = cell.cell_contents
+                found.append((type(value), value) if type(value) in SCALARS else id(value))
+    return tuple(found)
+
+
+@functools.lru_cache(maxsize=1024)
+def _assigned_by(code: CodeType) -> frozenset[str]:
+    import dis
+
+    own = (one.argval for one in dis.get_instructions(code) if one.opname == "STORE_DEREF")
+    inner = (_assigned_by(one) for one in code.co_consts if isinstance(one, CodeType))
+    return frozenset(own).union(*inner)
 
 
 class _Checksum(io.RawIOBase):
@@ -78,6 +115,10 @@ def _parts(value: Any) -> list[Any]:
     package = str(kind.__module__).partition(".")[0]
     if package in _SHOWN or _is_a(kind, "numpy", "generic"):  # a new one may get the old one's `id`
         return [repr(value)]
+    if kind is contextvars.ContextVar:
+        return [id(value), value.get(None)]
+    if kind is threading.local:
+        return [id(value), dict(vars(value))]
     if issubclass(kind, CODE) or package in _MACHINERY:
         return []
     if (table := _table(value, kind)) is not None:

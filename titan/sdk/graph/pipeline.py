@@ -25,6 +25,7 @@ from titan.spec.call_marks import EMPTY_NOTES
 if TYPE_CHECKING:
     from titan.ids import Digest
     from titan.sdk.budgets import Budget
+    from titan.sdk.graph.kept_state import ProcessGroup
     from titan.sdk.graph.moments import Moment, Moments
     from titan.sdk.graph.project_layout import ProjectLayout
     from titan.sdk.sync_client import RunHandle, TitanClient
@@ -116,6 +117,7 @@ class Pipeline:
         self._number = 0  # of its only call, in an open run
         self._attempt = attempt_id(os.environ)  # whose children these are; 0 outside of tasks
         self._edges: Callable[[Any], Node[Any]] | None = None  # in an open run: of a future
+        self._group: ProcessGroup | None = None  # in an open run
         self._tokens: list[Token[Graph | None]] = []
         self._moments: Moments | None = None  # once the caller's code can run between calls
         self._layout: ProjectLayout | None = None
@@ -255,6 +257,8 @@ class Pipeline:
             job_id = self._child_id(
                 task, spec, _marked(given_here, where.for_fingerprint) if task.is_pickled else None
             )
+        if self._group is not None:
+            spec = self._group.joined(spec, task, args)
         self._specs.append(msgspec.structs.replace(spec, id=JobId(job_id)))
         for one in stored:
             self._references[one.digest] = None
@@ -440,10 +444,12 @@ def numbered_call(
     snapshots: Snapshots,
     uses: Iterable[FunctionHome],
     edges: Callable[[Any], Node[Any]],
+    group: ProcessGroup,
 ) -> tuple[Pipeline, Node[R]]:
     """A pipeline of one call that joins a run as its `number`th. `uses`: functions in its arguments."""
     graph = Pipeline(task.job_name)
     graph._snapshots, graph._number, graph._edges = snapshots, number, edges
+    graph._group = group
     function = graph._function(task)
     if task.is_by_value and (script := next((one.path for one in uses if one.path), "")):
         function = function._replace(home=function.home._replace(path=script))

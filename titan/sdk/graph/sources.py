@@ -19,6 +19,7 @@ _DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 FILES_MAX: Final = 4096
 _CELLS_MAX: Final = 4096
 _ITEMS_MAX: Final = 256  # of a container that is searched for functions
+_IMPORTS_BY_NAME: Final = frozenset(("import_module", "__import__"))
 _MUTATORS: Final = frozenset((
     "add", "append", "appendleft", "clear", "discard", "extend", "insert", "pop", "popitem", "popleft",
     "remove", "reverse", "setdefault", "sort", "update", "fill", "resize", "fit", "partial_fit",
@@ -40,6 +41,7 @@ class Touched(NamedTuple):
     called: set[str]
     aliased: set[str]  # it gives them, or a part of them, to a variable or a function
     whole: set[str]  # the same, without their parts
+    results: set[str]  # the functions whose result it changes in place
 
 
 def tree_of(file: str) -> ast.Module | None:
@@ -181,6 +183,8 @@ def reach(function: FunctionType, *others: object) -> tuple[set[str], list[Modul
         values += [sys.modules.get(name) for name in used]  # imported inside of the function
         if package := one.__globals__.get("__package__"):
             values += [sys.modules.get(f"{package}.{name}") for name in used]
+        if not _IMPORTS_BY_NAME.isdisjoint(used):
+            values += [it for name, it in sys.modules.copy().items() if is_users_module(name)]
         searched: set[int] = set()
         for value in values:
             if id(value) in searched or type(value) in (type(None), int, float, str):
@@ -292,11 +296,16 @@ def writers(tree: ast.Module) -> dict[str, dict[str, bool]]:
 
 def touched(nodes: Iterable[ast.AST]) -> Touched:
     """What these nodes may change."""
-    found = Touched(set(), set(), set(), set())
+    found = Touched(set(), set(), set(), set(), set())
+    made_by: set[tuple[str, str]] = set()  # a variable, and a function whose result it is given
     for node in nodes:
         given: list[ast.expr] = []
         for target in _targets(node):
             found.changed.update(_path(target))
+            found.results.update(_called_for(target))
+        if isinstance(node, ast.Assign):
+            names = _stored(node.targets)
+            made_by.update((name, one) for name in names for one in _called_for(node.value))
         if isinstance(node, ast.Global):
             found.changed.update(node.names)
         elif isinstance(node, ast.Call):
@@ -309,7 +318,15 @@ def touched(nodes: Iterable[ast.AST]) -> Touched:
             given += getattr(one, "elts", ())
             found.aliased.update(_path(one))
             found.whole.update(() if isinstance(one, ast.Subscript) else _path(one)[-1:])
+    found.results.update(one for name, one in made_by if name in found.changed)
     return found
+
+
+def _called_for(node: ast.expr) -> list[str]:
+    """`["f"]` for `x.f()` and `f().a[k]`."""
+    while isinstance(node, ast.Attribute | ast.Subscript):
+        node = node.value
+    return [_name_of(node)] if isinstance(node, ast.Call) else []
 
 
 @functools.lru_cache(maxsize=FILES_MAX)

@@ -23,6 +23,7 @@ from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
 from titan.sdk.graph import main_guard
+from titan.sdk.graph.kept_state import ProcessGroup
 from titan.sdk.graph.pipeline import numbered_call
 from titan.sdk.graph.project_layout import (
     ProjectLayout,
@@ -95,6 +96,7 @@ class OpenRun:
         self._thread = _SenderThread(self._sender)
         self._project = CallerProject(project)
         self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)
+        self._group = ProcessGroup()
         self._serializing = threading.RLock()
         self._count = 0
         weakref.finalize(self, self._thread.close).atexit = False
@@ -138,6 +140,7 @@ class OpenRun:
                 snapshots=self._snapshots,
                 uses=homes,
                 edges=edges.node_of,
+                group=self._group,
             )
             is_needed = any(map(needs_provisioning, graph.specs()))
             layout = self._project.layout((*graph.roots(), *homes), is_needed=is_needed)
