@@ -8,6 +8,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.cluster.cluster import titan
+from tests.cluster.pipelines import write_pipeline
 
 pytestmark = pytest.mark.cluster
 
@@ -55,3 +56,32 @@ async def test_one_command_repairs_all_failed_runs_with_the_deployed_fix(shared,
     assert skipped.code == 0
     outputs = [await shared.client.get_output("report", one.id) for one in runs]
     assert [one.strip() for one in outputs] == ["fixed1", "fixed2"]
+
+
+async def test_no_filter_reruns_a_trial_over_the_result_of_its_date(shared, tmp_path):
+    async def run(*words):
+        env = {"TITAN_MASTERS": ",".join(shared.addresses)}
+        return Ran(*await titan(*words, env=env, cwd=tmp_path))
+
+    fixed, table = tmp_path / "fixed", tmp_path / "table"
+    command = f"test -e {fixed} && echo ${{{{ params.rate }}}} > {table}"
+    jobs = [{"id": "load", "command": command, "retries": 1, "retry_backoff": "0s"}]
+    schedule = {"cron": "@daily", "paused": True}
+    write_pipeline(tmp_path / "etl.yaml", jobs, parameters={"rate": 1}, schedule=schedule)
+    await run("deploy", "etl.yaml")
+    start = ("pipelines", "run", "etl", "--date", "2026-03-01", "--json")
+    usual, trial = await run(*start), await run(*start, "--param", "rate=8")
+    usual_id, trial_id = (json.loads(one.out)["id"] for one in (usual, trial))
+    fixed.touch()
+
+    shown = json.loads((await run("repair", "--pipeline", "etl", "--dry-run", "--json")).out)
+    assert [[one["run"] for one in shown[key]] for key in ("runs", "left_out")] == [
+        [usual_id],
+        [trial_id],
+    ]
+    replayed = await run("dlq", "replay", "--all", "--json")
+    assert (json.loads(replayed.out), trial_id in replayed.err) == ({"replayed": 1}, True)
+    assert await shared.client.wait(usual_id) == "COMPLETED"
+    assert (await run("repair", "--pipeline", "etl", "--wait")).code == 0
+    assert await shared.client.replay_all() == 0
+    assert table.read_text() == "1\n"

@@ -298,11 +298,16 @@ def test_filters_select_failed_runs_by_date_and_the_preview_is_what_happens(mach
 
 def test_filters_leave_out_a_failed_run_whose_date_was_run_again(machine):
     save(machine, *ETL, inputs={"region": Input(default="eu")})
-    night(machine, 1)
+    first = night(machine, 1)
     other = night(machine, 2, parameters={"region": "us"})
     for day in (1, 2):
         machine.do(SubmitSaved(run=f"r-again{day}", name="etl", date=f"2026-12-0{day}"))
-    assert [one.run for one in plan(machine, pipeline="etl").runs] == [other]
+    found = plan(machine, pipeline="etl")
+    assert found.runs == []
+    assert [(one.run, one.parameters) for one in found.left_out] == [
+        (first, {}),
+        (other, {"region": "us"}),
+    ]
 
 
 def test_a_repeated_request_has_no_second_effect_even_if_the_run_failed_again(machine):

@@ -12,7 +12,9 @@ from tests.fsm.test_repairs import FAILS, once, plan, repair
 from tests.reference.dates import DAYS, Dated
 from titan.api.attention import GetAttention
 from titan.api.cache import BundleScan, RecordScan
+from titan.api.mutations import ListDead
 from titan.api.pipelines import SavePipeline
+from titan.api.repairs import PlanRepair, Repair
 from titan.api.runs import SubmitRun
 from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.errors import NotFound
@@ -28,7 +30,8 @@ def dated():
 
 
 def save(dated, rate="1", **inputs):
-    dated.save("p", inputs={"rate": Input(default=rate), "day": Input("date"), **inputs})
+    inputs = {"rate": Input(default=rate), "day": Input("date"), **inputs}
+    dated.save("p", inputs=inputs, retries=1)  # so that failed jobs are dead letters
 
 
 def schedule(dated, name="p", cron="30 0 * * *", **parameters):
@@ -283,3 +286,103 @@ def test_an_item_that_fail_fast_cancelled_can_be_marked(dated, action):
     repair(machine, run, action, "a.1")
     repair(machine, run, "rerun", "a.0")
     assert play(machine, run) == ["a.0", "a.2"]
+
+
+def selection(dated, **filters):
+    """The runs that a repair takes and leaves out. A replay of dead letters takes the same."""
+    found = dated.read(PlanRepair(repair=Repair(pipeline="p", **filters)))
+    replayed = {one.run for one in dated.read(ListDead(name="p")) if not one.left_out}
+    assert filters or replayed == {one.run for one in found.runs}
+    return [one.run for one in found.runs], [one.run for one in found.left_out]
+
+
+@pytest.mark.parametrize("filters", [{}, {"latest": True}, {"parameters": ("rate=8",)}])
+@pytest.mark.parametrize("is_scheduled", [False, True])
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_filters_leave_out_a_trial_once_its_date_has_run_again(
+    dated, filters, is_scheduled, has_ended
+):
+    save(dated)
+    if is_scheduled:
+        schedule(dated)
+    trial = by_hand(dated, {"write": FAILS}, rate="8")
+    later = dated.start("p", DAY)
+    if has_ended:
+        play(dated.machine, later)
+    assert selection(dated, **filters) == ([], [trial])
+    assert later in plan(dated.machine, pipeline="p", **filters).left_out[0].why
+    assert read(dated.state, GetAttention()).items == []
+    [named] = plan(dated.machine, runs=(trial,)).runs
+    assert named.parameters == {"rate": "8"}
+
+
+@pytest.mark.parametrize("is_scheduled", [False, True])
+@pytest.mark.parametrize("is_trial_first", [False, True])
+def test_of_two_failed_runs_filters_take_the_dates_result(dated, is_scheduled, is_trial_first):
+    save(dated)
+    if is_scheduled:
+        schedule(dated)
+    given = [{}, {"rate": "8"}][:: -1 if is_trial_first else 1]
+    runs = [by_hand(dated, {"write": FAILS}, **one) for one in given]
+    usual, trial = runs[:: -1 if is_trial_first else 1]
+    assert selection(dated) == ([usual], [trial])
+    assert plan(dated.machine, pipeline="p").runs[0].parameters == {}
+    assert selection(dated, parameters=("rate=8",)) == ([trial], [])
+    repair(dated.machine, trial)
+    assert selection(dated) == ([], [usual])  # the trial could end last
+
+
+def test_filters_leave_out_a_run_with_a_value_that_was_the_default(dated):
+    save(dated)
+    schedule(dated)
+    old = by_hand(dated, {"write": FAILS}, rate="1")
+    save(dated, "2")
+    backfill(dated)
+    assert selection(dated) == selection(dated, latest=True) == ([], [old])
+
+
+def test_a_filter_can_name_the_value_of_a_required_parameter(dated):
+    save(dated, region=Input(required=True))
+    failed = by_hand(dated, {"write": FAILS}, region="us")
+    by_hand(dated, region="eu")
+    assert selection(dated) == ([], [failed])
+    assert selection(dated, parameters=("region=us",)) == ([failed], [])
+    assert [one.run for one in read(dated.state, GetAttention()).items] == [failed]
+
+
+def test_filters_know_the_schedules_of_another_namespace():
+    dated = Dated(namespace="team")
+    save(dated)
+    schedule(dated, rate="7")
+    trial, usual = (by_hand(dated, {"write": FAILS}, rate=rate) for rate in "17")
+    assert selection(dated) == ([usual], [trial])
+
+
+def test_a_preview_in_another_namespace_knows_what_the_schedule_gives_now():
+    dated = Dated(namespace="team")
+    save(dated)
+    schedule(dated, rate="7")
+    backfill(dated, write=FAILS)
+    schedule(dated, rate="9")
+    [shown] = dated.read(PlanRepair(repair=Repair(pipeline="p", latest=True))).runs
+    assert shown.new_run
+
+
+def test_filters_leave_out_a_run_of_the_file(dated):
+    save(dated)
+    schedule(dated)
+    backfill(dated)
+    dated.do(
+        SubmitRun(
+            run="debug", name="p", jobs=chain("read", retries=1, retry_backoff_ms=0), date=DAY
+        )
+    )
+    play(dated.machine, "debug", read=FAILS)
+    assert selection(dated) == ([], ["debug"])
+
+
+def test_filters_take_the_only_run_of_a_date_that_only_people_start(dated):
+    save(dated)
+    run = by_hand(dated, {"write": FAILS}, rate="8")
+    [found] = plan(dated.machine, pipeline="p").runs
+    assert (found.run, found.parameters) == (run, {"rate": "8"})

@@ -17,24 +17,27 @@ from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.mutations import MutateRun, Rerun, RerunFailed, Skip
 from titan.api.pauses import PauseStarts
 from titan.api.pipelines import SavePipeline, SubmitSaved
-from titan.api.repairs import RepairRun
+from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import CancelRun, RetryJob
 from titan.api.schedules import BackfillSchedule, SetSchedule
 from titan.api.triggers import PauseTrigger, SetTriggers
+from titan.fsm import views
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.snapshot.codec import decode
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import Run, is_ready
 from titan.fsm.triggers.calendars import steps_due
 from titan.ids import RunId
 from titan.master.leader.due_schedules import CronScheduler
-from titan.spec.model import Concurrency, ScheduleSpec
+from titan.spec.model import Concurrency, Input, ScheduleSpec
 from titan.spec.namespaces import qualified
 from titan.spec.triggers import read
 
 DAY_MS = 86_400_000
 # Berlin's clocks change in the night to the 29th.
 DAYS = [(date(2026, 3, 27) + timedelta(days=n)).isoformat() for n in range(4)]
+INPUTS = {"rate": Input(default="1")}
 Row = tuple[str, str]  # pipeline and date
 
 
@@ -84,15 +87,13 @@ class Dated:
     def do(self, command):
         return self.machine.do(command, namespace=self.namespace)
 
-    def save(self, name: str, **fields: Any) -> None:
+    def save(self, name: str, *, retries: int = 0, **fields: Any) -> None:
         self._made += 1
-        self.do(
-            SavePipeline(
-                name=name,
-                jobs=chain("read", "write", retries=0, env={"N": str(self._made)}),
-                **fields,
-            )
-        )
+        own = {"retries": retries, "retry_backoff_ms": 0, "env": {"N": str(self._made)}}
+        self.do(SavePipeline(name=name, jobs=chain("read", "write", **own), **fields))
+
+    def read(self, query):
+        return views.read(seen_from(self.state, self.namespace), query)
 
     def depend(self, name: str, **needs: Any) -> None:
         self.do(SetTriggers(pipeline=name, triggers=read({"dates": needs})))
@@ -154,9 +155,10 @@ class DateScenario(Dated):
         self.begun: dict[Row, list[RunId]] = {}  # submitted or reopened, the latest last
         self.replaced: set[RunId] = set()  # for good, even if the later run is deleted
         self.pauses: list[Any] = []
+        self.trials: set[RunId] = set()
         self.limit = (Concurrency(key="", limit=1),) * (rng.random() < 0.3)
         for name, needs in self.needs.items():
-            self.save(name, concurrency=self.limit)
+            self.save(name, concurrency=self.limit, inputs=INPUTS)
             if any(needs.values()):
                 self.depend(name, **needs)
         for name in self.scheduled:
@@ -172,6 +174,7 @@ class DateScenario(Dated):
     def play(self, steps: int = 50) -> DateScenario:
         calm = [self.work] * 8 + [self.advance] * 3 + [self.next_day, self.fire, self.fail_over]
         rough = [self.new_version, self.any_backfill, self.any_date, self.repair, self.repair]
+        rough += [self.abandon_trial, self.repair_by_filter]
         for count in (steps, 0 if self.is_calm else steps // 2):  # the second time, all was green
             for _ in range(count):
                 self.rng.choice(calm if self.is_calm else [*calm, *rough, self.disturb])()
@@ -211,7 +214,7 @@ class DateScenario(Dated):
         return True
 
     def new_version(self) -> None:
-        self.save(self.rng.choice(list(self.needs)), concurrency=self.limit)
+        self.save(self.rng.choice(list(self.needs)), concurrency=self.limit, inputs=INPUTS)
 
     def any_backfill(self) -> None:
         self.backfill(self.rng.choice(self.scheduled), *sorted(self.rng.choices(DAYS[:2], k=2)))
@@ -219,6 +222,26 @@ class DateScenario(Dated):
 
     def any_date(self) -> None:
         self.start(self.rng.choice(list(self.needs)), self.rng.choice(DAYS))
+
+    def runs(self, name: str = "", day: str = "") -> list[Run]:
+        return [run for run in super().runs(name, day) if run.id not in self.trials]
+
+    def abandon_trial(self) -> None:
+        """A run with another parameter ends before it writes. No date may get its result."""
+        name = self.start("b", self.rng.choice(DAYS), parameters={"rate": "8"})
+        self.trials.add(name)
+        if self.assign(run := self.state.runs[name]):
+            self.machine.do(FinishAttempt(attempt=run.jobs["read"].live, exit_code=1))
+        else:
+            self.do(CancelRun(run=name))
+
+    def repair_by_filter(self) -> None:
+        repair = Repair(pipeline=self.rng.choice(list(self.needs)))
+        for one in self.read(PlanRepair(repair=repair)).runs:
+            assert one.run not in self.trials
+            if (run := self.state.runs.get(one.run)) and run.ended_ms:
+                assert not self.is_replaced(run)
+                self.repair_run(run)
 
     def repair(self) -> None:
         if ended := [run for run in self.runs() if run.ended_ms]:

@@ -13,10 +13,12 @@ import msgspec
 from msgspec.structs import replace
 
 from titan.api.base import ClientCommand, Query
+from titan.api.origins import parameter_words
 from titan.api.rules import RUN, Audit, Can, Rules
 from titan.api.schedules import StopBackfill
 from titan.errors import AccessDenied, UserError
 from titan.ids import JobId, RunId
+from titan.spec.model import Scalar
 
 Action = Literal["rerun", "skip", "succeed", "cancel"]
 ACTIONS: Final[tuple[Action, ...]] = get_args(Action)
@@ -112,12 +114,13 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
 
     `jobs` get the action, `following` run again after them, and `kept` keep the results of older code.
     `new_run` replaces a run that cannot take the version, for the reason in `why`. If `refused` has a
-    code, nothing was changed, and `why` says why.
+    code, nothing was changed, and `why` says why. `parameters` has those that differ from the usual ones.
     """
 
     run: RunId
     name: str = ""
     date: str = ""
+    parameters: dict[str, Scalar] = {}
     selected: tuple[JobId, ...] = ()  # that the request's `jobs` and `items` name in this run
     revision: int = 0
     is_over: bool = False  # before the repair
@@ -154,7 +157,7 @@ class BackfillStop(msgspec.Struct, frozen=True, kw_only=True):
 class RepairView(msgspec.Struct, frozen=True, kw_only=True):
     """A repair or its preview, oldest run first. Every selected run is in `runs` or in `refused`.
 
-    `left_out` has the runs that match the filters, but that a later run has superseded; `why` names it.
+    `left_out` has the runs that match the filters, but do not stand for their date; `why` explains.
     `backfills` are stopped by a repair that cancels.
     """
 
@@ -238,6 +241,13 @@ def stop_words(one: BackfillStop, *, dry_run: bool) -> str:
             f"{title}: {'would go' if dry_run else 'goes'} on without the selected dates in {dates}"
         )
     return f"{title}: {'would stop' if dry_run else 'stopped'} before it starts {dates}"
+
+
+def run_title(one: RunRepair, run: str = "") -> str:
+    """The run, or the one in its place, with its pipeline, date and unusual parameters."""
+    about = " ".join(filter(None, (one.name, one.date)))
+    about = ", ".join(filter(None, (about, parameter_words(one.parameters))))
+    return f"run {run or one.run}" + (f" ({about})" if about else "")
 
 
 def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> str:

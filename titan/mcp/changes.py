@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from titan.api.jobs import GetJobSpec, JobView
 from titan.api.mutations import Rerun
-from titan.api.repairs import Action, Repair, RepairView, repair_words, stop_words
+from titan.api.repairs import Action, Repair, RepairView, repair_words, run_title, stop_words
 from titan.api.runs import RunView
 from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.ids import RunId, strip_v1_prefix
@@ -223,11 +223,11 @@ class ChangeTools(Tools):
 def _repair_lines(view: RepairView) -> str:
     stops = [f"- {stop_words(one, dry_run=view.dry_run)}" for one in view.backfills]
     runs = [
-        f"- run {one.run} {one.date}".rstrip()
-        + f": {repair_words(one, view.action, dry_run=view.dry_run)}"
+        f"- {run_title(one)}: {repair_words(one, view.action, dry_run=view.dry_run)}"
         for one in (*view.runs, *view.refused)
     ]
-    return "\n".join((*stops, *runs))
+    left_out = [f"- {run_title(one)}: left out, {one.why}" for one in view.left_out]
+    return "\n".join((*stops, *runs, *left_out))
 
 
 def _action(change: dict[str, Any]) -> str:

@@ -376,7 +376,7 @@ class MutationsApi(CodeApi):
         """Reruns all dead letters that match the filters and returns their count.
 
         Each run's dead letters are replayed together. Jobs that were rerun in the meantime are
-        skipped. `dry_run` only counts them.
+        skipped, and so are those with a reason in `left_out`. `dry_run` only counts them.
         """
         letters = await self.dead_letters(
             1 << 30,
@@ -387,6 +387,9 @@ class MutationsApi(CodeApi):
             reason=reason,
             text=text,
         )
+        for passed, why in {one.run: one.left_out for one in letters if one.left_out}.items():
+            _log.warning("run %s: left out, %s", passed, why)
+        letters = [one for one in letters if not one.left_out]
         if dry_run:
             return len(letters)
         by_run: dict[RunId, list[JobId]] = {}

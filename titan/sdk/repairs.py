@@ -48,7 +48,8 @@ class RepairsApi(ViewsApi):
         definition or code has changed; `keep_completed` keeps those whose definition has not.
 
         The result's `runs` says what happened to each run, or would with `dry_run`. A run that cannot
-        be repaired raises nothing: it is left unchanged and listed in `refused`. Cancelling by
+        be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
+        runs that do not stand for their date, which are listed in `left_out`. Cancelling by
         `pipeline`, `dates` or `since` alone also stops the `backfills` of those dates.
         """
         if action not in ACTIONS:

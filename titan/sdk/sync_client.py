@@ -1091,7 +1091,7 @@ class TitanClient(ClientBase):
         """Reruns all dead letters that match the filters and returns their count.
 
         Each run's dead letters are replayed together. Jobs that were rerun in the meantime are
-        skipped. `dry_run` only counts them.
+        skipped, and so are those with a reason in `left_out`. `dry_run` only counts them.
         """
         return self._call(
             self._there().replay_all(

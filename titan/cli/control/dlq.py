@@ -162,7 +162,10 @@ def replay(
         return [one for one in found if target.job in ("", one.job)]
 
     if dry_run:
-        _show(ask.run(matching))
+        found = ask.run(matching)
+        for run, why in {one.run: one.left_out for one in found if one.left_out}.items():
+            output.say(f"run {run}: left out, {why}", err=True)
+        _show([one for one in found if not one.left_out])
         return
 
     async def work(client: AsyncClient) -> int:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from titan.api.printed import as_answered
-from titan.api.repairs import ACTIONS, RepairView, RunRepair, repair_words, stop_words
+from titan.api.repairs import ACTIONS, RepairView, repair_words, run_title, stop_words
 from titan.cli import ask, output
 from titan.cli.display.pauses import say_if_paused
 from titan.cli.moments import moment
@@ -90,7 +90,7 @@ async def report(client: AsyncClient, found: RepairView, *, wait: bool, is_lates
     for one in found.runs if wait and not found.dry_run else ():
         states[one.run] = await client.wait(one.new_run or one.run)
         if not output.wants_json():
-            output.say(f"{_title(one, one.new_run)}: ", output.styled(states[one.run]))
+            output.say(f"{run_title(one, one.new_run)}: ", output.styled(states[one.run]))
     if output.wants_json():
         printed = as_answered(found)
         for row in printed["runs"] if states else ():
@@ -106,9 +106,9 @@ def _say(found: RepairView, *, is_latest: bool) -> None:
         output.say(stop_words(stop, dry_run=found.dry_run), err=bool(stop.refused))
     for one in (*found.runs, *found.refused):
         words = repair_words(one, found.action, dry_run=found.dry_run)
-        output.say(f"{_title(one)}: {words}", err=bool(one.refused))
+        output.say(f"{run_title(one)}: {words}", err=bool(one.refused))
     for one in found.left_out:
-        output.say(f"{_title(one)}: left out, {one.why}", err=True)
+        output.say(f"{run_title(one)}: left out, {one.why}", err=True)
     if not (found.runs or found.refused or found.backfills):
         output.say(f"{'' if found.left_out else 'no matching runs; '}nothing to repair", err=True)
     elif len(found.runs) + len(found.refused) > 1:
@@ -121,8 +121,3 @@ def _say(found: RepairView, *, is_latest: bool) -> None:
             f"note: '{one.name}' has a newer version, {one.latest_version}; --latest uses it",
             err=True,
         )
-
-
-def _title(one: RunRepair, run: str = "") -> str:
-    about = " ".join(filter(None, (one.name, one.date)))
-    return f"run {run or one.run}" + (f" ({about})" if about else "")

@@ -29,7 +29,7 @@ from titan.fsm.jobs.items import counts_of
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.tolerance import failed_by_itself
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.repairs.superseded import replacements
+from titan.fsm.repairs.passed_over import overtaken
 from titan.fsm.services.replicas import name_of, wanted
 from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
@@ -475,7 +475,7 @@ def open_failures(state: State, *, now_ms: int) -> Iterator[list[Run]]:
             pipelines[run.namespace, run.name].append(run)
     since_ms = now_ms - ATTENTION_FAILURE_MS
     found = [list(_unresolved(state, runs, since_ms=since_ms)) for runs in pipelines.values()]
-    replaced = replacements(state, chain.from_iterable(found))
+    replaced = overtaken(state, list(chain.from_iterable(found)))
     for runs in found:
         if failed := [run for run in runs if run.id not in replaced]:
             yield failed

@@ -30,7 +30,7 @@ from titan.fsm.jobs import dead_letters as dead
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.mutations import revisions
-from titan.fsm.repairs.superseded import replacements
+from titan.fsm.repairs.passed_over import not_replayed, overtaken
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import ChangedJob, Revision
 from titan.ids import JobId, RunId
@@ -191,8 +191,10 @@ def dead_letters(state: State, query: ListDead) -> list[DeadView]:
     letters = dead.newest_first(state)
     if query.after:
         letters = _after(letters, query.after)
-    wanted = (_letter(run, job) for run, job in _wanted(state, query, letters))
-    return list(islice(wanted, page(query.limit)))
+    wanted = list(islice(_wanted(state, query, letters), page(query.limit)))
+    passed = {} if query.run else not_replayed(state, (run for run, _ in wanted))
+    reasons = {name: one.why for name, one in passed.items()}
+    return [_letter(run, job, left_out=reasons.get(run.id, "")) for run, job in wanted]
 
 
 def _after(letters: Iterator[tuple[Run, Job]], last: str) -> Iterator[tuple[Run, Job]]:
@@ -224,9 +226,9 @@ def count_dead(state: State, query: CountDead) -> int:
 def _wanted(
     state: State, query: ListDead | CountDead, letters: Iterator[tuple[Run, Job]]
 ) -> Iterator[tuple[Run, Job]]:
-    """Those of a replaced run cannot be replayed, and are listed only for that run."""
+    """Those of a run whose date a newer run has taken over are listed only for that run."""
     runs = () if query.run else (run for run in state.runs.values() if JobState.DEAD in run.counts)
-    replaced = replacements(state, runs)
+    replaced = overtaken(state, list(runs))
     return (one for one in letters if one[0].id not in replaced and _is_wanted(query, *one))
 
 
@@ -244,7 +246,7 @@ def _names(run: Run, job: Job, text: str) -> bool:
     return any(text in name.lower() for name in (run.name, run.pipeline, job.id, run.id))
 
 
-def _letter(run: Run, job: Job) -> DeadView:
+def _letter(run: Run, job: Job, *, left_out: str) -> DeadView:
     return DeadView(
         run=run.id,
         name=run.name,
@@ -256,4 +258,5 @@ def _letter(run: Run, job: Job) -> DeadView:
         died_ms=job.ended_ms,
         pipeline=run.pipeline,
         retractions=job.attempts - begun(job),
+        left_out=left_out,
     )

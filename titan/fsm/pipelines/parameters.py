@@ -12,7 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.schedules.dates import manual_parameters, scheduled_parameters
+from titan.fsm.schedules.dates import manual_parameters, scheduled_parameters, starts
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import ParameterSources, PipelineVersion
 from titan.spec.dates import Interval
@@ -94,7 +94,7 @@ def renewed(
 
     given = kept(*sources.given)
     schedule = state.schedules.get(qualified(namespace_of(pipeline), sources.schedule))
-    if schedule is not None and schedule.pipeline == pipeline:
+    if schedule is not None and starts(state, schedule, pipeline):
         found = scheduled_parameters(schedule, date, interval)
     elif sources.is_manual and date:
         found = manual_parameters(state, pipeline, given, date=date, interval=interval)

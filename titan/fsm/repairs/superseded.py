@@ -33,7 +33,7 @@ def why_closed(state: State, run: Run, *, is_rerun: bool = True) -> Rejected | N
     """
     if final := why_final(state, run):
         return final
-    top = _top(state, run)
+    top = top_of(state, run)
     if (is_rerun or top.ended_ms) and (by := replacements(state, [top]).get(top.id)):
         what = f"run {top.id}" if top is run else f"run {top.id}, which run {run.id} is part of"
         why = f"run {by} has replaced {what}, and its results would be overwritten"
@@ -43,7 +43,7 @@ def why_closed(state: State, run: Run, *, is_rerun: bool = True) -> Rejected | N
 
 def replacements(state: State, runs: Iterable[Run]) -> dict[RunId, RunId]:
     """Those of the runs that `why_closed` refuses as replaced, each with the run in its place."""
-    tops = {run.id: _top(state, run) for run in runs}
+    tops = {run.id: top_of(state, run) for run in runs}
     found = successors(state, list(tops.values()), only_if=_is_binding)
     return {name: found[top.id] for name, top in tops.items() if top.id in found}
 
@@ -53,8 +53,8 @@ def run_ended(state: State, run: Run) -> None:
     if not run.uses_dates or run.parent_run:
         return
     runs = read_only(state.runs).values()
-    alike, span = (one for one in runs if _key(one) == _key(run)), _span(run)
-    others = [one for one in alike if not one.replaced_by and _overlaps(_span(one), span)]
+    alike, span = (one for one in runs if key_of(one) == key_of(run)), span_of(run)
+    others = [one for one in alike if not one.replaced_by and overlaps(span_of(one), span)]
     for name, by in successors(state, others, only_if=_is_binding).items():
         if by == run.id and state.runs[name].ended_ms:
             state.runs[name].replaced_by = by
@@ -67,37 +67,42 @@ def successors(
     found = {run.id: run.replaced_by for run in runs if run.replaced_by}
     asked = {run.id for run in runs}
     later: dict[tuple[str, str, str], list[tuple[Run, _Span]]] = defaultdict(list)
-    keys = {_key(run) for run in runs if run.date}
+    keys = {key_of(run) for run in runs if run.date}
     known = read_only(state.runs).values() if keys else ()
-    alike = [run for run in known if _key(run) in keys and not (run.parent_run or run.reconstructs)]
-    for run in sorted(alike, key=_begun)[::-1]:
-        span = _span(run)
+    alike = [
+        run for run in known if key_of(run) in keys and not (run.parent_run or run.reconstructs)
+    ]
+    for run in sorted(alike, key=begun)[::-1]:
+        span = span_of(run)
         parts: list[tuple[RunId, _Span]] = []
-        for other, its_span in later[_key(run)] if run.id in asked else ():
+        for other, its_span in later[key_of(run)] if run.id in asked else ():
             is_wanted = only_if is None or only_if(run, other)
-            if is_wanted and _overlaps(its_span, span) and _is_same_work(state, run, other):
+            if is_wanted and overlaps(its_span, span) and _is_same_work(state, run, other):
                 parts.append((other.id, its_span))
-                if _covers([one for _, one in parts], span):
-                    found[run.id] = other.id if _covers([its_span], span) else parts[0][0]
+                if covers([one for _, one in parts], span):
+                    found[run.id] = other.id if covers([its_span], span) else parts[0][0]
                     break
         if run.state is not RunState.CANCELLED and not (run.skipped or run.replaced_by):
-            later[_key(run)].append((run, span))
+            later[key_of(run)].append((run, span))
     return found
 
 
-def _top(state: State, run: Run) -> Run:
+def top_of(state: State, run: Run) -> Run:
+    """The run itself, or the one that a sub-run is part of."""
     return read_only(state.runs).get(run.root, run) if run.parent_run else run
 
 
-def _key(run: Run) -> tuple[str, str, str]:
+def key_of(run: Run) -> tuple[str, str, str]:
+    """The same for the runs of one pipeline and date."""
     return run.date, run.name, run.namespace
 
 
-def _span(run: Run) -> _Span:
+def span_of(run: Run) -> _Span:
+    """Its interval in milliseconds."""
     return (ms_of(run.interval.start), ms_of(run.interval.end)) if run.interval else None
 
 
-def _begun(run: Run) -> tuple[int, bool]:
+def begun(run: Run) -> tuple[int, bool]:
     """When it was submitted or last reopened."""
     return run.reopened.get(JobId(""), run.created_ms), bool(run.reopened)
 
@@ -113,11 +118,12 @@ def _is_binding(run: Run, later: Run) -> bool:
     )
 
 
-def _overlaps(one: _Span, other: _Span) -> bool:
+def overlaps(one: _Span, other: _Span) -> bool:
+    """Whether they share some time."""
     return one is None or other is None or (one[0] < other[1] and other[0] < one[1])
 
 
-def _covers(later: list[_Span], earlier: _Span) -> bool:
+def covers(later: list[_Span], earlier: _Span) -> bool:
     """A fix may have moved a daily schedule's hour, and days differ in length. One hour covers no day.
     A part of a day is covered only without a gap."""
     spans = sorted(one for one in later if one is not None)

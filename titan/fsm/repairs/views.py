@@ -16,9 +16,12 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.mutations.marking import MARKABLE
 from titan.fsm.repairs.backfills import stops
 from titan.fsm.repairs.handlers import check
+from titan.fsm.repairs.passed_over import passed_over
 from titan.fsm.repairs.superseded import successors
 from titan.fsm.repairs.versions import is_waiting
+from titan.fsm.runs.origin import wanted_parameters
 from titan.fsm.state.model import Run, State
+from titan.fsm.triggers.results import unusual_parameters
 from titan.ids import JobId
 from titan.limits import REPAIR_RUNS_MAX
 from titan.spec.namespaces import plain, qualified
@@ -40,20 +43,25 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
         raise UserError("keeping completed jobs is a choice for the latest version only")
     _check_pipeline(state, repair.pipeline)
     matching = _matching(state, repair)
-    newer = {} if repair.runs or repair.action == "cancel" else successors(state, matching)
-    runs = {run.id: run for run in matching if run.id not in newer}
+    is_filtered = not repair.runs and repair.action != "cancel"
+    newer = successors(state, matching) if is_filtered else {}
+    rest = [run for run in matching if run.id not in newer]
+    asked = dict(wanted_parameters(repair.parameters))
+    passed = passed_over(state, rest, asked=asked) if is_filtered else {}
+    runs = {run.id: run for run in rest if run.id not in passed}
     if len(runs) > REPAIR_RUNS_MAX:
         raise LimitExceeded(
             f"{len(runs)} runs match; one repair takes at most {REPAIR_RUNS_MAX}",
             hint="narrow the selection by dates or time",
         )
     left_out = [
-        RunRepair(run=run.id, name=run.name, date=run.date, why=f"superseded by run {by}")
+        _left_out(state, run, why=f"superseded by run {by}")
         for run in matching
         if (by := newer.get(run.id)) and by not in runs
     ]
+    left_out += [_left_out(state, state.runs[name], why=one.why) for name, one in passed.items()]
     if repair.action == "rerun" and not (repair.runs or repair.state):
-        behind = _behind(state, repair)
+        behind = (run for run in _behind(state, repair) if run.id not in passed)
         left_out += [_left_behind(state, run) for run in behind if run.id not in runs]
     found = [_plan(state, run, repair) for run in runs.values()]
     found += [
@@ -69,6 +77,11 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
         left_out=left_out[-REPAIR_RUNS_MAX:],
         backfills=list(stops(state, repair)),
     )
+
+
+def _left_out(state: State, run: Run, *, why: str) -> RunRepair:
+    values = unusual_parameters(state, run)
+    return RunRepair(run=run.id, name=run.name, date=run.date, parameters=values, why=why)
 
 
 def _check_pipeline(state: State, name: str) -> None:
@@ -157,6 +170,7 @@ def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
         run=run.id,
         name=run.name,
         date=run.date,
+        parameters=unusual_parameters(state, run),
         is_over=run.ended_ms != 0,
         version_before=run.pipeline_version,
         version=run.pipeline_version,

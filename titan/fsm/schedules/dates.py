@@ -22,8 +22,13 @@ from titan.spec.operations import ExpressionError
 
 def schedules_of(state: State, pipeline: str) -> list[Schedule]:
     """The schedule with the pipeline's name, or else all that start it. `pipeline` is qualified."""
-    found = [one for one in state.schedules.values() if one.pipeline == pipeline]
-    return [one for one in found if one.name == pipeline] or found
+    found = [one for one in state.schedules.values() if starts(state, one, pipeline)]
+    return [one for one in found if one.name == one.pipeline] or found
+
+
+def starts(state: State, schedule: Schedule, pipeline: str) -> bool:
+    """Whether it starts that pipeline, also for a reader, who sees plain names in schedules."""
+    return pipeline in (schedule.pipeline, qualified(state.namespace, schedule.pipeline))
 
 
 def _declared(schedule: Schedule) -> dict[str, Scalar]:
@@ -97,7 +102,7 @@ def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
     found = []
     for at_ms, date in query.times:
         runs = filter(None, (*undated.get(at_ms, ()), standing[date][at_ms]))
-        if (last := max(runs, key=_recency, default=None)) is None:
+        if (last := max(runs, key=recency, default=None)) is None:
             found.append(ScheduledRun(at_ms, date))
         else:
             found.append(ScheduledRun(at_ms, date, last.id, last.state.value, bool(last.ended_ms)))
@@ -106,7 +111,7 @@ def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
 
 def _standing(date: str, times_ms: list[int], runs: list[Run]) -> dict[int, Run | None]:
     """The run that stands for each time of the date; None if a part of its interval has none."""
-    runs = sorted(runs, key=_recency)
+    runs = sorted(runs, key=recency)
     endings = [(run.interval, run.state.value if run.ended_ms else "") for run in runs]
     parts = coverage.parts_of(date, endings, is_daily=len(times_ms) == 1)
     found: dict[int, Run | None] = {}
@@ -193,5 +198,6 @@ def has_parameters(
     )
 
 
-def _recency(run: Run) -> tuple[bool, int, int]:
+def recency(run: Run) -> tuple[bool, int, int]:
+    """The order in which runs take each other's place: by their ends, active ones last."""
     return not run.ended_ms, run.ended_ms, run.created_ms

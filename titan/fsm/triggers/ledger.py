@@ -72,7 +72,7 @@ def _take_existing(turn: Turn, ledgers: dict[str, Ledger]) -> None:
     """The runs that are still kept count, but start nothing."""
     state = turn.state
     runs = read_only(state.runs).values()
-    found = [run for run in runs if _pipeline(run) in ledgers and _counts(state, run)]
+    found = [run for run in runs if _pipeline(run) in ledgers and counts(state, run)]
     for run in sorted(found, key=lambda run: (not run.ended_ms, run.ended_ms)):
         record = _touch(turn, _pipeline(run), run.date)
         entry = _entry(state, run, record)
@@ -104,7 +104,7 @@ def _judge_anew(turn: Turn, pipeline: str) -> None:
     found = [run for run in runs if _pipeline(run) == pipeline and not _is_dropped(run, run.state)]
     uncounted: dict[str, list[Run]] = defaultdict(list)  # the later ones, by date
     for run in sorted(found, key=lambda run: -run.ended_ms):
-        names = _schedules_for(state, run) if is_scheduled else [""] * _is_usual(state, run)
+        names = schedules_for(state, run) if is_scheduled else [""] * _is_usual(state, run)
         if not names:
             uncounted[run.date].append(run)
         elif _is_overwritten_trial(state, run, uncounted[run.date]):
@@ -159,15 +159,15 @@ def _pipeline(run: Run) -> str:
     return qualified(run.namespace, run.pipeline) if run.date and not run.parent_run else ""
 
 
-def _counts(state: State, run: Run) -> bool:
+def counts(state: State, run: Run) -> bool:
     """Whether the run can be its date's result. One for another region or target cannot."""
     pipeline = _pipeline(run)
     record = needs.record_of(state, pipeline, run.date) or DateRecord()
-    is_own = bool(run.trigger) and run.trigger == state.ledgers[pipeline].trigger
+    is_own = bool(run.trigger) and run.trigger == state.ledgers.get(pipeline, Ledger()).trigger
     if run.schedule or is_own or any(one.run == run.id for one in record.results):
         return True
     if needs.schedules_of(state, pipeline):
-        return bool(_schedules_for(state, run))
+        return bool(schedules_for(state, run))
     trigger = needs.date_trigger(state, pipeline)
     if trigger is not None and trigger.spec.upstream:
         return _is_usual(state, run)
@@ -177,6 +177,14 @@ def _counts(state: State, run: Run) -> bool:
         or all(_given(one) == _given(_entry(state, run, record)) for one in record.results)
         or _is_usual(state, run)
     )
+
+
+def is_unusual(state: State, run: Run) -> bool:
+    """Whether a person chose other parameters than a schedule, a trigger or the defaults would give."""
+    if run.schedule or run.trigger:
+        return False
+    is_scheduled = bool(needs.schedules_of(state, _pipeline(run)))
+    return not (schedules_for(state, run) if is_scheduled else _is_usual(state, run))
 
 
 def _is_usual(state: State, run: Run) -> bool:
@@ -190,7 +198,7 @@ def _is_usual(state: State, run: Run) -> bool:
     return has_parameters(state, pipeline, run, supplied, exempt=exempt)
 
 
-def _schedules_for(state: State, run: Run) -> list[str]:
+def schedules_for(state: State, run: Run) -> list[str]:
     """The schedules for which the run counts, as it does for their backfills."""
     schedules = needs.schedules_of(state, _pipeline(run))
     return [name for name, one in schedules.items() if counts_for(state, one, run)]
@@ -208,8 +216,8 @@ def run_begun(turn: Turn, run: Run) -> None:
     state, pipeline = turn.state, _pipeline(run)
     if pipeline not in state.ledgers:
         return
-    counts = _counts(state, run)
-    if not (counts or _holds(state, pipeline)):
+    is_counted = counts(state, run)
+    if not (is_counted or _holds(state, pipeline)):
         return
     record = _touch(turn, pipeline, run.date)
     entry = _entry(state, run, record)
@@ -218,7 +226,7 @@ def run_begun(turn: Turn, run: Run) -> None:
         entry.is_held, run.held_timers = True, []
     else:
         entry.has_begun, entry.is_outdated = True, False
-    if counts:
+    if is_counted:
         _expect_below(turn, pipeline, run.date)
 
 
@@ -249,7 +257,7 @@ def run_ended(turn: Turn, run: Run, ended: RunState) -> None:
     record = _touch(turn, pipeline, run.date)
     entry = next((one for one in record.active if one.run == run.id), None)
     record.active = [one for one in record.active if one is not entry]
-    if not _counts(state, run):
+    if not counts(state, run):
         if not (record.runs or _is_expected(state, pipeline, run.date)):
             del state.ledgers[pipeline].dates[run.date]
         _note_ignored(turn, run, why="the run has other parameters than the pipeline's usual ones")
@@ -311,7 +319,7 @@ def _schedule_of(state: State, run: Run, record: DateRecord) -> str:
     """The schedule whose run this one stands in for: with one for each region, a region at a time."""
     if run.schedule:
         return run.schedule
-    alike = _schedules_for(state, run)
+    alike = schedules_for(state, run)
     original = next((one for one in record.runs if one.run == run.rerun_of), None)
     if original is not None and (original.schedule in alike or not alike):
         return original.schedule
@@ -324,7 +332,7 @@ def _keep_result(
     """Whether the run now stands for its date. One dropped before it did anything replaces none."""
     schedules = needs.schedules_of(state, _pipeline(run))
     own = (one.schedule for one in record.results if one.run == run.id)
-    names = dict.fromkeys((entry.schedule, *own, *_schedules_for(state, run)))
+    names = dict.fromkeys((entry.schedule, *own, *schedules_for(state, run)))
     entry.state, entry.is_held = "SKIPPED" if run.skipped else ended.value, False
     entry.ended_ms = max([run.ended_ms, *(one.ended_ms for one in record.results)])
     is_dropped, is_kept = _is_dropped(run, ended), False

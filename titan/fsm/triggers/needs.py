@@ -10,6 +10,7 @@ from typing import Final
 
 from titan.api.states import RunState
 from titan.api.triggers import Missing
+from titan.fsm.schedules.dates import starts
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import DatedRun, DateRecord, Trigger
@@ -34,7 +35,9 @@ def date_trigger(state: State, pipeline: str) -> Trigger | None:
 
 def schedules_of(state: State, pipeline: str) -> dict[str, Schedule]:
     """The schedules that start the pipeline, by their plain names."""
-    return {plain(one.name): one for one in state.schedules.values() if one.pipeline == pipeline}
+    return {
+        plain(one.name): one for one in state.schedules.values() if starts(state, one, pipeline)
+    }
 
 
 def record_of(state: State, pipeline: str, date: str) -> DateRecord | None:

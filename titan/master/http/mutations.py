@@ -188,17 +188,22 @@ async def replay(api: Api, call: Call) -> Replayed:
 
 
 def _letters(api: Api, which: Which) -> tuple[Letter, ...]:
-    found: list[DeadView] = api.read(
-        ListDead(
-            limit=LIST_PAGE_MAX,
-            run=which.run,
-            name=which.name,
-            since_ms=which.since_ms,
-            reason=which.reason,
-            text=which.text,
+    found: list[Letter] = []
+    after: str | None = ""
+    while after is not None and len(found) < LIST_PAGE_MAX:
+        items, after = api.page(
+            ListDead(
+                limit=LIST_PAGE_MAX,
+                after=after,
+                run=which.run,
+                name=which.name,
+                since_ms=which.since_ms,
+                reason=which.reason,
+                text=which.text,
+            )
         )
-    )
-    return tuple(Letter(one.run, one.job) for one in found)
+        found += [Letter(one.run, one.job) for one in items if not one.left_out]
+    return tuple(found[:LIST_PAGE_MAX])
 
 
 _RUN: Final = "/api/v1/runs/{run}"

@@ -383,7 +383,8 @@ class AsyncRuns:
         definition or code has changed; `keep_completed` keeps those whose definition has not.
 
         The result's `runs` says what happened to each run, or would with `dry_run`. A run that cannot
-        be repaired raises nothing: it is left unchanged and listed in `refused`. Cancelling by
+        be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
+        runs that do not stand for their date, which are listed in `left_out`. Cancelling by
         `pipeline`, `dates` or `since` alone also stops the `backfills` of those dates.
         """
         check_moments(since=since, until=until)
@@ -1063,7 +1064,7 @@ class AsyncDlq:
         """Reruns all dead letters that match the filters and returns their count.
 
         Each run's dead letters are replayed together. Jobs that were rerun in the meantime are
-        skipped. `dry_run` only counts them.
+        skipped, and so are those with a reason in `left_out`. `dry_run` only counts them.
         """
         check_moments(since=since, until=until)
         run = await self._client._run_that_exists(run, Pick.ONLY)
