@@ -348,6 +348,7 @@ WAITS_MAX: Final = 64  # that one task names at once
 WAIT_JOBS_MAX: Final = 16  # named of one wait; the others in their turn
 WAITS_CHARS_MAX: Final = 256 * 1024  # of all their names
 SUSPENDED_MS_MAX: Final = 30 * 86_400_000  # then the job runs, and waits again
+FIRST_LOOK_S: Final = 1.0  # that a wait for a run or key has at least for the first answer
 RESUMED_LOOK_S: Final = 2.0  # that a resumed wait has at least
 LINEAGE_DEPTH_MAX: Final = 64  # tasks above a job that count for its place; deeper jobs are equals
 CIRCLE_STEPS_MAX: Final = 20_000  # nodes and edges of the wait-for graph in one search

@@ -11,6 +11,7 @@ import pytest
 from tests.cli.test_names import OTHER, RUN, cluster  # noqa: F401  a fixture
 from tests.cli.test_targets import titan  # noqa: F401  a fixture
 from tests.fsm.driver import job
+from titan.api.cluster import SetRetention
 from titan.api.retention import SetPipelineRetention
 from titan.api.runs import ListRuns, RunView, SubmitRun
 from titan.api.security import UserView
@@ -250,9 +251,9 @@ def test_the_audit_log_has_units_that_people_read():
     drain = SetWorkerMode(worker="w", mode="draining", timeout_ms=2000, reason="in 5 ms")
     shown = [
         in_plain_units(one.__struct_config__.tag, one.rules.audit.detail(one, None))
-        for one in (kept, drain)
+        for one in (kept, drain, SetRetention(keep_ms=86_400_000))
     ]
-    assert shown == ["for 7d, size 4.0 GiB", "draining within 2s: in 5 ms"]
+    assert shown == ["for 7d, size 4.0 GiB", "draining within 2s: in 5 ms", "for 1d"]
 
 
 def test_a_schedules_json_has_its_parameters(cluster, titan):

@@ -113,6 +113,13 @@ async def test_waiting_ends_at_its_timeout_and_says_that_the_run_goes_on(
         run = await client.submit_job(TitanJob("a", command="true"))
         with pytest.raises(TimedOut, match="it continues"):
             await run.wait(timeout=0.05)
+        with pytest.raises(TimedOut):
+            await client.jobs.wait(run, "a", timeout=0)
+        await client.runs.cancel(run)
+        await client.store.set("key", "there")
+        assert await client.runs.wait(run, timeout=0) == "CANCELLED"
+        assert await client.jobs.wait(run, "a", timeout=0) == "CANCELLED"
+        assert await client.store.wait("key", timeout=0) == "there"
 
 
 async def test_a_bad_graph_is_refused_whole_before_anything_is_sent(make_cluster: Make) -> None:

@@ -71,6 +71,7 @@ from titan.wire.messages import Read, ReadDone
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.moments import Moment
+    from titan.sdk.task.waiting import Waiting
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -438,13 +439,13 @@ class CallsApi(RunsApi, ValuesApi):
         try:
             waiting = await self._waits.begin(Wait(run=RunId(run), jobs=(JobId(job),)), timeout)
             async with waiting.lending():
-                return await self._until_over(run, job)
+                return await self._until_over(run, job, waiting)
         except TimeoutError:
             pass
         raise TimedOut(f"{job} has not finished after {timeout} s; run {run} continues")
 
-    async def _until_over(self, run: str, job: str) -> str:
-        async with aclosing(self._moments(run, [job])) as moments:
+    async def _until_over(self, run: str, job: str, waiting: Waiting | None = None) -> str:
+        async with aclosing(self._moments(run, [job], waiting)) as moments:
             async for _ in moments:
                 (view,) = await self._ask_results(run, [job], stale=False)
                 if view.over:
@@ -496,7 +497,7 @@ class CallsApi(RunsApi, ValuesApi):
         found = _Found(keeps_failures=keeps_failures, skips_transient=skips_transient)
         try:
             waiting = await self._waits.begin(Wait(run=RunId(run), jobs=_last(wanted)), timeout)
-            moments = self._moments(run, wanted)
+            moments = self._moments(run, wanted, waiting)
             async with waiting.lending(), aclosing(moments):
                 async for told, stale in moments:
                     await self._take_over(run, told, wanted, found)
@@ -518,7 +519,7 @@ class CallsApi(RunsApi, ValuesApi):
         raise TimedOut(f"run {run} has finished, but its job {next(iter(wanted))} has not")
 
     async def _moments(
-        self, run: str, wanted: Iterable[str]
+        self, run: str, wanted: Iterable[str], waiting: Waiting | None
     ) -> AsyncGenerator[tuple[list[ResultView], bool]]:
         """When to look: whenever something has ended. What is told may be read from who told it; of a
         few jobs it comes with the news."""
@@ -533,6 +534,8 @@ class CallsApi(RunsApi, ValuesApi):
                 log_hint(change.run)
                 if any(state in change.run.jobs for state in _ENDED):
                     yield told, is_new
+                if waiting is not None:
+                    waiting.has_looked()
         yield [], False
 
     async def _collect(

@@ -173,6 +173,7 @@ class StoreApi(ClientCore):
                 if is_it(value):
                     return value
                 waiting.narrow(version=0 if item is None else item.version)
+                waiting.has_looked()
         raise ProtocolError("the master closed the key watch")
 
     async def _item(self, key: str) -> KvView | None:

@@ -230,6 +230,7 @@ class ViewsApi(ClientCore):
                     if change.run.over:
                         log_hint(change.run)
                         return change.run.state
+                    waiting.has_looked()
                 return (await self.get_run(run)).state
         except TimeoutError:
             raise TimedOut(f"run {run} has not finished after {timeout} s; it continues") from None

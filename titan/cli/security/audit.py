@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from titan.api.retention import SetPipelineRetention
 from titan.api.shown import shown_amount, shown_name
 from titan.cli import ask, output
 from titan.cli.moments import moment_ms
@@ -29,16 +28,18 @@ def _date(number: int) -> str:
 
 
 # Entries are stored, and programs read them, so their numbers are converted only here.
+_RETENTION: Final[tuple[tuple[str, Callable[[int], str]], ...]] = (
+    (r"(?<=for )ms (\d+)", in_words),
+    (r"bytes (\d+)", lambda size: f"size {format_size(size)}"),
+)
 _UNITS: Final[dict[str, tuple[tuple[str, Callable[[int], str]], ...]]] = {
     "schedule.backfill": ((r"(\d{1,13})", _date),),
     "team.set": tuple(
         (rf"(?<=[ ,]){size}=(\d+)(?=,|$)", partial(shown_amount, size)) for size in SIZES
     ),
     "worker.mode": ((r"(?<=^draining within )(\d+) ms", in_words),),
-    str(SetPipelineRetention.__struct_config__.tag): (
-        (r"(?<=for )ms (\d+)", in_words),
-        (r"bytes (\d+)", lambda size: f"size {format_size(size)}"),
-    ),
+    "retention.set": _RETENTION,
+    "retention.pipeline": _RETENTION,
 }
 
 

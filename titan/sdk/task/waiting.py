@@ -18,7 +18,13 @@ import msgspec
 
 from titan.api.steps import DEADLINE_OF, WAIT_FOR
 from titan.api.waits import Wait
-from titan.limits import LEND_AFTER_JOBS_S, LEND_AFTER_LOCK_S, LEND_AFTER_S, RESUMED_LOOK_S
+from titan.limits import (
+    FIRST_LOOK_S,
+    LEND_AFTER_JOBS_S,
+    LEND_AFTER_LOCK_S,
+    LEND_AFTER_S,
+    RESUMED_LOOK_S,
+)
 from titan.sdk.task.context import MAY_SUSPEND, identity, shared_by
 from titan.sdk.task.lending import Lender
 from titan.sdk.transport.thread_loop import BLOCKS_MAIN
@@ -47,6 +53,7 @@ class Waiting:
         self._until_s = math.inf if timeout_s is None else self.began_s + timeout_s
         self._lender = lender
         self._step: tuple[Steps, Doing] | None = None
+        self._first_look: asyncio.Timeout | None = None
 
     @property
     def left_s(self) -> float:
@@ -69,16 +76,27 @@ class Waiting:
         """Say what is still waited for."""
         self.what = msgspec.structs.replace(self.what, **fields)
 
+    def has_looked(self) -> None:
+        """The cluster has answered "not yet". Until then, even a timeout of 0 waits for a run or key."""
+        timeout, self._first_look = self._first_look, None
+        if timeout is not None and not timeout.expired():
+            timeout.reschedule(asyncio.get_running_loop().time() + self.left_s)
+
     @contextlib.asynccontextmanager
     async def lending(self) -> AsyncIterator[None]:
         """The block does the waiting. Raises `TimeoutError`; getting the slot back does not count."""
         if self._lender is not None:
             self._lender.begin(self)
         try:
+            left_s = self.left_s
+            is_short = left_s < FIRST_LOOK_S and bool(self.what.run or self.what.key)
+            left_s = FIRST_LOOK_S if is_short else left_s
             try:
-                async with asyncio.timeout(None if self._until_s == math.inf else self.left_s):
+                async with asyncio.timeout(None if left_s == math.inf else left_s) as timeout:
+                    self._first_look = timeout if is_short else None
                     yield
             finally:
+                self._first_look = None
                 if self._lender is not None:
                     await self._lender.end(self)
         except TimeoutError:
