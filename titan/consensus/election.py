@@ -7,6 +7,7 @@ A stalled process does not campaign for what it slept through: messages are read
 
 from __future__ import annotations
 
+import math
 import random
 from collections import Counter
 from collections.abc import Callable
@@ -48,6 +49,7 @@ class Elections:
         self._counters = counters
         self._rtt_s = config.rtt_budget_ms / 1000
         self._heard = _LONG_AGO
+        self._is_cut_off = False  # from the leader that was heard last
         self._leader_died = False
         self._campaigned_in = 0  # the term of a campaign whose patience was shortened
         self._round = 0
@@ -63,9 +65,15 @@ class Elections:
         """Since a leader's last word; infinite when there was none."""
         return self._clock() - self._heard
 
+    @property
+    def _silence_s(self) -> float:
+        """The same for elections, in which a lost connection counts as an endless silence."""
+        return math.inf if self._is_cut_off else self.heard_s_ago
+
     def leader_heard(self) -> None:
         """An append of the current leader came in."""
         self._heard = self._clock()
+        self._is_cut_off = False
         self._leader_died = False
         self._granted = None
 
@@ -73,7 +81,7 @@ class Elections:
         """A connection with `peer`'s process ended: if it led, do not wait for a time-out."""
         if Rule.PREVOTE not in self._rules or self._core.leader != peer:
             return
-        self._heard = _LONG_AGO
+        self._is_cut_off = True
         self._leader_died = True
         self._core.election_due = self._clock() + self._rng.uniform(_JITTER_S, self._rtt_s / 3)
         self._counters["leader's connection lost"] += 1
@@ -96,7 +104,7 @@ class Elections:
     def _follows_live_leader(self) -> bool:
         if self._core.is_leader:
             return self.quorum_is_fresh()
-        return self.heard_s_ago < self._config.election_min_s
+        return self._silence_s < self._config.election_min_s
 
     def _is_majority(self, count: int) -> bool:
         return self._members.is_majority(count)
@@ -150,7 +158,7 @@ class Elections:
             self._core.election_due = now + self._rng.uniform(self._rtt_s, 3 * self._rtt_s)
         else:
             self._postpone()
-        if self.heard_s_ago > self._config.election_min_s:
+        if self._silence_s > self._config.election_min_s:
             self._core.forget_leader()
         self._round += 1
         self._granted = set()
