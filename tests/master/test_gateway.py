@@ -7,6 +7,7 @@ import inspect
 import math
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -158,11 +159,42 @@ async def test_a_forwarded_request_is_not_forwarded_again(master: Master) -> Non
     assert elsewhere.asked == []
 
 
-async def test_a_stale_read_is_answered_here_with_its_age(master: Master) -> None:
+async def test_a_stale_read_is_answered_here_with_its_age(master: Master, monkeypatch) -> None:
+    now_s = [100.0]
+    monkeypatch.setattr(leader_forwarding, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
     raft = Raft("")
     stale = Read(query=READ.query, stale=True)
-    answer = await gateway_of(master, raft, Elsewhere(raft, {})).call(stale)
-    assert answer == ReadDone(index=0, value=msgspec.msgpack.encode(None), age_ms=7)
+    gateway = gateway_of(master, raft, Elsewhere(raft, {"new:1": ReadDone(index=0, value=b"")}))
+    nothing = msgspec.msgpack.encode(None)
+    assert await gateway.call(stale) == ReadDone(index=0, value=nothing, age_ms=10**12)
+    raft.leaders = ["new:1"]
+    await gateway.forwarding.confirm()
+    now_s[0] += 60
+    assert await gateway.call(stale) == ReadDone(index=0, value=nothing, age_ms=60_000)
+
+
+async def test_a_follower_that_hears_a_leader_but_lags_is_not_current(master: Master) -> None:
+    raft = Raft("new:1")
+    gateway = gateway_of(master, raft, Elsewhere(raft, {"new:1": ReadDone(index=9, value=b"")}))
+    with pytest.raises(NotLeader):
+        await gateway.forwarding.confirm(timeout_s=0.05)
+    assert not gateway.forwarding.is_current
+
+
+async def test_a_frozen_leader_does_not_delay_the_confirmation(master: Master) -> None:
+    raft = Raft("frozen:1", "new:1")
+    elsewhere = Elsewhere(raft, {"frozen:1": None, "new:1": ReadDone(index=0, value=b"")})
+    forwarding, answer = gateway_of(master, raft, elsewhere).forwarding, elsewhere.call
+
+    async def freeze(message: Message, *, timeout_s: float) -> None:
+        elsewhere.call = answer
+        raft.leaders.pop(0)
+        forwarding._on_status(raft.status)
+        await asyncio.Event().wait()
+
+    elsewhere.call = freeze
+    await forwarding.confirm()
+    assert (forwarding.is_current, elsewhere.asked) == (True, ["frozen:1", "new:1"])
 
 
 async def test_a_command_that_an_old_master_could_not_read_stays_out_of_the_log(

@@ -313,6 +313,7 @@ async def test_a_worker_that_was_off_for_too_long_says_what_it_needs(master, tmp
 async def test_the_audit_of_masters_names_who_was_proved(tmp_path):
     asked = []
     parts = Master(MasterConfig(data_dir=tmp_path))
+    parts.forwarding._is_own_quorum = lambda: True
     parts.forwarding.at_leader = lambda message, _here, forwarded: asked.append(message)
     ann = Principal("ann", ROLES["admin"], "certificate")
     handler = gateway.ClientHandler(parts.connections.gateway, gateway.Caller(ann))

@@ -122,6 +122,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
     stack.callback(master.blobs.objects.transfers.close)
     tasks = {
         "leadership": master.leadership.run(),
+        "confirmation": master.forwarding.run(),
         "blobs": master.blobs.run(),
         "storage": master.storage.run(),
         "keys": master.keys.run(),

@@ -6,6 +6,7 @@ its permissions, and the leader believes what another master forwards.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
@@ -15,15 +16,15 @@ import msgspec
 
 from titan.api.base import Command
 from titan.api.commands import refuse_unreadable
-from titan.errors import AccessDenied, ProtocolError, TitanError, Unavailable
+from titan.errors import AccessDenied, ConnectionLost, ProtocolError, TitanError, Unavailable
 from titan.master import namespaces, worker_access
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
-from titan.security.permissions import EVERYBODY, Principal, need
+from titan.security.permissions import EVERYBODY, ON_MASTER, Principal, need
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
-from titan.wire.messages import Message, Read, Write
+from titan.wire.messages import GetCluster, Message, Read, Write
 from titan.wire.messages.base import Scoped
 
 _Reply = TypeVar("_Reply", bound=Message)
@@ -156,14 +157,43 @@ class Gateway:
 
 
 class ClientHandler(Refusing):
-    """The handler of a connection from a client or from another master."""
+    """The handler of a connection from a client or from another master.
+
+    People and jobs have their rights from the state, so they are served only while it is current.
+    `GetCluster` is exempt, because it explains the outage.
+    """
 
     def __init__(self, gateway: Gateway, caller: Caller) -> None:
         self._gateway = gateway
         self._caller = caller
+        by = caller.by
+        self._has_rights_from_state = not (by is EVERYBODY or by is ON_MASTER or by.worker)
+
+    def _is_in_doubt(self, message: Message) -> bool:
+        return (
+            self._has_rights_from_state
+            and not self._gateway.forwarding.is_current
+            and not isinstance(message, GetCluster)
+        )
+
+    async def _confirm(self, connection: Connection) -> None:
+        await self._gateway.forwarding.confirm()
+        await asyncio.sleep(0)  # `Security.review` closes the connection if its rights have changed
+        if connection.is_closed:
+            raise ConnectionLost
+
+    async def _call_confirmed(self, connection: Connection, message: Message) -> Message:
+        await self._confirm(connection)
+        reply = self._call(message)
+        return reply if isinstance(reply, Message) else await reply
 
     def on_call(self, connection: Connection, message: Message) -> Reply:
         """Serve a call. Writes and reads are admitted by the command or query inside them."""
+        if self._is_in_doubt(message):
+            return self._call_confirmed(connection, message)
+        return self._call(message)
+
+    def _call(self, message: Message) -> Reply:
         if not (isinstance(message, (Write, Read)) or self._caller.forwarded):
             message = self._gateway.admit(message, self._caller.by)
         return self._gateway.call(message, self._caller)
@@ -172,6 +202,8 @@ class ClientHandler(Refusing):
         self, connection: Connection, message: Message, channel: Stream
     ) -> Message:
         """Serve a channel."""
+        if self._is_in_doubt(message):
+            await self._confirm(connection)
         if not (isinstance(message, Read) or self._caller.forwarded):
             message = self._gateway.admit(message, self._caller.by)
         return await self._gateway.channel(message, channel, self._caller)

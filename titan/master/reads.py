@@ -8,7 +8,7 @@ with `ReplyTooLarge`, and can be fetched in chunks instead.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -103,7 +103,8 @@ class Reads:
         by, forwarded = caller.by, caller.forwarded
         if by.worker:
             state = worker_access.visible_state(self.replica.state, query, by)
-            return ReadDone(index=state.index, value=_encode(read(state, query)))
+            value = _encode(read(state, query))
+            return ReadDone(index=state.index, value=value, age_ms=self.forwarding.age_ms)
         if isinstance(query, ListNamespaces):  # the answer depends on who asks
             await self.forwarding.catch_up(forwarded=forwarded)
             state = self.replica.state
@@ -117,7 +118,7 @@ class Reads:
         if by is not EVERYBODY:
             need(by, query.permission.right, what=query.permission.about)
         if message.stale:
-            return self._answer(query, message, age_ms=self.raft.status.heard_ms_ago)
+            return self._answer(query, message, age_ms=self.forwarding.age_ms)
         done = await self.forwarding.at_leader(
             message, partial(self._read_here, query), forwarded=forwarded
         )
@@ -214,8 +215,13 @@ class Reads:
         overview = msgspec.structs.replace(found.overview, beats=beats)
         return msgspec.structs.replace(found, overview=overview)
 
-    def usage(self, message: GetStorage, caller: Caller) -> Awaitable[Message]:
+    async def usage(self, message: GetStorage, caller: Caller) -> Message:
         """Storage usage and budgets as the leader enforces them. An older leader cannot be asked."""
+        if not message.stale:
+            await self.forwarding.confirm()  # an old state may have an old version, too
         if message.stale or self.replica.state.version < Since.STORAGE_BUDGETS:
-            return self.storage.report(message)
-        return self.forwarding.at_leader(message, self.storage.report, forwarded=caller.forwarded)
+            done = await self.storage.report(message)
+            return msgspec.structs.replace(done, age_ms=self.forwarding.age_ms)
+        return await self.forwarding.at_leader(
+            message, self.storage.report, forwarded=caller.forwarded
+        )

@@ -146,7 +146,11 @@ class Master:
             services=self._leader_services,
         )
         self.forwarding = forwarding = LeaderForwarding(
-            raft=raft, replica=replica, proposer=proposer, peers=member.peers
+            raft=raft,
+            replica=replica,
+            proposer=proposer,
+            peers=member.peers,
+            election_min_s=member.election_min_s,
         )
         raft.on_status(lambda status: leadership.masters_changed(status.voters))
 
@@ -333,6 +337,7 @@ class Master:
                 raft=self.raft,
                 replica=self.replica,
                 proposer=self.proposer,
+                forwarding=self.forwarding,
                 lag=self.member.lag,
                 storage=self.storage,
                 blobs=self.blobs,

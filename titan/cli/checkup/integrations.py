@@ -21,7 +21,7 @@ from titan.api.storage import StorageView, nearly_full, usage_text
 from titan.api.triggers import ListTriggers, TriggerView
 from titan.cli import output
 from titan.cli.checkup.findings import NOTE, WRONG, Finding, judged
-from titan.errors import AccessDenied, Unavailable
+from titan.errors import AccessDenied, NotLeader, Unavailable, UnknownOutcome
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import BACKUP_LATE_MS
 from titan.sdk.transport.discovery import namespace_of_process
@@ -32,7 +32,7 @@ from titan.wire.messages import GetStorage, MasterInfo, Read, ReadDone
 
 TIMEOUT_S: Final = 5.0
 RECENT_MS: Final = 86_400_000  # an error that has ended is a note for this long
-# Items of the attention list that have a check of their own here, which works without a leader …
+# Items of the attention list that have a check of their own here …
 _CHECKED_HERE: Final = ("storage", "deadlock", "backup", "trigger", "channel")
 _OF_RUNS: Final = ("approval", "failure")  # … and those that a healthy cluster has too
 T = TypeVar("T")
@@ -63,11 +63,14 @@ async def look(connection: Connection, master: MasterInfo) -> tuple[Finding, ...
     except AccessDenied as error:
         about, remedy = "triggers, channels and backups", "sign in as a viewer: titan login"
         found.append(Finding(about, NOTE, f"not checked: {error}", remedy))
+    except (NotLeader, UnknownOutcome) as error:  # the master itself answers
+        about, remedy = "triggers, channels and backups", "titan cluster status"
+        found.append(Finding(about, NOTE, f"not checked: {error}", remedy))
     return tuple(found)
 
 
 async def read(connection: Connection, query: Query, answer: type[T], namespace: str = "") -> T:
-    """Read the master's own state, which works without a leader."""
+    """Read the master's own state. Without a quorum, a secure cluster refuses that to users."""
     namespace = "" if namespace == DEFAULT_NAMESPACE else namespace
     asked = Read(query=msgspec.msgpack.encode(query), stale=True, namespace=namespace)
     done = await connection.call(asked, timeout_s=TIMEOUT_S)

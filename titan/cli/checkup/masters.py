@@ -16,12 +16,13 @@ from titan.cli import ask
 from titan.cli.checkup import integrations, recovery
 from titan.cli.checkup.findings import OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import WORKER, Process, members
-from titan.errors import TimedOut, TitanError
+from titan.errors import NotLeader, TimedOut, TitanError
 from titan.files.data_folders import CREDENTIALS
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.security.certificates import digests_of
 from titan.security.credentials import Credentials
 from titan.security.login import find
+from titan.wire.connection import Connection
 from titan.wire.endpoint import ask_roots, dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import (
@@ -47,7 +48,7 @@ class Seen(NamedTuple):
     took_s: float
     ahead_ms: float
     integrations: tuple[Finding, ...] = ()
-    workers: tuple[WorkerView, ...] = ()
+    workers: tuple[WorkerView, ...] | None = ()  # None: unknown, for want of a leader
     welcome: Welcome | None = None
 
 
@@ -132,16 +133,7 @@ async def _ask(
             versions = its_own or min(up, key=lambda one: one.version, default=None)  # via an alias
             checked = await integrations.look(connection, versions) if versions else ()
             checked = (*checked, *await recovery.look(connection))
-            workers: tuple[WorkerView, ...] = ()
-            with suppress(
-                *(() if needs_workers else (TitanError,))
-            ):  # not every role may list them
-                workers = await integrations.read(
-                    connection,
-                    ListWorkers(),
-                    tuple[WorkerView, ...],
-                    namespace_of_process() or connection.welcome.namespace,
-                )
+            workers = await _list_workers(connection, needs_workers) if info.leader else None
         finally:
             connection.close()
     except TitanError as error:
@@ -154,6 +146,18 @@ async def _ask(
     now_ms = its_own.now_ms if its_own is not None else 0
     ahead_ms = now_ms - (asked_ms + answered_ms) / 2 if now_ms else 0.0
     return Seen(info, took_s, ahead_ms, checked, workers, connection.welcome)
+
+
+async def _list_workers(connection: Connection, is_needed: bool) -> tuple[WorkerView, ...] | None:
+    namespace = namespace_of_process() or connection.welcome.namespace
+    try:
+        return await integrations.read(connection, ListWorkers(), tuple[WorkerView, ...], namespace)
+    except NotLeader:
+        return None
+    except TitanError:  # not every role may list them
+        if is_needed:
+            raise
+        return ()
 
 
 def _findings(seen: dict[str, Seen | TitanError], *, is_client: bool = False) -> Iterator[Finding]:
@@ -215,8 +219,8 @@ def _silent(address: str, error: TitanError, *, is_up: bool, is_client: bool) ->
 
 def _workers(seen: dict[str, Seen | TitanError], here: Iterable[Process]) -> Iterator[Finding]:
     """Whether the masters know the workers of this machine, and give them jobs."""
-    answers = [one for one in seen.values() if isinstance(one, Seen)]
-    states = {str(each.id): each.state for one in answers for each in one.workers}
+    answers = [one for one in seen.values() if isinstance(one, Seen) and one.workers is not None]
+    states = {str(each.id): each.state for one in answers for each in one.workers or ()}
     for process in here:
         try:
             own = (process.data / "worker-id").read_text().strip() if process.pid else ""
@@ -238,7 +242,7 @@ def _workers(seen: dict[str, Seen | TitanError], here: Iterable[Process]) -> Ite
 
 
 def _outdated_workers(seen: dict[str, Seen | TitanError]) -> Iterator[Finding]:
-    workers = (each for one in seen.values() if isinstance(one, Seen) for each in one.workers)
+    workers = (each for one in seen.values() if isinstance(one, Seen) for each in one.workers or ())
     old = {each.id: each for each in workers if each.outdated and each.state != "lost"}
     if names := [f"{each.name or each.id} ({each.version})" for each in old.values()]:
         more = f" and {len(names) - 5} more" if len(names) > 5 else ""

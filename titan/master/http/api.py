@@ -1,7 +1,8 @@
 """What every handler of the API works with: reads of this master's state, writes through the log.
 
-Reads answer from this master's own state and say how far it is; `consistent=true` first catches up with
-everything committed before the request. Who has written something finds it at the same master.
+Reads answer from this master's own state while that is current, and say how far it is; `consistent=true`
+first catches up with everything committed before the request. Who has written something finds it at
+the same master.
 
 Writes carry ids of this master's own, or those that the caller's `Idempotency-Key` names, so that a repeat
 at any master has no second effect.
@@ -12,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import time
 from collections.abc import Callable, Mapping
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
@@ -106,7 +106,6 @@ class Api:
         self.public = NOWHERE  # set by the server, too
         self.project_slots = asyncio.Semaphore(EDITED_PROJECTS_MAX)  # see `sources.project_of`
         self._replica = gateway.replica
-        self._raft = reads.raft
         self._session = ClientSession()
         self._who = ""  # who asks, for the audit
         self._by = EVERYBODY  # the same, as it was proved
@@ -114,7 +113,6 @@ class Api:
         self._trace = ""  # the `traceparent` of the request
         self.identities = identities
         self._what = 0  # which request this is, when it has an idempotency key
-        self._begun_s = time.monotonic()
         self._masters: dict[str, str] = {}  # address → HTTP address as last heard, "" if never
 
     def inside(self, namespace: str, *, by: Principal) -> Api:
@@ -178,12 +176,6 @@ class Api:
         """This master's state now, as the namespace sees it. Read it, never keep it."""
         return seen_from(self._replica.state, self.namespace)
 
-    @property
-    def age_ms(self) -> int:
-        """How long ago this master heard from a leader, since its start at most; 0 when it leads."""
-        up_ms = int((time.monotonic() - self._begun_s) * 1000)
-        return min(self._raft.status.heard_ms_ago, up_ms)
-
     def masters(self) -> tuple[str, ...]:
         """The HTTP addresses of all masters, as far as this one has ever heard them."""
         return tuple(filter(None, self._masters.values()))
@@ -245,11 +237,6 @@ class Api:
         """Until this master has applied all that was committed before."""
         async with asyncio.timeout(WRITE_TIMEOUT_S):
             await self.gateway.forwarding.catch_up()
-
-    async def catch_up_once(self) -> None:
-        """After a restart, the state lacks acknowledged writes, such as the deletion of a user."""
-        if not self.gateway.forwarding.has_caught_up:
-            await self.catch_up()
 
     async def write(self, command: ClientCommand, *, key: str = "") -> Done:
         """Commit a command, here or at the leader. Raises the `TitanError` that fits a refusal."""

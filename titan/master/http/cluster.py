@@ -77,7 +77,8 @@ async def snapshot(api: Api, call: Call) -> Snapshot:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/cluster", Can.VIEW, get_cluster, "Get cluster status", Masters, ReadQuery),
+    Endpoint("GET", "/api/v1/cluster", Can.VIEW, get_cluster, "Get cluster status", Masters, ReadQuery,
+             in_outage=True),
     Endpoint("POST", "/api/v1/cluster/masters", Can.MANAGE_MASTERS, add_master, "Add a master",
              Masters, body=Address),
     Endpoint("DELETE", "/api/v1/cluster/masters/{address}", Can.MANAGE_MASTERS, remove_master,

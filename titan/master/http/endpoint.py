@@ -95,6 +95,7 @@ class Endpoint(NamedTuple):
     status: int = 200
     content: str = "application/json"
     role_in: Literal["requested", "any", "default"] = "requested"  # whose namespace role counts
+    in_outage: bool = False  # also served while this master's state is not current
 
     @property
     def changes(self) -> bool:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from typing import Final, TypeVar
 
 from aiohttp import web
 
 from titan.consensus.api import Raft
+from titan.errors import AccessDenied, NotLeader, NotSignedIn
 from titan.fsm.channels import views as channels
 from titan.fsm.state.model import State
 from titan.fsm.triggers import views as triggers
@@ -16,6 +19,7 @@ from titan.master.blobs.keeper import BlobKeeper
 from titan.master.http.identities import Identities
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
+from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.metrics.figures import (
     attention_text,
     backup_figures,
@@ -36,6 +40,30 @@ from titan.spec.triggers import FAILED, SKIPPED, STARTED
 
 Serve = Callable[[web.Request], Awaitable[web.Response]]
 _OF_NAMESPACE = re.compile(r'^\w+\{namespace="([^"]+)".*\n', re.MULTILINE)  # its first label
+_CONFIRM_TIMEOUT_S: Final = 0.5  # monitors have short timeouts, and get an answer either way
+_Admitted = TypeVar("_Admitted")
+
+
+async def despite_outage(forwarding: LeaderForwarding, admit: Callable[[], _Admitted]) -> _Admitted:
+    """Admit a caller to what a master knows of itself, by its last state if that is not current.
+
+    Such a state refuses nobody for good: it may lack a new token.
+    """
+    if not forwarding.is_current and forwarding.outage() is None:
+        with contextlib.suppress(NotLeader):
+            await forwarding.confirm(timeout_s=_CONFIRM_TIMEOUT_S)
+    try:
+        return admit()
+    except (NotSignedIn, AccessDenied):
+        await forwarding.confirm()
+        return admit()
+
+
+def _text(rows: dict[str, float]) -> str:
+    return "".join(
+        f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}\n{name} {value}\n"
+        for name, value in rows.items()
+    )
 
 
 def rows_by_noun(state: State) -> dict[str, int]:
@@ -62,6 +90,7 @@ class Operations:
     raft: Raft
     replica: Replica
     proposer: Proposer
+    forwarding: LeaderForwarding
     lag: LagMeter
     storage: StorageMonitor
     blobs: BlobKeeper
@@ -73,10 +102,18 @@ class Operations:
     def routes(self, identities: Identities) -> list[tuple[str, Serve]]:
         """The three of them, by path. Metrics tell of the cluster: a secure one wants to know who asks."""
 
-        async def metrics(request: web.Request) -> web.Response:
+        def viewer(request: web.Request) -> Principal:
             by = identities.of(request)
             need(by, VIEW, what="read the metrics of the cluster")
-            return await self._metrics(by)
+            return by
+
+        async def metrics(request: web.Request) -> web.Response:
+            by = await despite_outage(self.forwarding, lambda: viewer(request))
+            is_current = self.forwarding.is_current
+            text = _text({"titan_state_is_current": int(is_current), **self._own_rows()})
+            if is_current:
+                text += self._of_cluster(by)
+            return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})
 
         return [
             ("/healthz", self._healthz),
@@ -97,17 +134,30 @@ class Operations:
             return web.Response(text="ready\n")
         return web.Response(status=503, text="no leader\n")
 
-    async def _metrics(self, by: Principal) -> web.Response:
-        status, state, term = self.raft.status, self.replica.state, self.leadership.current
-        rows = {
+    def _own_rows(self) -> dict[str, float]:
+        """What is true of this master without a quorum too."""
+        status = self.raft.status
+        return {
             "titan_raft_term": status.term,
             "titan_raft_commit_index": status.commit_index,
             "titan_raft_applied_index": status.applied_index,
             "titan_raft_is_leader": int(status.role == "leader"),
             "titan_raft_peers_up": len(status.peers_up),
             "titan_raft_voters": len(status.voters),
-            "titan_cluster_version": state.version,
+            "titan_cluster_version": self.replica.state.version,
             "titan_certificate_ends_seconds": self.certificate_ends_ms() // 1000,
+            "titan_spans_dropped_total": self.traces.dropped,
+            "titan_commands_proposed_total": self.proposer.commands_total,
+            "titan_entries_proposed_total": self.proposer.entries_total,
+            "titan_blob_bytes_sent_total": self.blobs.store.sent_bytes,
+            "titan_blob_bytes_received_total": self.blobs.uploads.received_bytes,
+            "titan_object_bytes_read_total": self.blobs.objects.read_bytes,
+            **self.lag.rows(),
+        }
+
+    def _of_cluster(self, by: Principal) -> str:
+        state, term = self.replica.state, self.leadership.current
+        rows: dict[str, float] = {
             "titan_runs": len(state.runs),
             "titan_runs_unsettled": len(state.unsettled),
             "titan_attempts_live": len(state.attempts),
@@ -129,24 +179,14 @@ class Operations:
                 if not one.is_paused
             ),
             "titan_channels_failing": channels.count_failing(state),
-            "titan_spans_dropped_total": self.traces.dropped,
-            "titan_commands_proposed_total": self.proposer.commands_total,
-            "titan_entries_proposed_total": self.proposer.entries_total,
             "titan_blobs": len(state.blobs),
-            "titan_blob_bytes_sent_total": self.blobs.store.sent_bytes,
-            "titan_blob_bytes_received_total": self.blobs.uploads.received_bytes,
-            "titan_object_bytes_read_total": self.blobs.objects.read_bytes,
             "titan_object_stores_failing": sum(
                 bool(one.problem) for one in state.object_stores.values()
             ),
             "titan_object_garbage": len(state.object_garbage),
             "titan_log_tail_bytes": state.log_tail_bytes,
-            **self.lag.rows(),
         }
-        text = "".join(
-            f"# TYPE {name} {'counter' if name.endswith('_total') else 'gauge'}\n{name} {value}\n"
-            for name, value in rows.items()
-        )
+        text = _text(rows)
         text += "# TYPE titan_state_rows gauge\n" + "".join(
             f'titan_state_rows{{noun="{noun}"}} {count}\n'
             for noun, count in rows_by_noun(state).items()
@@ -159,5 +199,4 @@ class Operations:
         text += "".join((*volume_figures(state), *service_figures(state), attention_text(term)))
         text += "".join(proxy_totals(term))
         text += "".join(storage_figures(self.storage))
-        text = _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)
-        return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})
+        return _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)

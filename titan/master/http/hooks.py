@@ -163,5 +163,7 @@ async def _evaluate(api: Api, spec: TriggerSpec, request: Request) -> Evaluated:
 
 
 ENDPOINTS: Final = (
-    Endpoint("POST", HOOK, PUBLIC, take, "Deliver a webhook event to a trigger", Taken),
+    Endpoint(
+        "POST", HOOK, PUBLIC, take, "Deliver a webhook event to a trigger", Taken, in_outage=True
+    ),
 )

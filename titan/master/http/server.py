@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import hashlib
 import re
@@ -14,7 +13,6 @@ import msgspec
 from aiohttp import web
 
 from titan.config import join_address, split_address
-from titan.errors import TitanError
 from titan.limits import HTTP_BODY_BYTES_MAX
 from titan.master.http import sso
 from titan.master.http.api import Api
@@ -22,7 +20,7 @@ from titan.master.http.dashboard import Pages
 from titan.master.http.downloads import HeadersSent
 from titan.master.http.endpoint import Call, Endpoint, take
 from titan.master.http.guard import Guard, json_response, who_asks
-from titan.master.http.health import Operations
+from titan.master.http.health import Operations, despite_outage
 from titan.master.http.identities import namespace_asked
 from titan.master.http.openapi import document
 from titan.master.http.routes import ENDPOINTS
@@ -105,8 +103,6 @@ class Http:
         """Keep knowing where the other masters serve pages: theirs may come here when they die."""
         while True:
             await self._api.learn_masters(timeout_s=LEARN_TIMEOUT_S)
-            with contextlib.suppress(TitanError, TimeoutError):  # before the quorum may be lost
-                await self._api.catch_up_once()
             await asyncio.sleep(LEARN_PERIOD_S if self._api.knows_masters else LEARN_AGAIN_S)
 
     def _routes(self, below: str) -> list[web.RouteDef]:
@@ -151,18 +147,14 @@ async def _openapi(_request: web.Request) -> web.Response:
 
 def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
     async def serve(request: web.Request) -> web.StreamResponse:
-        if endpoint.permission is not None or endpoint.changes:
-            await api.catch_up_once()
-        by = EVERYBODY if endpoint.permission is None else api.identities.of(request)
-        mine = api.inside(namespace_asked(request), by=by)
-        _check_right(mine, endpoint, by, run=request.match_info.get("run", ""))
+        mine = await _admitted(api, endpoint, request)
         call = await take(endpoint, request)
         if getattr(call.query, "consistent", False):
             await api.catch_up()
         if endpoint.changes:
             what = _fingerprint(endpoint, call) if call.idempotency_key else 0
             trace = request.headers.get(traceparent.VARIABLE, "")
-            mine = mine.asked_by(who_asks(request), what=what, by=by, trace=trace)
+            mine = mine.asked_by(who_asks(request), what=what, by=mine.caller, trace=trace)
         try:
             answer = await endpoint.serve(mine, call)
         except HeadersSent as sent:
@@ -175,6 +167,34 @@ def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
         return _labelled(api, request, response)
 
     return web.route(endpoint.method, below + _any_name(endpoint.path), serve)
+
+
+async def _admitted(api: Api, endpoint: Endpoint, request: web.Request) -> Api:
+    """The API for this caller. Raises `NotLeader` if the state is too old to decide or to answer."""
+
+    def admit() -> Api:
+        by = EVERYBODY if endpoint.permission is None else api.identities.of(request)
+        mine = api.inside(namespace_asked(request), by=by)
+        _check_right(mine, endpoint, by, run=request.match_info.get("run", ""))
+        return mine
+
+    forwarding = api.gateway.forwarding
+    if endpoint.permission is None and (endpoint.in_outage or not endpoint.changes):
+        return admit()
+    if endpoint.in_outage:
+        return await despite_outage(forwarding, admit)
+    if not _takes_old_state(api, endpoint, request):
+        await forwarding.confirm()
+    return admit()
+
+
+def _takes_old_state(api: Api, endpoint: Endpoint, request: web.Request) -> bool:
+    """Whether the caller asks for a stale read, and needs no rights that may have been revoked."""
+    return (
+        request.query.get("consistent", "").lower() in ("0", "false")
+        and not (endpoint.changes or api.identities.needs_sign_in)
+        and api.gateway.forwarding.has_caught_up
+    )
 
 
 def _check_right(api: Api, endpoint: Endpoint, by: Principal, *, run: str) -> None:
@@ -205,7 +225,7 @@ def _has(tags: str, tag: str) -> bool:
 def _labelled(api: Api, request: web.Request, response: web.Response) -> web.Response:
     """Say how far this master is, and spare the body when the caller has it already."""
     response.headers["X-Titan-Index"] = str(api.state.index)
-    response.headers["X-Titan-Age-Ms"] = str(api.age_ms)
+    response.headers["X-Titan-Age-Ms"] = str(api.gateway.forwarding.age_ms)
     if request.method != "GET":
         return response
     body = response.body

@@ -29,7 +29,7 @@ from titan.api.schedules import GetSchedule, ListSchedules
 from titan.api.triggers import GetTrigger, ListTriggers
 from titan.api.upcoming import scheduled
 from titan.api.workers import ListWorkers
-from titan.errors import NotFound, UserError
+from titan.errors import NotFound, NotLeader, UserError
 from titan.fsm.state.model import State
 from titan.fsm.views import read
 from titan.ids import JobId, RunId
@@ -38,7 +38,6 @@ from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.events import newest
 from titan.master.watch.feed import EVERYTHING, FACT, INDEX, Follower, Id, Interest
-from titan.master.watch.watcher import DEAF_MS
 
 PUSH_INTERVAL_S: Final = 0.05  # between two batches: what changes faster than that is merged
 CLUSTER_PERIOD_S: Final = 1.0
@@ -81,7 +80,7 @@ class Message(NamedTuple):
 
 
 async def stream(api: Api, call: Call) -> web.StreamResponse:
-    """Serve until the page leaves, this master stops, or it loses touch with the leader."""
+    """Serve until the page leaves, this master stops, or its state is no longer current."""
     query: StreamQuery = call.query
     interest = Interest(
         runs=query.runs,
@@ -105,6 +104,8 @@ async def stream(api: Api, call: Call) -> web.StreamResponse:
         )
     except ConnectionResetError:
         pass  # the page has gone
+    except NotLeader:
+        pass  # the page goes on at another master, or learns the cause from its next request
     finally:
         api.feed.leave(follower)
     return response
@@ -132,15 +133,6 @@ class _Stream:
         self._follower = follower
         self._cluster: bytes = b""
         self._told_at = -1  # facts up to this index
-        self._in_touch_s = time.monotonic()
-
-    def _is_deaf(self) -> bool:
-        """Whether this master has heard no leader for so long that the page had better go elsewhere; an
-        election is no reason."""
-        now_s = time.monotonic()
-        if self._api.age_ms <= DEAF_MS:
-            self._in_touch_s = now_s
-        return now_s - self._in_touch_s > DEAF_MS / 1000
 
     async def run(self, *, since: int | None, with_cluster: bool) -> None:
         """The beginning, then every change."""
@@ -153,7 +145,8 @@ class _Stream:
             await self._send_changes(missed)
         last_sent_s = 0.0
         loop = asyncio.get_running_loop()
-        while not self._follower.is_over and not self._is_deaf():
+        while not self._follower.is_over:
+            await self._api.gateway.forwarding.confirm()
             has_left = self._request.transport is None
             if has_left or not self._api.identities.counts(self._request):
                 return

@@ -45,8 +45,8 @@ class Read(Scoped, frozen=True, kw_only=True, tag="read"):
 
 
 class ReadDone(Message, frozen=True, kw_only=True, tag="read.done"):
-    """`value` is the msgpack of the view that the query names; `age_ms` is how long ago this master
-    last heard from a leader (0 for linearizable reads)."""
+    """`value` is the msgpack of the view that the query names; `age_ms` is how long ago a quorum
+    last confirmed this master's state (0 for linearizable reads)."""
 
     index: int
     value: bytes

@@ -81,6 +81,7 @@ Storage:
 Masters:
   titan_cluster_version: [gauge, Data format version that all masters support.]
   titan_certificate_ends_seconds: [gauge, Unix time at which this master's certificate expires; 0 without TLS.]
+  titan_state_is_current: [gauge, "1 while a quorum confirms this master's state. At 0, it reports only metrics about itself."]
   titan_raft_is_leader: [gauge, 1 on the leader.]
   titan_raft_term: [gauge, Raft term. Increases with each election.]
   titan_raft_voters: [gauge, Voting masters.]
