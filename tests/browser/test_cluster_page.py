@@ -35,6 +35,7 @@ async def test_every_master_serves_the_dashboard_and_takes_over_its_pages(
     await what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_the_page(cluster, page)
     await the_masters_fit_a_phone(page)
     await a_page_goes_on_at_another_master_without_a_reload(cluster, page)
+    await a_lost_quorum_is_explained_instead_of_old_or_empty_lists(cluster, page)
 
 
 async def what_waits_and_how_it_goes_is_shown_and_workers_take_orders_from_the_page(
@@ -99,6 +100,19 @@ async def the_masters_fit_a_phone(page: Page) -> None:
     await shown(page, ".status", "3 of 3 masters up")
     assert await faults_of(page) == []
     await page.set_viewport_size(DESKTOP)
+
+
+async def a_lost_quorum_is_explained_instead_of_old_or_empty_lists(
+    cluster: Cluster, page: Page
+) -> None:
+    info = await cluster.client.cluster_info()
+    [survivor] = [one for one in info.masters if one.role == "follower"]
+    await cluster.kill_leader()
+    await shown(page, ".failure", "titan cluster restore")
+    assert await page.locator("main").is_hidden()
+    await page.goto(f"http://{survivor.http}/runs")
+    await shown(page, ".failure", "titan cluster restore")
+    assert await page.locator("main").is_hidden()
 
 
 async def a_page_goes_on_at_another_master_without_a_reload(cluster: Cluster, page: Page) -> None:

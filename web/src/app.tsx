@@ -10,7 +10,7 @@ import { useIsWall } from "./home/wall";
 import { GoTo } from "./pages/go-to"; // in the first load: what is typed while it loaded would be lost
 import { Home } from "./pages/home";
 import { useAttention } from "./state/attention";
-import { useLive } from "./state/live";
+import { useLive, useOutage } from "./state/live";
 import { useWorld } from "./state/store";
 import { NamespaceChooser } from "./ui/namespace-chooser";
 import { Person, SignIn } from "./ui/sign-in";
@@ -44,6 +44,7 @@ const PLACES = [HOME, ...Object.values(GROUPS).flat()];
 export function App() {
   const isWall = useIsWall();
   const main = useFocusOnArrival();
+  const outage = useOutage();
   return (
     <div className={isWall ? "frame is-wall" : "frame"}>
       <a className="skip" href="#main">
@@ -53,7 +54,15 @@ export function App() {
       <Rail />
       <div className="body">
         {!isWall && <StatusBar />}
-        <main id="main" ref={main} tabIndex={-1}>
+        {outage !== null && (
+          <div className="failure" role="alert">
+            <h1>The cluster is unavailable</h1>
+            <p className="problem">{outage.message}</p>
+            <p>{outage.hint}</p>
+          </div>
+        )}
+        {/* Its lists would be old or empty. It stays mounted, so that unsaved edits survive. */}
+        <main id="main" ref={main} tabIndex={-1} hidden={outage !== null}>
           <Guarded>
             <Switch>
               <Route path="/" component={Home} />

@@ -3,7 +3,7 @@
 
 import { inNamespace } from "./namespace";
 import { abortWhenHidden, hasRested } from "./background";
-import type { Client } from "./client";
+import { ApiError, refusal, type Client } from "./client";
 import { isSignedOut, noteStatus, proofFor } from "./session";
 
 export interface Batch {
@@ -12,7 +12,7 @@ export interface Batch {
 }
 
 export type OnMessage = (message: Batch) => void;
-export type OnState = (isLive: boolean) => void;
+export type OnState = (isLive: boolean, outage?: ApiError) => void; // `outage`: why a master cannot vouch for its state
 
 const SILENCE_MS = 20_000; // the master sends something every 15 s
 const PAUSE_MS = 200;
@@ -42,14 +42,16 @@ export class Stream {
     while (!this.stopped) {
       const base = this.client.masters.base;
       if (isSignedOut()) return this.onState(false); // the page begins anew once somebody has signed in
+      let outage: ApiError | undefined;
       try {
         await this.once(base);
-      } catch {
-        // the reason does not matter: the next master, or the same one again
+      } catch (error) {
+        // whatever the reason: the next master, or the same one again
+        if (error instanceof ApiError && error.code === "not_leader") outage = error;
       }
       if (await hasRested(this.abort)) continue;
       if (this.stopped) return;
-      this.onState(false);
+      this.onState(false, outage);
       this.client.masters.failed(base);
       await new Promise((done) => setTimeout(done, PAUSE_MS));
     }
@@ -63,7 +65,7 @@ export class Stream {
     try {
       const response = await fetch(inNamespace(`${base}/api/v1/stream?${this.query}`), { headers, signal: abort.signal });
       noteStatus(response.status);
-      if (!response.ok || response.body === null) throw new Error(`stream: ${response.status}`);
+      if (!response.ok || response.body === null) throw await refusal(response);
       this.onState(true);
       abortWhenHidden(abort);
       const parser = new EventParser((event) => {

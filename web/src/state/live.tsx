@@ -1,7 +1,7 @@
 // The page's client and its live stores: one for what every page shows, one more for the page's own subject.
 
 import { createContext, useContext, useEffect, useMemo, useState, useSyncExternalStore, type ReactNode } from "react";
-import { Client } from "../api/client";
+import { Client, type ApiError } from "../api/client";
 import { Masters } from "../api/masters";
 import { ROOT } from "../api/root";
 import { keepSession } from "../api/session";
@@ -15,12 +15,14 @@ interface Live {
 }
 
 const Context = createContext<Live | null>(null);
+const Outage = createContext<ApiError | null>(null);
 
 export function LiveProvider({ children }: { readonly children: ReactNode }) {
   const [live] = useState<Live>(() => ({
     client: new Client(new Masters(window.location.origin + ROOT)),
     store: new Store(NOTHING, withFrame),
   }));
+  const [outage, setOutage] = useState<ApiError | null>(null);
   useEffect(() => {
     const { client, store } = live;
     const stream = new Stream(
@@ -32,7 +34,10 @@ export function LiveProvider({ children }: { readonly children: ReactNode }) {
         }
         store.take(message);
       },
-      (isLive) => store.setLive(isLive),
+      (isLive, refused) => {
+        store.setLive(isLive);
+        setOutage((known) => (isLive ? null : (refused ?? known))); // a master that is down tells nothing new
+      },
     );
     stream.start();
     const leave = keepSession(() => client.masters.base);
@@ -41,7 +46,16 @@ export function LiveProvider({ children }: { readonly children: ReactNode }) {
       leave();
     };
   }, [live]);
-  return <Context.Provider value={live}>{children}</Context.Provider>;
+  return (
+    <Context.Provider value={live}>
+      <Outage.Provider value={outage}>{children}</Outage.Provider>
+    </Context.Provider>
+  );
+}
+
+/** Why no master serves current data, from a master's refusal until the stream is back. */
+export function useOutage(): ApiError | null {
+  return useContext(Outage);
 }
 
 export function useLive(): Live {
