@@ -191,8 +191,13 @@ class Draft:
         return None
 
     def mark(self, job: Job, action: str) -> Rejected | None:
-        """Skip an ended job or mark it as succeeded; of a foreach job, the instances that failed."""
-        for name in foreach.to_retry(self.run, job) or [job.id]:
+        """Skip an ended job or mark it as succeeded; of a foreach job, the instances that failed.
+
+        Those that `fail_fast` has only stopped are resumed instead.
+        """
+        run, ended = self.run, foreach.to_retry(self.run, job)
+        failed = [name for name in ended if not tolerance.is_stopped(run, run.jobs[name])]
+        for name in failed or [job.id]:
             one = self.run.jobs[name]
             refusal = marking.why_not_job(self.state, self.run, one, action=action)
             if refusal := refusal or self.decide(one, marks.FATES[action]):
