@@ -216,7 +216,9 @@ def test_a_backfill_can_be_limited_to_missing_and_failed_dates():
         times = backfills.chosen(found, missing=missing, failed=failed, now_ms=now_ms)
         return "".join(one.date[-1] for one in times)
 
-    assert (days(), days(missing=True), days(failed=True)) == ("1234567", "46", "2")
+    assert (days(missing=True), days(failed=True)) == ("46", "2")
+    now_ms += 1
+    assert days() == "1234567"
 
 
 def test_a_failed_interval_stays_failed_until_a_moved_schedule_has_covered_it():
@@ -232,7 +234,8 @@ def test_a_failed_interval_stays_failed_until_a_moved_schedule_has_covered_it():
         return run
 
     def failed() -> tuple[list[int], bool]:
-        times = backfills.chosen(read(machine.state, query), missing=False, failed=True, now_ms=0)
+        found = read(machine.state, query)
+        times = backfills.chosen(found, missing=False, failed=True, now_ms=found[-1].at_ms)
         hours = [one.at_ms // 3_600_000 % 24 for one in times]
         return hours, bool(successors(machine.state, [machine.run(old)]))
 

@@ -39,12 +39,25 @@ def query_for(schedule: ScheduleView, dates: str) -> GetScheduledRuns:
 def chosen(
     times: Iterable[ScheduledRun], *, missing: bool, failed: bool, now_ms: int
 ) -> list[ScheduledRun]:
-    """All, or only those that are due but have no run, and those whose run ended without success."""
+    """All, or of those that are due the ones without a run, and whose run ended without success.
+
+    Raises `UserError` if all are asked for and one is not due: it would run before its data exists.
+    """
+    due = []
+    for one in times:
+        if one.at_ms <= now_ms:
+            due.append(one)
+        elif not (missing or failed):
+            raise UserError(
+                f"{one.date} has a scheduled time in the future, which a backfill would run now",
+                hint="give earlier dates, or only the missing or failed times;"
+                " `titan schedules run NAME --date` runs a date early",
+            )
     return [
         one
-        for one in times
+        for one in due
         if not (missing or failed)
-        or (missing and not one.run and one.at_ms <= now_ms)
+        or (missing and not one.run)
         or (failed and one.over and one.state != RunState.COMPLETED.value)
     ]
 

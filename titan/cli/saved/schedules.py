@@ -533,7 +533,7 @@ async def _backfill_dates(
     one = await client.get_schedule(name)
     found, times = await client._plan_backfill(one, dates, missing=missing, failed=failed)
     if times and not output.wants_json():
-        local, now_ms = _calendar(one.spec).local, _now_ms()
+        local = _calendar(one.spec).local
         output.print_table(
             ("date", "scheduled time", "latest run", "state"),
             [
@@ -541,11 +541,7 @@ async def _backfill_dates(
                     each.date,
                     local(each.at_ms),
                     each.run or "-",
-                    output.styled(each.state)
-                    if each.run
-                    else "missing"
-                    if each.at_ms <= now_ms
-                    else "not due yet",
+                    output.styled(each.state) if each.run else "missing",
                 )
                 for each in times
             ],
