@@ -72,6 +72,7 @@ async def test_no_filter_reruns_a_trial_over_the_result_of_its_date(shared, tmp_
     start = ("pipelines", "run", "etl", "--date", "2026-03-01", "--json")
     usual, trial = await run(*start), await run(*start, "--param", "rate=8")
     usual_id, trial_id = (json.loads(one.out)["id"] for one in (usual, trial))
+    assert ("rate=8" in trial.err, "warning" in usual.err) == (True, False)
     fixed.touch()
 
     shown = json.loads((await run("repair", "--pipeline", "etl", "--dry-run", "--json")).out)

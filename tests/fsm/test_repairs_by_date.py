@@ -15,7 +15,7 @@ from titan.api.cache import BundleScan, RecordScan
 from titan.api.mutations import ListDead
 from titan.api.pipelines import SavePipeline
 from titan.api.repairs import PlanRepair, Repair
-from titan.api.runs import SubmitRun
+from titan.api.runs import GetRun, SubmitRun
 from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.errors import NotFound
 from titan.fsm.views import read
@@ -288,6 +288,18 @@ def test_an_item_that_fail_fast_cancelled_can_be_marked(dated, action):
     assert play(machine, run) == ["a.0", "a.2"]
 
 
+@pytest.mark.parametrize("action", ["skip", "succeed"])
+def test_marking_a_fan_out_runs_the_items_that_fail_fast_cancelled(dated, action):
+    machine = dated.machine
+    run = machine.submit([once("a", foreach_items=b"[0,1,2]", fail_fast=True)])
+    tick(machine)
+    machine.run_job(run, "a.0", **FAILS)
+    tick(machine)
+    repair(machine, run, action, "a")
+    assert play(machine, run) == ["a.1", "a.2"]
+    assert (machine.run(run).state, list(machine.run(run).marks)) == ("COMPLETED", ["a.0"])
+
+
 def selection(dated, **filters):
     """The runs that a repair takes and leaves out. A replay of dead letters takes the same."""
     found = dated.read(PlanRepair(repair=Repair(pipeline="p", **filters)))
@@ -386,3 +398,14 @@ def test_filters_take_the_only_run_of_a_date_that_only_people_start(dated):
     run = by_hand(dated, {"write": FAILS}, rate="8")
     [found] = plan(dated.machine, pipeline="p").runs
     assert (found.run, found.parameters) == (run, {"rate": "8"})
+
+
+@pytest.mark.parametrize("namespace", ["default", "team"])
+def test_a_run_says_that_it_does_not_count_for_its_date(namespace):
+    dated = Dated(namespace=namespace)
+    save(dated)
+    schedule(dated, rate="7")
+    trial, usual = (dated.start("p", DAY, parameters={"rate": rate}) for rate in "87")
+    undated = dated.start("p", parameters={"rate": "8"})
+    said = [dated.read(GetRun(run=run)).not_counted for run in (trial, usual, undated)]
+    assert ("rate=8" in said[0], said[1:]) == (True, ["", ""])

@@ -12,6 +12,7 @@ from datetime import UTC, date, datetime, timedelta
 from typing import Any
 
 from tests.fsm.driver import MachineDriver, chain
+from titan.api import backfills
 from titan.api.cluster import SetRetention
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.mutations import MutateRun, Rerun, RerunFailed, Skip
@@ -19,7 +20,7 @@ from titan.api.pauses import PauseStarts
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import CancelRun, RetryJob
-from titan.api.schedules import BackfillSchedule, SetSchedule
+from titan.api.schedules import BackfillSchedule, GetSchedule, SetSchedule
 from titan.api.triggers import PauseTrigger, SetTriggers
 from titan.fsm import views
 from titan.fsm.kernel.outcomes import Applied
@@ -180,6 +181,9 @@ class DateScenario(Dated):
                 self.rng.choice(calm if self.is_calm else [*calm, *rough, self.disturb])()
             self.heal()
             assert self.table == interpret(self.needs, self.versions)
+            for name in self.scheduled:  # and backfills know it, whatever retention has removed
+                query = backfills.query_for(self.read(GetSchedule(name=name)), ",".join(DAYS))
+                assert {one.state for one in self.read(query)} == {"COMPLETED"}
         if self.is_calm:
             assert set(Counter(self.started.values()).values()) == {1}
         return self

@@ -175,3 +175,6 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     deployed: tuple[JobId, ...] = ()  # the services whose deploy it is
     dependency: DateView | None = None  # it waits for other dates, or is outdated
     tolerated: int = 0  # failed jobs that `allow_failure` permits, also in its completed sub-runs
+    not_counted: str = (
+        ""  # why it cannot be the result of its date; only when getting the run alone
+    )

@@ -152,7 +152,7 @@ class GetScheduledRuns(Query, frozen=True, kw_only=True, tag="schedule.runs"):
 
 
 class ScheduledRun(msgspec.Struct, frozen=True):
-    """A scheduled time with its date, and its latest run if one is retained."""
+    """A scheduled time with its date, and its active run or else its result, if it has one."""
 
     at_ms: int
     date: str

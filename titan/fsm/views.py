@@ -108,7 +108,6 @@ from titan.fsm.runs.durations import took_ms
 from titan.fsm.runs.notes import note_views
 from titan.fsm.runs.origin import origin_of, started_as
 from titan.fsm.runs.subrun_links import subrun_of
-from titan.fsm.schedules.dates import scheduled_runs
 from titan.fsm.schedules.views import get_schedule, list_schedules
 from titan.fsm.secrets.views import list_secrets
 from titan.fsm.security.authorities import list_authorities
@@ -123,6 +122,7 @@ from titan.fsm.sharing.views import list_limits
 from titan.fsm.state.model import Job, KvItem, Run, State, Worker
 from titan.fsm.transient import held
 from titan.fsm.triggers import calendars
+from titan.fsm.triggers.results import scheduled_runs, why_not_counted
 from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
 from titan.fsm.volumes.views import list_volumes
 from titan.fsm.waits.loans import count_returns
@@ -310,6 +310,8 @@ def _job(run: Run, job_id: str) -> Job:
 def _get_run(state: State, query: GetRun) -> RunView:
     run = _run(state, query.run)
     view = run_view(state, run)
+    if why := why_not_counted(state, run):
+        view = msgspec.structs.replace(view, not_counted=why)
     if query.full and view.parameters_cut:
         parameters = {name: masked(name, value) for name, value in run.parameters.items()}
         return msgspec.structs.replace(view, parameters=parameters, parameters_cut=False)

@@ -5,6 +5,7 @@ They are looked up whenever an assistant lists the tools: one that was saved a m
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import re
 import zlib
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from mcp.types import Tool, ToolAnnotations
 
+from titan.errors import TitanError
 from titan.mcp.service import Service
 from titan.spec.model import Input
 
@@ -55,7 +57,11 @@ async def run(service: Service, name: str, arguments: dict[str, Any]) -> str:
             pipeline, parameters=parameters, agent_run_id=agent, date=date
         )
     )
-    return f"run {begun} of {pipeline!r} has started; call wait_for_run for the result"
+    remark = ""
+    with contextlib.suppress(TitanError):  # the run has started in any case
+        if date and (why := (await service.client.get_run(begun.id)).not_counted):
+            remark = f", but {why}"
+    return f"run {begun} of {pipeline!r} has started{remark}; call wait_for_run for the result"
 
 
 async def _views(service: Service) -> list[PipelineView]:

@@ -207,6 +207,8 @@ def _one_run(run: RunId) -> None:
         output.say(f"date: {view.date}", f", interval {span.start} to {span.end}" if span else "")
     if given := given_words(view):
         output.say(f"parameters: {given}")
+    if view.not_counted:
+        output.say(view.not_counted)
     if view.replaced_by:
         output.say(f"run {view.replaced_by} has replaced it")
     elif view.state == "FAILED" and view.latest_version > view.pipeline_version:

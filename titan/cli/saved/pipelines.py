@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -296,6 +297,8 @@ def run(
         handle = await client.submit_saved_dag(
             name, version, parameters, labels=labels, no_cache=no_cache, date=date
         )
+        if date:
+            await _warn_if_not_counted(client, handle.id)
         if not detach:
             return await follow_to_the_end(
                 client, handle.id, as_json=output.wants_json(), outlives_us=True
@@ -308,6 +311,13 @@ def run(
         return 0
 
     return ask.run(among(name, _saved, work))
+
+
+async def _warn_if_not_counted(client: AsyncClient, run: str) -> None:
+    with contextlib.suppress(TitanError):  # the run has started in any case
+        if why := (await client.get_run(run)).not_counted:
+            effect = "backfills and dependent pipelines ignore it"
+            output.say(f"warning: run {run}: {why}; {effect}", err=True)
 
 
 @pipelines.command()

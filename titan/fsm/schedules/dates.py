@@ -1,18 +1,12 @@
-"""What schedules give a run for a date, and which run stands for each scheduled time."""
+"""What schedules give a run for a date, and which runs count for them."""
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Set
-from itertools import pairwise
 
-from titan.api.schedules import GetScheduledRuns, ScheduledRun
-from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.schedules import coverage
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
-from titan.fsm.state.watched import read_only
 from titan.spec import dates, schedule_parameters
 from titan.spec.inputs import date_parameter, fill, with_truths
 from titan.spec.model import SCHEDULED_TIME, Scalar
@@ -81,47 +75,6 @@ def state_of(run: Run) -> str:
     return "SKIPPED" if run.skipped else run.state.value
 
 
-def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
-    """Answers `GetScheduledRuns`."""
-    schedule = state.schedules.get(query.name)
-    if schedule is None:
-        raise NotFound(f"schedule '{query.name}' not found")
-    by_date: dict[str, list[Run]] = defaultdict(list)
-    undated: dict[Scalar, list[Run]] = defaultdict(list)  # by scheduled time
-    for run in runs_of(state, schedule, read_only(state.runs).values()):
-        if run.skipped:
-            continue
-        if run.date:
-            by_date[run.date].append(run)
-        else:
-            undated[run.parameters.get(SCHEDULED_TIME)].append(run)
-    times: dict[str, list[int]] = defaultdict(list)
-    for at_ms, date in sorted(query.times):
-        times[date].append(at_ms)
-    standing = {date: _standing(date, each, by_date[date]) for date, each in times.items()}
-    found = []
-    for at_ms, date in query.times:
-        runs = filter(None, (*undated.get(at_ms, ()), standing[date][at_ms]))
-        if (last := max(runs, key=recency, default=None)) is None:
-            found.append(ScheduledRun(at_ms, date))
-        else:
-            found.append(ScheduledRun(at_ms, date, last.id, last.state.value, bool(last.ended_ms)))
-    return found
-
-
-def _standing(date: str, times_ms: list[int], runs: list[Run]) -> dict[int, Run | None]:
-    """The run that stands for each time of the date; None if a part of its interval has none."""
-    runs = sorted(runs, key=recency)
-    endings = [(run.interval, run.state.value if run.ended_ms else "") for run in runs]
-    parts = coverage.parts_of(date, endings, is_daily=len(times_ms) == 1)
-    found: dict[int, Run | None] = {}
-    for start_ms, at_ms in pairwise((coverage.EARLIEST_MS, *times_ms)):
-        inside = coverage.between(parts, start_ms, at_ms)
-        place = coverage.deciding(inside).place if inside else None
-        found[at_ms] = None if place is None else runs[place]
-    return found
-
-
 def runs_of(state: State, schedule: Schedule, runs: Iterable[Run]) -> Iterator[Run]:
     """Those that count for the schedule."""
     own = (run for run in runs if run.pipeline == schedule.pipeline)
@@ -133,7 +86,7 @@ def counts_for(state: State, schedule: Schedule, run: Run) -> bool:
     and does not repeat a run of another schedule."""
     if run.schedule:
         return run.schedule == plain(schedule.name)
-    if not (run.date and _has_parameters_of(state, schedule, run)):
+    if run.parent_run or not (run.date and _has_parameters_of(state, schedule, run)):
         return False
     if has_other_interval(state, schedule, run):
         return False

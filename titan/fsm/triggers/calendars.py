@@ -69,12 +69,7 @@ def _unfinished(
     until_ms: int = coverage.LATEST_MS,
 ) -> Iterator[tuple[int, DatedRun | None]]:
     """Scheduled times of the date that these results leave open, in order, each with its failed run."""
-    own = [one for one in runs if one.schedule in (plain(schedule.name), "")]
-    if (
-        not all(one.schedule for one in own)
-        and len(needs.schedules_of(state, schedule.pipeline)) > 1
-    ):
-        own = [one for one in own if one.schedule]  # the others are from before it had any
+    own = needs.results_for(state, schedule, runs)
     is_daily = not _next(schedule, day, _next(schedule, day))
     parts = coverage.parts_of(day, [(one.interval, one.state) for one in own], is_daily=is_daily)
     for part in coverage.between(parts, after_ms, until_ms):

@@ -27,6 +27,7 @@ from titan.fsm.state.model import Run, State, Timer
 from titan.fsm.state.triggers import DatedRun, DateRecord, Happened, Ledger
 from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import needs
+from titan.ids import RunId
 from titan.limits import DATE_RESULTS_MAX, LEDGER_RESULTS_MAX
 from titan.spec.model import Scalar
 from titan.spec.namespaces import plain, qualified
@@ -71,8 +72,9 @@ def _stop_depending(turn: Turn, ledger: Ledger) -> None:
 def _take_existing(turn: Turn, ledgers: dict[str, Ledger]) -> None:
     """The runs that are still kept count, but start nothing."""
     state = turn.state
-    runs = read_only(state.runs).values()
-    found = [run for run in runs if _pipeline(run) in ledgers and counts(state, run)]
+    runs = [run for run in read_only(state.runs).values() if _pipeline(run) in ledgers]
+    overwritten = overwritten_trials(state, runs)
+    found = [run for run in runs if run.id not in overwritten and counts(state, run)]
     for run in sorted(found, key=lambda run: (not run.ended_ms, run.ended_ms)):
         record = _touch(turn, _pipeline(run), run.date)
         entry = _entry(state, run, record)
@@ -97,20 +99,40 @@ def follow_parameters(state: State, pipelines: Iterable[str], at: Stamp, done: A
 
 def _judge_anew(turn: Turn, pipeline: str) -> None:
     state, ledger = turn.state, turn.state.ledgers[pipeline]
-    is_scheduled = bool(needs.schedules_of(state, pipeline))
     # Otherwise a date may have been forgotten, and must not start what depends on it again.
     is_whole = _size(ledger.dates) + DATE_RESULTS_MAX < LEDGER_RESULTS_MAX
-    runs = (run for run in read_only(state.runs).values() if run.ended_ms and not run.schedule)
-    found = [run for run in runs if _pipeline(run) == pipeline and not _is_dropped(run, run.state)]
-    uncounted: dict[str, list[Run]] = defaultdict(list)  # the later ones, by date
-    for run in sorted(found, key=lambda run: -run.ended_ms):
-        names = schedules_for(state, run) if is_scheduled else [""] * _is_usual(state, run)
-        if not names:
-            uncounted[run.date].append(run)
-        elif _is_overwritten_trial(state, run, uncounted[run.date]):
-            continue
-        for name in names if is_whole or run.date in ledger.dates else ():
-            _take_late(turn, run, schedule=name)
+    runs = [run for run in read_only(state.runs).values() if _pipeline(run) == pipeline]
+    overwritten = overwritten_trials(state, runs)
+    for run in _ended_without_schedule(runs):
+        if run.id not in overwritten and (is_whole or run.date in ledger.dates):
+            for name in _usual_for(state, run):
+                _take_late(turn, run, schedule=name)
+
+
+def _ended_without_schedule(runs: Iterable[Run]) -> list[Run]:
+    """Those that no schedule started and that did something, the last to end first."""
+    ended = (run for run in runs if run.ended_ms and not run.schedule)
+    found = (run for run in ended if not is_dropped(run, run.state))
+    return sorted(found, key=lambda run: -run.ended_ms)
+
+
+def _usual_for(state: State, run: Run) -> list[str]:
+    """The schedules whose parameters the run has; "" stands for a pipeline without any."""
+    is_scheduled = bool(needs.schedules_of(state, _pipeline(run)))
+    return schedules_for(state, run) if is_scheduled else [""] * _is_usual(state, run)
+
+
+def overwritten_trials(state: State, runs: Iterable[Run]) -> set[RunId]:
+    """Those whose parameters have become the usual ones, but only after another trial had followed."""
+    found = set()
+    later: dict[tuple[str, str], list[Run]] = defaultdict(list)
+    for run in _ended_without_schedule(one for one in runs if _pipeline(one) in state.pipelines):
+        trials = later[_pipeline(run), run.date]
+        if not _usual_for(state, run):
+            trials.append(run)
+        elif _is_overwritten_trial(state, run, trials):
+            found.add(run.id)
+    return found
 
 
 def _is_overwritten_trial(state: State, run: Run, later: list[Run]) -> bool:
@@ -181,10 +203,7 @@ def counts(state: State, run: Run) -> bool:
 
 def is_unusual(state: State, run: Run) -> bool:
     """Whether a person chose other parameters than a schedule, a trigger or the defaults would give."""
-    if run.schedule or run.trigger:
-        return False
-    is_scheduled = bool(needs.schedules_of(state, _pipeline(run)))
-    return not (schedules_for(state, run) if is_scheduled else _is_usual(state, run))
+    return not (run.schedule or run.trigger or _usual_for(state, run))
 
 
 def _is_usual(state: State, run: Run) -> bool:
@@ -335,19 +354,20 @@ def _keep_result(
     names = dict.fromkeys((entry.schedule, *own, *schedules_for(state, run)))
     entry.state, entry.is_held = "SKIPPED" if run.skipped else ended.value, False
     entry.ended_ms = max([run.ended_ms, *(one.ended_ms for one in record.results)])
-    is_dropped, is_kept = _is_dropped(run, ended), False
+    was_dropped, is_kept = is_dropped(run, ended), False
     for name in [one for one in names if one in schedules] or [entry.schedule]:
-        result = replace(entry, schedule=name, has_begun=entry.has_begun or not is_dropped)
+        result = replace(entry, schedule=name, has_begun=entry.has_begun or not was_dropped)
         replaced = [one for one in record.results if _replaces(result, one, schedules)]
         # A cancelled rerun of an outdated result must replace it, or the trigger would start it again.
         is_wanted = entry.has_begun and any(one.is_outdated for one in replaced)
-        if is_wanted or not (is_dropped and replaced):
+        if is_wanted or not (was_dropped and replaced):
             record.results = _with_result(run.date, record.results, result, schedules)
             is_kept = True
     return is_kept
 
 
-def _is_dropped(run: Run, ended: RunState) -> bool:
+def is_dropped(run: Run, ended: RunState) -> bool:
+    """Whether it ended before it did anything."""
     return bool(run.skipped) or (
         ended is RunState.CANCELLED
         and not any(job.attempts for job in read_only(run.jobs).values())

@@ -40,6 +40,14 @@ def schedules_of(state: State, pipeline: str) -> dict[str, Schedule]:
     }
 
 
+def results_for(state: State, schedule: Schedule, results: list[DatedRun]) -> list[DatedRun]:
+    """Those of a date's results that count for the schedule."""
+    own = [one for one in results if one.schedule in (plain(schedule.name), "")]
+    if not all(one.schedule for one in own) and len(schedules_of(state, schedule.pipeline)) > 1:
+        return [one for one in own if one.schedule]  # the others are from before it had any
+    return own
+
+
 def record_of(state: State, pipeline: str, date: str) -> DateRecord | None:
     """None if nothing is known of the date."""
     ledger = state.ledgers.get(pipeline)

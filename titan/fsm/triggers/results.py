@@ -2,16 +2,94 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import NamedTuple
+
 from titan.api.origins import parameter_words
+from titan.api.schedules import GetScheduledRuns, ScheduledRun
+from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines.parameters import chosen_parameters
-from titan.fsm.schedules.dates import scheduled_parameters
+from titan.fsm.schedules import coverage
+from titan.fsm.schedules.dates import counts_for, recency, scheduled_parameters
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import Schedule
+from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
+from titan.ids import RunId
+from titan.spec.dates import Interval
 from titan.spec.inputs import date_parameter, fill, with_truths
 from titan.spec.model import SCHEDULED_TIME, Scalar
 from titan.spec.namespaces import qualified
 from titan.spec.shown_values import shown_parameters
+
+
+class _Counted(NamedTuple):
+    run: RunId
+    interval: Interval | None
+    state: str
+    is_over: bool
+
+
+def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
+    """Answers `GetScheduledRuns`."""
+    schedule = state.schedules.get(query.name)
+    if schedule is None:
+        raise NotFound(f"schedule '{query.name}' not found")
+    times: dict[str, list[int]] = defaultdict(list)
+    for at_ms, date in sorted(query.times):
+        times[date].append(at_ms)
+    kept: dict[str, list[Run]] = defaultdict(list)
+    for run in read_only(state.runs).values():
+        if run.pipeline == schedule.pipeline and run.date in times and not run.skipped:
+            kept[run.date].append(run)
+    found = {
+        (one.at_ms, date): one
+        for date, each in times.items()
+        for one in _standing(date, each, _counted(state, schedule, date, kept[date]))
+    }
+    return [found[at_ms, date] for at_ms, date in query.times]
+
+
+def _counted(state: State, schedule: Schedule, date: str, kept: list[Run]) -> list[_Counted]:
+    """The runs in the order in which they take each other's place.
+
+    The results are the ledger's. Without one, they are those that a new ledger would take.
+    """
+    runs = [run for run in kept if counts_for(state, schedule, run)]
+    if schedule.pipeline in state.ledgers:
+        record = needs.record_of(state, schedule.pipeline, date)
+        results = needs.results_for(state, schedule, record.results) if record else []
+        runs = [run for run in runs if not run.ended_ms]
+    else:
+        results, overwritten = [], ledger.overwritten_trials(state, kept)
+        runs = [run for run in runs if run.id not in overwritten]
+    runs.sort(
+        key=lambda run: (not (run.ended_ms and ledger.is_dropped(run, run.state)), recency(run))
+    )
+    return [
+        *(
+            _Counted(one.run, one.interval, one.state, True)
+            for one in results
+            if one.state != "SKIPPED"
+        ),
+        *(_Counted(run.id, run.interval, run.state.value, bool(run.ended_ms)) for run in runs),
+    ]
+
+
+def _standing(date: str, times_ms: list[int], runs: list[_Counted]) -> Iterator[ScheduledRun]:
+    """Each time of the date with the run that stands for it; none if a part of its interval has none."""
+    endings = [(one.interval, one.state if one.is_over else "") for one in runs]
+    parts = coverage.parts_of(date, endings, is_daily=len(times_ms) == 1)
+    for start_ms, at_ms in pairwise((coverage.EARLIEST_MS, *times_ms)):
+        inside = coverage.between(parts, start_ms, at_ms)
+        if (place := coverage.deciding(inside).place if inside else None) is None:
+            yield ScheduledRun(at_ms, date)
+        else:
+            one = runs[place]
+            yield ScheduledRun(at_ms, date, one.run, one.state, one.is_over)
 
 
 def why_not_counted(state: State, run: Run) -> str:
