@@ -20,7 +20,7 @@ from tests.front_ends.examples import FILES, RUNS, SERVICES, pipeline
 from tests.front_ends.recorder import Enough, Recorder
 from tests.fsm.driver import START_MS
 from titan.api.jobs import FinishAttempt
-from titan.api.schedules import SetSchedule
+from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.secrets import KeepSecret
 from titan.api.security import TrustRoot
 from titan.api.services import ReconcileServices, SetServiceHealth
@@ -56,6 +56,7 @@ def furnish(recorder):
         push = read_triggers({"push": {"webhook": "github", "secret": "HOOK"}})
         machine.do(SetTriggers(pipeline=name, triggers=push))
     titan("pools set x --provider local")
+    machine.do(TriggerSchedule(name="x", date="2020-01-01"))  # so that it is not missing
     titan("store set x x --ttl 1h")
     titan("cluster retention set --pipeline x --runs 7")
     titan("schedules import --prefix x ../other.txt")

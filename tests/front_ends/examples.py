@@ -120,7 +120,7 @@ COMMANDS = {
     ],
     "schedules backfill": [
         "x --since 2020-01-01 --until 2020-01-04",
-        "x --dates 2020-01-01,2100-01-01",
+        "x --dates 2020-01-01,2020-01-02",
     ],
     "schedules import": ["../crontab --prefix x --prune", "../cron.d/x"],
     "services deploy": ["web.yaml --force", "web2.yaml --only web", "web3.yaml"],
@@ -173,7 +173,7 @@ ROUTES = {
     "PUT /cluster/recovery-key": [{"public_key": digit * 64} for digit in "12"],
     "PUT /pipelines/{name}/triggers": [{"triggers": {name: {"key": "*"}}} for name in "xy"],
     "POST /schedules/{name}/backfill": [
-        {"dates": "2020-01-01,2100-01-01"},
+        {"dates": "2020-01-01,2020-01-02"},
         {"from_ms": 1, "until_ms": 10**9, "times_ms": [3_600_000]},
     ],
     "PUT /schedules/{name}": [{"cron": "@daily"}],
