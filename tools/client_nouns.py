@@ -154,7 +154,7 @@ _PATHS: Final = {
 _PICKS: Final = {
     verb: pick
     for pick, verbs in {
-        "ACTIVE": "cancel pause resume signal mutate add add_yaml set skip reroute exec approve "
+        "ACTIVE": "cancel pause resume signal mutate add add_yaml set skip reroute approve "
         "reject stop",
         "ONLY": "rerun retry replay replay_all undo create delete",
     }.items()

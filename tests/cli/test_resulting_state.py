@@ -246,6 +246,16 @@ def test_what_a_command_passes_over_is_named(titan, caplog, words, code, named):
     assert (said.code, len(told)) == (code, 1)
 
 
+@pytest.mark.usefixtures("cluster")
+def test_a_replaced_pool_names_the_settings_that_it_lost(titan):
+    line, limits = (
+        ("pools", "set", "p", "--max", "0"),
+        ("--time-limit", "4h", "--require-isolation"),
+    )
+    assert " ".join(limits) in titan(*line, "--tag", "GPU", *limits).out
+    assert titan(*line, "--tag", "GPU").out.splitlines()[-1].split() == ["was", *limits]
+
+
 def test_the_audit_log_has_units_that_people_read():
     kept = SetPipelineRetention(name="etl", keep_ms=7 * 86_400_000, bytes_max=4 << 30)
     drain = SetWorkerMode(worker="w", mode="draining", timeout_ms=2000, reason="in 5 ms")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
@@ -18,8 +19,9 @@ from titan.cli.options import client_options
 from titan.cli.targets import about, complete_run, run_named
 from titan.cli.text import Text
 from titan.cli.units import Duration
+from titan.errors import TitanError
 from titan.ids import RunId
-from titan.limits import PIPELINE_VERSION_MAX
+from titan.limits import FIRST_LOOK_S, PIPELINE_VERSION_MAX
 from titan.sdk.names import Target
 
 if TYPE_CHECKING:
@@ -163,7 +165,7 @@ def wait(*, run: str, timeout_s: float | None) -> int:
 
     Shows the run's progress, and exits as `titan run` does: with the code of a script or command,
     and for a pipeline with 0 if it is COMPLETED and 1 otherwise. A scheduled command is a pipeline.
-    With --json, every failure is 1.
+    With --json, every failure is 1. If the masters stay unreachable, it exits with 69.
 
     \b
     Examples:
@@ -190,8 +192,9 @@ def wait(*, run: str, timeout_s: float | None) -> int:
             if not limit.expired():
                 raise
             output.say(f"stopped waiting for run {run} after {timeout_s:g}s", err=True)
-            if pause := (await client.get_run(run)).pause:
-                output.say(f"{pause_words(pause)}; to resume: {how_to_end(pause)}", err=True)
+            with contextlib.suppress(TimeoutError, TitanError):  # the masters may be down
+                if pause := (await asyncio.wait_for(client.get_run(run), FIRST_LOOK_S)).pause:
+                    output.say(f"{pause_words(pause)}; to resume: {how_to_end(pause)}", err=True)
             if as_json:
                 output.print_json({"run": run, "timed_out": True})
             return _EXIT_TIMED_OUT

@@ -110,6 +110,8 @@ def set_budget(
         output.print_json(msgspec.to_builtins(one))
     else:
         _print_budgets([one])
+        if one.depth_max is not None:
+            output.say(f"maximum depth of sub-runs: {one.depth_max}", err=True)
 
 
 async def _budget_id(client: AsyncClient, text: str, *, pick: Pick) -> str:

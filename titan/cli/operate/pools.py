@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from titan.api.shown import shown_amount
 from titan.cli import ask, output, verbs
 from titan.cli.groups import Group
 from titan.cli.operate import takeover
 from titan.cli.options import amounts, client_options, duration_ms, seconds_option
-from titan.errors import UserError
+from titan.errors import TitanError, UserError
 from titan.files.text_files import read_text
 from titan.limits import POOL_WORKERS_MAX, SLOTS_PER_WORKER_MAX, TIME_LIMIT_MS_MIN
+from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -252,7 +255,30 @@ def set_pool(
         )
 
     size = f"{workers_min} to {output.counted(workers_max, 'worker')}"
+    before = _settings(name)
     output.say(f"pool {name} {ask.run(work)}: {size} from the {provider} provider")
+    after = _settings(name)
+    for label, settings in (("with", after), ("was ", [one for one in before if one not in after])):
+        if settings:
+            output.say(f"{label}  {shlex.join(word for one in settings for word in one)}")
+
+
+def _settings(name: str) -> list[tuple[str, ...]]:
+    """The options of `set` that decide which jobs the pool's workers take."""
+    try:
+        pools = ask.run(lambda client: client.list_pools())
+    except TitanError:  # a token may be allowed only to set it
+        return []
+    found: list[tuple[str, ...]] = []
+    for pool in (one for one in pools if one.name == name):
+        found += [("--tag", one) for one in pool.capabilities if one != "GENERAL"]
+        found += [("--slots", str(pool.slots))] * (pool.slots > 1)
+        found += [("--resource", shown_amount(*one)) for one in pool.resources.items()]
+        found += [("--time-limit", in_words(pool.time_limit_ms))] * (pool.time_limit_ms > 0)
+        if pool.policy is not None:
+            found += [("--worker-namespace", one) for one in pool.policy.namespaces]
+            found += [("--require-isolation",)] * pool.policy.requires_isolation
+    return found
 
 
 async def _taken_from(client: AsyncClient, name: str, provider: str) -> str:

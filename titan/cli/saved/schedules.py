@@ -331,7 +331,8 @@ def set_schedule(
         raise
     ask.run(lambda client: say_if_pipeline_is_paused(client, pipeline or name))
     after = readable(name)
-    output.say(f"{name}: pipeline {pipeline or name}, {explained(spec)}")
+    pinned = f" version {version}" if version else ""
+    output.say(f"{name}: pipeline {pipeline or name}{pinned}, {explained(spec)}")
     if before and after and (lost := _lost(before, after)):
         output.say(f"was   {lost}")
     if say_state(after):

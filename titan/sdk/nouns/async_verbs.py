@@ -820,7 +820,7 @@ class AsyncJobs:
         continues through a failover. Raises `LimitExceeded` if it prints more than 64 MiB.
         """
         job, run = job_and_run(None, job, run)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._client._run_named(run, Pick.NEWEST)
         return await self._client.exec(
             job_id=job,
             command=command,

@@ -850,7 +850,7 @@ class Jobs:
         continues through a failover. Raises `LimitExceeded` if it prints more than 64 MiB.
         """
         job, run = job_and_run(None, job, run)
-        run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
+        run = self._client._call(self._client._there()._run_named(run, Pick.NEWEST))
         return TitanClient.exec(
             self._client,
             job_id=job,

@@ -63,6 +63,7 @@ Internal:
   TITAN_EACH_: Job array values passed to a shell command.
   TITAN_CALL_BUNDLE: Digest of a function process's project.
   TITAN_CALL_FOLDER: Directory of that project.
+  TITAN_PROCESS_GROUP: Keeps calls that may change module globals in processes of their own run.
   TITAN_CALL_LOADED_NS: When a function process finished its imports and setup.
   TITAN_CALL_STARTED_NS: When its current call started.
   TITAN_CALL_GIVEN: File that lists the paths of its project.

@@ -705,6 +705,7 @@ Worker and SDK internals:
   LEND_AGAIN_S: First backoff for lending or suspending
   LEND_AGAIN_LAST_S: Longest backoff for lending or suspending
   RESUMED_LOOK_S: Shortest timeout of a resumed wait
+  FIRST_LOOK_S: Time that a wait for a run or key has for its first answer, also with a shorter timeout
   UNFIT_REST_FIRST_MS: First backoff of a worker that cannot start jobs
   UNFIT_REST_LAST_MS: Longest backoff of such a worker
   HEARTBEAT_REST_MS: Backoff of a worker with a full disk
