@@ -29,8 +29,8 @@ async def test_wait_exits_with_the_code_of_the_run(shared: Cluster, tmp_path: Pa
     file.write_text("name: check\njobs: [{id: check, command: exit 7, retries: 0}]")
     assert (await titan("run", str(file), env=env))[0] == 1
     assert (await titan("wait", "check", env=env))[0] == 1
-    inside = await shared.client.jobs.exec("check", "echo $TITAN_RUN_ID", "check", reconstruct=True)
-    assert inside.stdout.strip() == (await shared.client.runs.get("check")).id
+    inside = await shared.client.jobs.exec("check", "cat check.yaml", "check", reconstruct=True)
+    assert inside.stdout == file.read_text()  # only the latest run has the file
 
 
 async def test_a_pipelines_name_leads_to_the_next_step(shared: Cluster, tmp_path: Path) -> None:
