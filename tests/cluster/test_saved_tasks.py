@@ -37,6 +37,40 @@ def nightly(day: date, region: Literal["eu", "us"] = "eu"):
     return {region: total}
 """
 
+COMPOSED = """
+import os, time
+from datetime import date
+from pathlib import Path
+from typing import Literal
+from titan.sdk import task
+
+@task
+def extract(day: date, region: str) -> list[tuple[date, int]]:
+    return [(day, day.day), (day, len(region))]
+
+@task
+def clean(row: tuple[date, int]) -> tuple[date, int]:
+    with open("{folder}/calls", "a") as calls:
+        print(os.environ["TITAN_RUN_ID"], os.environ["TITAN_JOB_ID"], file=calls)
+    while Path("{folder}/hold").exists():
+        time.sleep(0.05)
+    return row[0], row[1] * 10
+
+@task
+def train(parts: list[tuple[date, int]]) -> int:
+    assert parts[0][0] != date(2020, 1, 2)
+    return sum(one for _, one in parts)
+
+@task
+def score(model: int) -> float:
+    return model / 4
+
+@task
+def nightly(day: date, region: Literal["eu", "us"] = "eu") -> float:
+    parts = clean.map(extract(day, region))
+    return score.submit(train.submit(parts)).result()
+"""
+
 
 @pytest.fixture
 async def client(shared, monkeypatch):
@@ -81,6 +115,56 @@ async def test_a_task_is_scheduled_backfilled_and_repaired_with_its_new_code(cli
     (repaired,) = (await client.runs.repair(pipeline="nightly", latest=True)).runs
     found = await outputs(client, "nightly", 3 if repaired.new_run else 2)
     assert found == {"2020-01-01": {"eu": 1}, "2020-01-02": {"eu": 200}}
+
+
+async def test_a_task_of_futures_is_scheduled_backfilled_and_repaired_through_leader_kills(
+    cluster, tmp_path
+):
+    """Each time, the leader dies while one call runs and others wait for its result."""
+    hold, calls, flows = tmp_path / "hold", tmp_path / "calls", tmp_path / "project/flows.py"
+    flows.parent.mkdir()
+    flows.write_text(COMPOSED.format(folder=tmp_path))
+    calls.touch()
+    env = {"TITAN_MASTERS": ",".join(cluster.addresses)}
+
+    async def command(*words: str) -> None:
+        code, _, said = await titan(*words, env=env, cwd=flows.parent)
+        assert code == 0, said
+
+    async def through_a_kill(*words: str, then: tuple[str, ...] = ()) -> None:
+        hold.touch()
+        before = calls.read_text()
+        await command(*words)
+        await cluster.wait_until(
+            lambda: asyncio.to_thread(calls.read_text), lambda now: now != before, timeout_s=60
+        )
+        await cluster.wait_whole()
+        killed = await cluster.kill_leader()
+        await cluster.leader(unlike=killed.address)
+        killed.start()
+        if then:
+            await command(*then)
+        hold.unlink()
+
+    deploy = ("deploy", "flows.py:nightly")
+    async with AsyncClient(cluster.addresses) as client:
+        await through_a_kill(*deploy, "--every", "2s", then=(*deploy, "--cron", "30 2 1,2 1 *"))
+        count = len(await client.runs.list())
+        scheduled = await outputs(client, "nightly", count)
+        assert scheduled == {day: (int(day[-2:]) + 2) * 2.5 for day in scheduled} != {}
+
+        await through_a_kill("schedules", "backfill", "nightly", "--dates=2020-01-01..2020-01-02")
+        found = await outputs(client, "nightly", count + 2)
+        assert found == {**scheduled, "2020-01-01": 7.5, "2020-01-02": "FAILED"}
+        made = calls.read_text().splitlines()
+        assert len(made) == len(set(made)) == 2 * (count + 2)
+
+        flows.write_text(flows.read_text().replace("assert parts", "parts"))
+        await command(*deploy)
+        await through_a_kill("repair", "--pipeline", "nightly", "--latest")
+        found = await outputs(client, "nightly", len(await client.runs.list()))
+        assert found == {**scheduled, "2020-01-01": 7.5, "2020-01-02": 10.0}
+        assert len(calls.read_text().splitlines()) == len(made) + 2
 
 
 async def test_a_cached_task_never_has_the_result_of_other_parameters(client, project):
