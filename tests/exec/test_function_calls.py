@@ -147,7 +147,8 @@ async def test_a_fetched_result_that_is_missing_does_not_look_like_none(monkeypa
         ResultView(id="a", state="COMPLETED", over=True),
         ResultView(id="b", state=state, over=True),
     ]
-    client = SimpleNamespace(_call=lambda work: (work.close(), views)[1], _there=lambda: None)
+    there = SimpleNamespace(_all_results=lambda _run, _jobs: views)
+    client = SimpleNamespace(_call=lambda work: work, _there=lambda: there)
     monkeypatch.setattr(fetched_inputs, "default_client", lambda _: client)
     with pytest.raises(LookupError):
         fetched_inputs.fetch_inputs("r", ["a", "b"], large=())

@@ -38,12 +38,7 @@ from titan.sdk.caller import date_of, description_of, labels_of, owner, several
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
-from titan.sdk.graph.project_layout import (
-    ProjectLayout,
-    check_start,
-    defaults_of,
-    layout_for,
-)
+from titan.sdk.graph.project_layout import ProjectLayout, layout_for, settle_in
 from titan.sdk.graph.projects import bundle_here, script_of
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
@@ -325,17 +320,25 @@ class CallsApi(RunsApi, ValuesApi):
         layout = layout_for(
             graph.roots(), graph.project, needs_project=any(map(needs_provisioning, graph.specs()))
         )
-        if layout is not None and not layout.is_optional:
-            graph.apply_defaults(defaults_of(layout.root))
-            if graph.project is None:
-                check_start(layout)
+        settle_in(layout, graph, is_given=graph.project is not None)
         specs = checked(graph.name, graph.specs(), open_world=open_world)
         bundle, times = await self._bundle_of(layout)
         if graph.moments():
             specs = await self._with_moments(specs, graph.moments(), latest=bundle)
-        await self._store_blobs(graph.blobs())
-        await self._renew_values(graph.references())
+        await self._store_arguments([graph])
         return await self._readable(specs), bundle, times
+
+    async def _store_arguments(self, graphs: Sequence[Pipeline]) -> None:
+        """Upload the large ones, and renew those from `put`. Raises `NotFound` if one has expired."""
+        await self._store_blobs({key: data for one in graphs for key, data in one.blobs().items()})
+        await self._renew_values(
+            tuple(dict.fromkeys(digest for one in graphs for digest in one.references()))
+        )
+
+    def _with_project(self, spec: JobSpec, bundle: Digest, times: Digest) -> JobSpec:
+        """For a job whose project is not that of its run."""
+        times = Digest("") if self._attempt else times
+        return msgspec.structs.replace(spec, bundle=bundle, bundle_times=times)
 
     async def _with_moments(
         self, specs: Sequence[JobSpec], moments: Sequence[Moment], *, latest: Digest
@@ -352,9 +355,8 @@ class CallsApi(RunsApi, ValuesApi):
                 )
             if version is not None:
                 bundle, times = await self._store_project(version)
-            own = {"bundle": bundle, "bundle_times": Digest("") if self._attempt else times}
             found += (
-                one if bundle == latest else msgspec.structs.replace(one, **own)
+                one if bundle == latest else self._with_project(one, bundle, times)
                 for one in specs[len(found) : end]
             )
         return (*found, *specs[len(found) :])
@@ -436,6 +438,9 @@ class CallsApi(RunsApi, ValuesApi):
 
     async def _wait_call(self, run: str, job: str, timeout: float | None) -> str:
         """How a call has ended, once it has; its result stays where it is."""
+        return (await self._end_of(run, job, timeout)).state
+
+    async def _end_of(self, run: str, job: str, timeout: float | None) -> ResultView:
         try:
             waiting = await self._waits.begin(Wait(run=RunId(run), jobs=(JobId(job),)), timeout)
             async with waiting.lending():
@@ -444,12 +449,12 @@ class CallsApi(RunsApi, ValuesApi):
             pass
         raise TimedOut(f"{job} has not finished after {timeout} s; run {run} continues")
 
-    async def _until_over(self, run: str, job: str, waiting: Waiting | None = None) -> str:
+    async def _until_over(self, run: str, job: str, waiting: Waiting | None = None) -> ResultView:
         async with aclosing(self._moments(run, [job], waiting)) as moments:
             async for _ in moments:
                 (view,) = await self._ask_results(run, [job], stale=False)
                 if view.over:
-                    return view.state
+                    return view
         raise TimedOut(f"run {run} has finished, but its job {job} has not")
 
     async def get_result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
@@ -542,13 +547,11 @@ class CallsApi(RunsApi, ValuesApi):
         self, run: str, wanted: dict[str, Any], found: _Found, *, stale: bool
     ) -> None:
         """Take over the results that are there. Those not there yet stay wanted."""
-        asked = list(wanted)
-        while asked:
-            page = await self._ask_results(run, asked[:LIST_PAGE_MAX], stale=stale)
-            await self._take_over(run, page, wanted, found)
-            asked = asked[len(page) :]
-            if found.failure is not None or (page and not page[-1].over):
-                return  # a run goes roughly in order: the rest is asked when more has happened
+        async with aclosing(self._result_pages(run, list(wanted), stale=stale)) as pages:
+            async for page in pages:
+                await self._take_over(run, page, wanted, found)
+                if found.failure is not None or (page and not page[-1].over):
+                    return  # a run goes roughly in order: the rest is asked when more has happened
 
     async def _take_over(
         self,
@@ -611,6 +614,19 @@ class CallsApi(RunsApi, ValuesApi):
                 str(run),
                 view.id,
             )
+
+    async def _result_pages(
+        self, run: str, jobs: Sequence[str], *, stale: bool = False
+    ) -> AsyncGenerator[list[ResultView], None]:
+        """Of any number of jobs, in their order. An answer ends early if its outputs are large."""
+        count = 0
+        while asked := jobs[count : count + LIST_PAGE_MAX]:
+            page = await self._ask_results(run, list(asked), stale=stale)
+            count += len(page)
+            yield page
+
+    async def _all_results(self, run: str, jobs: Sequence[str]) -> list[ResultView]:
+        return [view async for page in self._result_pages(run, jobs) for view in page]
 
     async def _ask_results(self, run: str, jobs: list[str], *, stale: bool) -> list[ResultView]:
         query = GetResults(run=RunId(run), jobs=tuple(map(JobId, jobs)))

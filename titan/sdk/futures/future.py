@@ -13,7 +13,6 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
 
 from titan.api.jobs import ResultView
-from titan.limits import LIST_PAGE_MAX
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.graph.node import Node, NotThereYet
 from titan.sdk.open_runs.edges import CallFuture, error_of
@@ -374,10 +373,8 @@ class MapFuture(JobFuture[list[T]]):
     async def _explain(self, error: BaseException, client: AsyncClient) -> BaseException:
         if not isinstance(error, ItemsFailed) or len(error.args) != 2:
             return error
-        names, items = error.args[1], list[JobFuture[T]]()
-        while asked := names[len(items) : len(items) + LIST_PAGE_MAX]:
-            for view in await client._ask_results(self._run, asked, stale=False):
-                items.append(await self._item(view, client))
+        views = await client._all_results(self._run, error.args[1])
+        items = [await self._item(view, client) for view in views]
         self._needed = failed = [one for one in items if one._failure() is not None]
         if not failed:  # they were repaired meanwhile
             return error

@@ -29,6 +29,7 @@ from titan.sdk.graph.projects import FunctionHome, bundle_here, is_installed
 if TYPE_CHECKING:
     from titan.project.bundle import Bundle
     from titan.project.watch import ProjectWatch
+    from titan.sdk.graph.pipeline import Pipeline
 
 _PYPROJECT: Final = "pyproject.toml"
 _METADATA_FOLDER: Final = ".titan/site"
@@ -123,6 +124,14 @@ def environment_root(home: Path, *, is_wanted: bool) -> Path | None:
 def start_of(layout: ProjectLayout) -> Path:
     """Where calls start. The first submission decides."""
     return layout.imports[0] if layout.imports[:1] == (Path.cwd(),) else layout.root
+
+
+def settle_in(layout: ProjectLayout | None, graph: Pipeline, *, is_given: bool) -> None:
+    """Give the calls their project's defaults. `is_given`: the caller has chosen the project."""
+    if layout is not None and not layout.is_optional:
+        graph.apply_defaults(defaults_of(layout.root))
+        if not is_given:
+            check_start(layout)
 
 
 def check_start(layout: ProjectLayout) -> None:

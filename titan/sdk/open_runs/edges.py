@@ -142,8 +142,7 @@ def copy_result(run: str, job: str) -> Any:
 
 
 async def _raw_result(client: AsyncClient, run: str, job: str) -> Noted:
-    await client._wait_call(run, job, None)
-    (view,) = await client._ask_results(run, [job], stale=False)
+    view = await client._end_of(run, job, None)
     if view.state != "COMPLETED":
         raise await client._failure(run, view, job)
     return Noted(bytes(await client._result_bytes(view)), view.notes)

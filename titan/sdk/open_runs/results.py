@@ -13,7 +13,7 @@ import msgspec
 from titan.api.jobs import ResultView
 from titan.api.waits import Wait
 from titan.ids import JobId, RunId
-from titan.limits import CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX
+from titan.limits import CALL_UPLOADS_AT_ONCE
 from titan.sdk.open_runs.edges import CallFuture, Source, error_of
 from titan.wire.messages import RunUpdate, WatchRun, decode
 
@@ -123,10 +123,9 @@ class RunResults:
         wanted = [name for name in names if name in self.pending]
         self._missed.update(self._unconfirmed.intersection(wanted))
         asked = [name for name in wanted if name not in self._unconfirmed]
-        while asked:
-            page = await self._client._ask_results(self.run, asked[:LIST_PAGE_MAX], stale=False)
-            asked = asked[len(page) :]
-            await self._resolve(page)
+        async with contextlib.aclosing(self._client._result_pages(self.run, asked)) as pages:
+            async for page in pages:
+                await self._resolve(page)
 
     async def _resolve(self, views: list[ResultView]) -> None:
         if self._echo is not None:

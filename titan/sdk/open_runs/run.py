@@ -25,13 +25,7 @@ from titan.sdk.caller import labels_of
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.kept_state import ProcessGroup
 from titan.sdk.graph.pipeline import numbered_call
-from titan.sdk.graph.project_layout import (
-    ProjectLayout,
-    check_start,
-    defaults_of,
-    layout_for,
-    session_layout,
-)
+from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
 from titan.sdk.graph.projects import FunctionHome, home_in_module, is_installed
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.graph.values import Snapshots
@@ -146,10 +140,7 @@ class OpenRun:
             layout = self._project.layout((*graph.roots(), *homes), is_needed=is_needed)
         if layout is not None:
             self._root = layout.root
-        if layout is not None and not layout.is_optional:
-            graph.apply_defaults(defaults_of(layout.root))
-            if not self._project.is_given:
-                check_start(layout)
+        settle_in(layout, graph, is_given=self._project.is_given)
         future.job_id, future._sender = node.id, self._sender
         try:
             project, sent = self._projects.now(layout)

@@ -206,10 +206,7 @@ class Sender:
             one: one if isinstance(one, Uploaded) else Uploaded(*await client._store_project(one))
             for one in {call.project for call in batch}
         }
-        await client._store_blobs({k: v for call in batch for k, v in call.graph.blobs().items()})
-        await client._renew_values(
-            tuple({one for call in batch for one in call.graph.references()})
-        )
+        await client._store_arguments([call.graph for call in batch])
         if self._current is not None and self._current.submitted >= OPEN_RUN_JOBS_MAX:
             await self._close_run()
         is_new = self._current is None and not client._attempt
@@ -269,12 +266,7 @@ class Sender:
 
     def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()
-        if project == self._project:
-            return spec
-        bundle, times = project
-        return replace(
-            spec, bundle=bundle, bundle_times=Digest("") if self._client._attempt else times
-        )
+        return spec if project == self._project else self._client._with_project(spec, *project)
 
     async def _start(self, run: RunId, specs: list[JobSpec]) -> None:
         """In an older cluster, the run finishes whenever its calls have, and the next call reopens it."""
