@@ -221,8 +221,11 @@ CASES = (
         name="tree",
         work="a tree reduction whose futures are submitted one by one",
         target="≥ 1× Ray and Dask",
-        **_rate(10_000, quick=2000),
+        figures=(*_RATE, Figure(key="cpu_us", title="CPU time per call", unit="µs", digits=0)),
+        sizes={"jobs": 10_000},
+        quick={"jobs": 2000},
         sides=_sides("tree", "functions", "ray", "dask"),
+        note="The CPU time is that of all processes, the caller included.",
     ),
     Case(
         name="B4-functions",

@@ -6,12 +6,15 @@ brings up the system with its defaults, warms it up, and prints one JSON line.
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import socket
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 Figures = Mapping[str, float]
@@ -40,6 +43,21 @@ def timed_ms(action: Callable[[], object], count: int) -> list[float]:
         action()
         took.append((time.perf_counter() - start) * 1e3)
     return took
+
+
+def family_cpu_s() -> float:
+    """The processor time so far of this process and all its descendants, also the ended ones."""
+    children: dict[int, list[int]] = {}
+    ticks: dict[int, int] = {}
+    for folder in Path("/proc").glob("[0-9]*"):
+        with contextlib.suppress(OSError):  # it has ended
+            fields = (folder / "stat").read_bytes().rpartition(b")")[2].split()
+            children.setdefault(int(fields[1]), []).append(int(folder.name))
+            ticks[int(folder.name)] = sum(map(int, fields[11:15]))  # utime to cstime
+    family = [os.getpid()]
+    for pid in family:  # it grows
+        family += children.get(pid, ())
+    return sum(ticks[pid] for pid in family) / os.sysconf("SC_CLK_TCK")
 
 
 def free_ports(count: int) -> list[int]:

@@ -53,8 +53,7 @@ def functions(client: Client, sizes: Mapping[str, Any]) -> program.Figures:
 
 def tree(client: Client, sizes: Mapping[str, Any]) -> program.Figures:
     add = functools.partial(client.submit, trees.add, pure=False)
-    trees.calls_per_s(50, add, client.gather)
-    return {"per_s": trees.calls_per_s(sizes["jobs"], add, client.gather)}
+    return trees.figures(sizes["jobs"], add, client.gather)
 
 
 def chain(client: Client, sizes: Mapping[str, Any]) -> program.Figures:

@@ -57,9 +57,7 @@ def functions(sizes: Mapping[str, Any]) -> program.Figures:
 
 
 def tree(sizes: Mapping[str, Any]) -> program.Figures:
-    add = ray.remote(trees.add).remote
-    trees.calls_per_s(50, add, ray.get)
-    return {"per_s": trees.calls_per_s(sizes["jobs"], add, ray.get)}
+    return trees.figures(sizes["jobs"], ray.remote(trees.add).remote, ray.get)
 
 
 def chain(sizes: Mapping[str, Any]) -> program.Figures:

@@ -73,17 +73,16 @@ async def tree(sizes: Sizes) -> program.Figures:
     """Through `task.submit`, which finds the cluster by the environment."""
     from titan.sdk.futures import session
 
-    def measure() -> float:
+    def measure() -> program.Figures:
         try:
-            trees.calls_per_s(50, noop.add.submit, lambda future: future.result())
-            return trees.calls_per_s(sizes["jobs"], noop.add.submit, lambda future: future.result())
+            return trees.figures(sizes["jobs"], noop.add.submit, lambda future: future.result())
         finally:
             session.finish(cancels=True)
 
     async with bench_cluster() as cluster, AsyncClient(cluster.addresses) as client:
         await has_workers(client)
         os.environ["TITAN_MASTERS"] = ",".join(cluster.addresses)
-        return {"per_s": await asyncio.to_thread(measure)}
+        return await asyncio.to_thread(measure)
 
 
 Case = Callable[[AsyncClient, Sizes], Awaitable[program.Figures]]

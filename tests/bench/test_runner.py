@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 
 import pytest
 
-from bench import preparing, pythons, summary
+from bench import preparing, program, pythons, summary
 from bench.cases import chosen
 from bench.runner import CaseResult, SideResult
 
@@ -55,6 +56,20 @@ def test_a_slow_peer_gets_less_work_and_never_more() -> None:
     [case] = chosen("B3")
     dask = next(side for side in case.sides if side.name == "dask")
     assert [dask.sized({"jobs": jobs})["jobs"] for jobs in (100, 10_000)] == [100, 3000]
+
+
+def test_the_cpu_time_of_a_side_includes_its_running_and_ended_descendants() -> None:
+    burn = "import time\nwhile time.process_time() < 0.3: pass"
+    argv = [sys.executable, "-c", burn]
+    code = f"import subprocess; subprocess.run({argv!r}); print(flush=True); input()"
+    before_s = program.family_cpu_s()
+    pipe = subprocess.PIPE
+    with subprocess.Popen([sys.executable, "-c", code], stdin=pipe, stdout=pipe) as child:
+        assert child.stdout is not None
+        child.stdout.readline()
+        used_s = program.family_cpu_s() - before_s
+        child.communicate(b"\n")
+    assert used_s >= 0.25
 
 
 def test_a_python_that_is_named_is_taken_or_refused_by_name() -> None:
