@@ -259,6 +259,25 @@ def test_a_wrong_large_argument_and_one_beyond_the_limit_are_refused_by_name(
     assert not p.blobs()
 
 
+def test_a_pickled_call_that_fits_admits_no_other() -> None:
+    pickled = add.options(serializer="pickle")
+    with pipeline("p") as p:
+        for _ in range(2):
+            pickled.node(1, y=2)
+            for args, kwargs in (((1,), {"x": 2}), ((), {"y": 2}), ((1, 2), {"y": 2}), ((), {})):
+                with pytest.raises(TypeError):
+                    pickled.node(*args, **kwargs)
+    assert len(p.nodes) == 2
+
+
+def test_a_task_that_wraps_a_used_one_sends_its_own_function_and_options() -> None:
+    inner = task(lambda x: x)
+    assert inner._sent_form.code is not None
+    sent = task(retries=5)(functools.wraps(inner)(lambda x: inner(x) + 1))._sent_form
+    assert sent.code is not None
+    assert (sent.code.now()(1), sent.task.task_options["retries"]) == (2, 5)
+
+
 def test_pickle_is_a_choice_of_the_task() -> None:
     with pipeline("p") as p:
         anything([add(1), {1j}])

@@ -140,8 +140,9 @@ def _portable(task: Task[..., Any]) -> Callable[..., Any]:
 
 def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> JobFuture[Any]:
     """See `Task.submit`."""
-    bound = _bound(task, args, kwargs)
+    _check(task, args, kwargs)
     if task.task_options.get("cache") and not hasattr(task.__wrapped__, "__wrapped__"):
+        bound = task._signature.bind(*args, **kwargs)
         _fill_defaults(bound, task.__wrapped__)
         args, kwargs = bound.args, bound.kwargs  # f(2) and f(x=2) are one call
     sent, code, is_by_name = task._sent_form
@@ -154,11 +155,9 @@ def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any])
     return session.submit(sent, (function, *args), kwargs)
 
 
-def _bound(
-    task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
-) -> inspect.BoundArguments:
+def _check(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
     try:
-        return task._signature.bind(*args, **kwargs)
+        task._check_arguments(args, kwargs)
     except TypeError as error:
         unknown = (one for one in kwargs if one not in task._signature.parameters)
         hints = [OPTIONS_ELSEWHERE[one] for one in unknown if one in _OF_A_CALL]
@@ -208,7 +207,7 @@ def map_over(
     if not iterables:
         raise TypeError(f"{task.__qualname__}.map needs at least one positional iterable")
     if any(isinstance(one, TaskFuture) and not isinstance(one, ListFuture) for one in iterables):
-        _bound(task, (*first, *iterables), kwargs)
+        _check(task, (*first, *iterables), kwargs)
         options = {key: one for key, one in task.task_options.items() if key != "after"}
         after = task._sent_form.task.task_options.get("after", ())
         function = _portable(task)

@@ -11,8 +11,11 @@ from contextvars import Token
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
+from msgspec.structs import replace
+
 from titan.calls.by_value import INVOKE
 from titan.errors import LimitExceeded, TitanError, UserError
+from titan.ids import JobId
 from titan.limits import CALL_BLOBS_MAX
 from titan.sdk.graph import lost_state
 from titan.sdk.graph.node import Node, placing
@@ -21,6 +24,8 @@ from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
 from titan.spec.call_marks import EMPTY_NOTES
+from titan.spec.call_values import Large, Ref
+from titan.spec.model import BlobRef, Call, CallSetup
 
 if TYPE_CHECKING:
     from titan.ids import Digest
@@ -30,9 +35,8 @@ if TYPE_CHECKING:
     from titan.sdk.graph.project_layout import ProjectLayout
     from titan.sdk.sync_client import RunHandle, TitanClient
     from titan.spec.call_buffers import Serialized
-    from titan.spec.call_values import Large, Ref
     from titan.spec.dates import Day
-    from titan.spec.model import BlobRef, CallSetup, JobSpec
+    from titan.spec.model import JobSpec
 
 R = TypeVar("R")
 _STORED_MAX = CALL_BLOBS_MAX - 2  # the function and the other arguments may need a blob each
@@ -58,8 +62,6 @@ class _Placeholders:
         self.stored: dict[ValueRef[Any], int] = {}
 
     def __call__(self, given: Node[Any] | ValueRef[Any]) -> Ref | Large:
-        from titan.spec.call_values import Large, Ref
-
         if isinstance(given, ValueRef):
             self._check(given)
             return Large(self.stored.setdefault(given, len(self.stored)))
@@ -191,7 +193,6 @@ class Pipeline:
         if function is operator.call and not callable(task.task_options.get("setup")):
             return _Function(home_in_module("builtins", INVOKE))
         from titan.sdk.fingerprint import of_content
-        from titan.spec.model import BlobRef
 
         if function is operator.call:
             digest, data = task.fixed_code
@@ -215,11 +216,6 @@ class Pipeline:
     def _add_call(
         self, task: Task[..., R], function: _Function, args: Any, kwargs: Any, where: _Placeholders
     ) -> Node[R]:
-        import msgspec
-
-        from titan.ids import JobId
-        from titan.spec.model import BlobRef, Call
-
         home = function.home
         given = task.encode(args, kwargs, where=where, stored=where.stored)
         inputs = where.inputs
@@ -246,7 +242,7 @@ class Pipeline:
         )
         spec = task.spec("", call, parents)
         if self._transient and "transient" not in task.task_options:
-            spec = msgspec.structs.replace(spec, transient=True)
+            spec = replace(spec, transient=True)
         self._homes[home] = None
         if self._moments is not None:
             self._note_moment(self._moments, spec)
@@ -259,7 +255,7 @@ class Pipeline:
             )
         if self._group is not None:
             spec = self._group.joined(spec, task, args)
-        self._specs.append(msgspec.structs.replace(spec, id=JobId(job_id)))
+        self._specs.append(replace(spec, id=JobId(job_id)))
         for one in stored:
             self._references[one.digest] = None
         node = Node(job_id, task, tuple(parents.values()))
@@ -269,7 +265,6 @@ class Pipeline:
     def _setup(self, setup: Callable[[], Any], *, home: FunctionHome) -> CallSetup:
         """That of a function serialized by value is serialized with it."""
         from titan.spec.call_marks import BY_VALUE
-        from titan.spec.model import CallSetup
 
         if home.module == BY_VALUE:
             return CallSetup(BY_VALUE, home.name)
@@ -279,8 +274,6 @@ class Pipeline:
 
     def _keep(self, data: Serialized) -> BlobRef:
         """A large argument, which is stored when the pipeline is submitted; equal ones are kept once."""
-        from titan.spec.model import BlobRef
-
         digest, copy = self._snapshots.take(data)
         self._blobs.setdefault(digest, copy)
         return BlobRef(digest, len(data))

@@ -27,6 +27,7 @@ from typing import (
 
 from titan.calls.setup import run_once
 from titan.errors import UserError
+from titan.ids import JobId
 from titan.limits import (
     CALL_BLOB_BYTES_MAX,
     CALL_BLOBS_BYTES_MAX,
@@ -38,6 +39,7 @@ from titan.sdk.graph import imports
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice
+from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
     from typing import Unpack
@@ -54,9 +56,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 F = TypeVar("F")
 _CONTAINERS: Final = frozenset((list, tuple, dict))
+_SHAPES_MAX: Final = 64
 _WALKED: Final = _CONTAINERS | {Node, ValueRef}
 
-_DERIVED: Final = ("_parameters", "_sent_form")
+_DERIVED: Final = ("_parameters", "_sent_form", "_shapes")
 # What Ray, Dask, Prefect and Modal call an option.
 OPTIONS_ELSEWHERE: Final = {
     **dict.fromkeys(("num_cpus", "cpus", "cpu"), "resources={'cpus': 2}"),
@@ -169,6 +172,8 @@ class Task(Submits[P, R]):
 
     def __init__(self, function: Callable[P, R], options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
+        for name in _CACHED.intersection(vars(self)):  # of another task, which the function wraps
+            del vars(self)[name]
         imports.note_script(function)
         self.task_options = options
         self.is_pickled = bool(options.get("serializer"))
@@ -259,8 +264,6 @@ class Task(Submits[P, R]):
         """Returns the job definition for one call. Shared options are not validated again."""
         import msgspec
 
-        from titan.ids import JobId
-
         return msgspec.structs.replace(
             self._template,
             id=JobId(job_id),
@@ -268,6 +271,17 @@ class Task(Submits[P, R]):
             argv=(),
             call=call,
         )
+
+    @functools.cached_property
+    def _shapes(self) -> set[tuple[object, ...]]:
+        return set()
+
+    def _check_arguments(self, args: Sized, kwargs: Iterable[str]) -> None:
+        """Raises `TypeError` unless they match the signature, which only their number and names decide."""
+        if (shape := (len(args), *kwargs)) not in self._shapes:
+            self._signature.bind(*range(len(args)), **dict.fromkeys(kwargs))
+            if len(self._shapes) < _SHAPES_MAX:
+                self._shapes.add(shape)
 
     def encode(
         self, args: Sequence[Any], kwargs: Mapping[str, Any], *, where: Any, stored: Sized = ()
@@ -279,15 +293,15 @@ class Task(Submits[P, R]):
         `LimitExceeded` if the arguments are too large.
         """
         from titan.calls.arguments import Arguments, from_objects
-        from titan.spec.call_values import CannotTravel
 
-        bound = self._signature.bind(*args, **kwargs)
-        if not bound.args and not bound.kwargs:
+        if not args and not kwargs:
+            self._check_arguments(args, kwargs)
             return Arguments()
         arrays: list[Any] = []
         if self.is_pickled:
+            self._check_arguments(args, kwargs)
             what = f"the arguments of {self.__qualname__}"
-            listed, named = _marked((list(args), dict(kwargs)), where)
+            listed, named = _marked_arguments(list(args), dict(kwargs), where)
             try:
                 found = from_objects(
                     listed,
@@ -302,9 +316,11 @@ class Task(Submits[P, R]):
                 raise
             check_size(max(map(len, found.blobs), default=0), f"one of {what}")
         else:
-            found = self._encode_values(bound, where, stored, arrays)
+            found = self._encode_values(
+                self._signature.bind(*args, **kwargs), where, stored, arrays
+            )
         if arrays[1:]:
-            self._warn_of_views(bound, arrays)
+            self._warn_of_views(self._signature.bind(*args, **kwargs), arrays)
         total = sum(map(len, found.blobs))
         check_size(total, f"the arguments of {self.__qualname__}", CALL_BLOBS_BYTES_MAX)
         return found
@@ -320,7 +336,6 @@ class Task(Submits[P, R]):
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
         """Raises `CannotTravel` for the first argument that cannot be pickled."""
         from titan.calls.pickles import serialize
-        from titan.spec.call_values import CannotTravel
 
         for name, value in (*zip(_names(bound), bound.args, strict=False), *bound.kwargs.items()):
             text = f"argument {name!r} of {self.__qualname__}"
@@ -350,11 +365,9 @@ class Task(Submits[P, R]):
         from titan.calls import notes
         from titan.calls.arguments import from_values
         from titan.calls.values import has_arrays, serialize_argument, types_of
-        from titan.spec.call_values import CannotTravel
 
         given = (bound.args, bound.kwargs)
-        is_flat = _WALKED.isdisjoint(map(type, (*given[0], *given[1].values())))
-        args, kwargs = marked = given if is_flat else _marked(given, where)
+        args, kwargs = marked = _marked_arguments(*given, where)
         whole = notes.Survey()
         whole.arrays = arrays
         unchecked: dict[int | str, Any] = {}
@@ -441,6 +454,11 @@ class Task(Submits[P, R]):
             hint = next(iter(get_args(hint)), Any)
             hint = hint if is_item or hint is Any else list[hint]  # type: ignore[valid-type]
         return received(data, notes, hint, where=f"the result of {self.__qualname__}")
+
+
+_CACHED: Final = frozenset(
+    name for name, one in vars(Task).items() if isinstance(one, functools.cached_property)
+)
 
 
 class _Method(functools.partial[Any], Submits[..., Any]):
@@ -583,6 +601,11 @@ def _names(bound: inspect.BoundArguments) -> list[str]:
         elif name in bound.arguments:
             names.append(name)
     return names
+
+
+def _marked_arguments(args: Sequence[Any], kwargs: Mapping[str, Any], where: Any) -> Any:
+    is_flat = _WALKED.isdisjoint(map(type, (*args, *kwargs.values())))
+    return (args, kwargs) if is_flat else _marked((args, kwargs), where)
 
 
 def _marked(value: Any, where: Any) -> Any:
