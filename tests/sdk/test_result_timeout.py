@@ -8,7 +8,8 @@ from titan.sdk import AsyncClient
 
 
 async def test_results_that_have_arrived_are_returned_although_the_time_ends(monkeypatch) -> None:
-    async def moments(_run, _wanted):
+    async def moments(_run, _wanted, waiting):
+        waiting.has_looked()
         try:
             yield [], False
         finally:
