@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
+import aiohttp
 import pytest
 
 from tests.cluster.cluster import titan
 from tests.cluster.pipelines import write_pipeline
+from titan.mcp.changes import _repair_lines
 
 pytestmark = pytest.mark.cluster
 
@@ -80,9 +82,19 @@ async def test_no_filter_reruns_a_trial_over_the_result_of_its_date(shared, tmp_
         [usual_id],
         [trial_id],
     ]
+    assert trial_id in _repair_lines(await shared.client.runs.repair(pipeline="etl", dry_run=True))
     replayed = await run("dlq", "replay", "--all", "--json")
     assert (json.loads(replayed.out), trial_id in replayed.err) == ({"replayed": 1}, True)
     assert await shared.client.wait(usual_id) == "COMPLETED"
     assert (await run("repair", "--pipeline", "etl", "--wait")).code == 0
     assert await shared.client.replay_all() == 0
+    assert await shared.client.dead_letters() == []
+
+    fixed.unlink()
+    last_id = json.loads((await run(*start, "--param", "rate=9")).out)["id"]
+    fixed.touch()
+    url = f"http://{shared.masters[0].http}/api/v1/dead/replay?namespace={shared.client.namespace}"
+    async with aiohttp.request("POST", url, json={}, headers={"X-Titan-Request": "1"}) as answer:
+        assert await answer.json() == {"replayed": 0, "more": False}
+    assert [one.run for one in await shared.client.dead_letters() if one.left_out] == [last_id]
     assert table.read_text() == "1\n"
