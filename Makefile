@@ -25,7 +25,7 @@ BENCH_ARGS ?=
 # What `make test-integrations` installs beside Titan's extras.
 FRAMEWORKS := scikit-learn 'dask[array]'
 
-.PHONY: help compiled demo test test-fast test-load test-integrations fuzz sim mutants check check-web check-constraints format web wheel lowest deb screenshots bench clean
+.PHONY: help compiled demo test test-fast test-load test-integrations fuzz sim mutants check check-web check-constraints format web wheel lowest deb release screenshots bench clean
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
@@ -47,6 +47,7 @@ help:
 	@echo "make wheel   install Titan's wheel on each Python there is, and run a pipeline with it"
 	@echo "make lowest  test with the lowest dependency versions that pyproject.toml allows"
 	@echo "make deb     build a package for Debian with all that Titan runs on"
+	@echo "make release  the wheel, source distribution, Debian package, chart and manual, with checksums, in dist/ (needs helm)"
 	@echo "make clean   remove the environment and everything that tools left behind"
 
 $(TITAN): pyproject.toml constraints.txt
@@ -89,10 +90,11 @@ test-integrations: $(STAMP) compiled
 	@echo "  Service discovery: traefik, caddy and prometheus"
 	@echo "  Slurm pools: Debian's slurmctld, slurmd, slurm-client, munge and iproute2; root or user namespaces"
 	@echo "  SSH pools: ssh, sshd and libnss_wrapper.so (Debian: openssh-server, libnss-wrapper), and a package index"
+	@echo "  Releases and installation: root on Debian, debootstrap, iproute2, a package index; conda-forge: kubernetes-helm and actionlint"
 	@echo "  Provider plug-ins: tmux"
 	@echo "  Volumes: root, podman, runc, busybox and bwrap"
 	@echo "  Executor: CPython 3.11's tests (Debian: libpython3.11-testsuite)"
-	@$(INSTALL) -e '.[kubernetes]' $(FRAMEWORKS)
+	@$(INSTALL) -e '.[docs,kubernetes]' $(FRAMEWORKS)
 	$(BIN)/python -m pytest tests/integrations $(PYTEST_ARGS)
 
 fuzz: $(STAMP)
@@ -176,6 +178,9 @@ lowest: $(STAMP)
 # For the Python of this system; nothing is downloaded when it is installed.
 deb: $(TITAN)
 	@$(BIN)/python -m tools.build_deb
+
+release: $(DOCS)
+	@$(BIN)/python -m tools.release
 
 screenshots: $(STAMP)
 	$(BIN)/python -m tests.browser.screenshots build/screenshots

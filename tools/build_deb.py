@@ -128,12 +128,18 @@ DEFAULTS: Final = {
 
 def main() -> None:
     """Build it and say where it is."""
+    made = build(ROOT, into=ROOT / "dist").relative_to(ROOT)
+    print(f"{made}: sudo apt install ./{made}")
+
+
+def build(titan: Path, *, into: Path) -> Path:
+    """The package of `titan`, a source tree or a wheel."""
     if shutil.which("dpkg-deb") is None:
         sys.exit("error: there is no dpkg-deb\nhint: this needs Debian or Ubuntu")
     shutil.rmtree(BUILD, ignore_errors=True)
-    python = _said("/usr/bin/python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])")
-    architecture = _said("dpkg", "--print-architecture")
-    _gather_wheels(BUILD / WHEELS[1:])
+    python = said("/usr/bin/python3", "-c", "import sys; print('%d.%d' % sys.version_info[:2])")
+    architecture = said("dpkg", "--print-architecture")
+    _gather_wheels(titan, into=BUILD / WHEELS[1:])
     for kind, options in DEFAULTS.items():
         _write(f"lib/systemd/system/titan-{kind}.service", _unit(kind))
         _write(f"etc/default/titan-{kind}", options, mode=0o640)
@@ -152,22 +158,21 @@ def main() -> None:
     _write("DEBIAN/conffiles", "".join(f"/etc/default/titan-{kind}\n" for kind in DEFAULTS))
     for name, script in (("postinst", POSTINST), ("prerm", PRERM), ("postrm", POSTRM)):
         _write(f"DEBIAN/{name}", script, mode=0o755)
-    made = ROOT / f"dist/titan-cluster_{__version__}_{architecture}.deb"
+    made = into / f"titan-cluster_{__version__}_{architecture}.deb"
     made.parent.mkdir(exist_ok=True)
-    _said("dpkg-deb", "--root-owner-group", "--build", str(BUILD), str(made))
-    print(f"{made.relative_to(ROOT)}: sudo apt install ./{made.relative_to(ROOT)}")
+    said("dpkg-deb", "--root-owner-group", "--build", str(BUILD), str(made))
+    return made
 
 
-def _gather_wheels(folder: Path) -> None:
+def _gather_wheels(titan: Path, *, into: Path) -> None:
     """Of Titan and of what it needs, as the system's Python takes them."""
-    folder.mkdir(parents=True)
+    into.mkdir(parents=True)
     tools = BUILD.parent / "deb-tools"
     if not (tools / "bin/pip").exists():
-        _said("/usr/bin/python3", "-m", "venv", str(tools))
-    constraints = str(ROOT / "constraints.txt")
-    _said(
-        str(tools / "bin/pip"), "wheel", "--quiet", "-c", constraints, "-w", str(folder), str(ROOT)
-    )
+        said("/usr/bin/python3", "-m", "venv", str(tools))
+    # Without --use-pep517, an old pip builds pysyncobj with a `bdist_wheel` command that it lacks.
+    wheel = [str(tools / "bin/pip"), "wheel", "--quiet", "--use-pep517", "-w", str(into)]
+    said(*wheel, "-c", str(ROOT / "constraints.txt"), str(titan))
 
 
 def _unit(kind: str) -> str:
@@ -197,7 +202,8 @@ def _write(name: str, text: str, *, mode: int = 0o644) -> None:
     path.chmod(mode)
 
 
-def _said(*command: str) -> str:
+def said(*command: str) -> str:
+    """The output of a command. Exits with its message if it fails."""
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
         sys.exit(f"error: {' '.join(command)} failed\n{done.stderr}")
