@@ -27,6 +27,25 @@ async def output_of(cluster: Cluster, command: str, **fields) -> str:
     return (await cluster.client.fetch_logs("a", run=run)).strip()
 
 
+async def check_replaced_links(cluster: Cluster, tmp_path: Path) -> None:
+    """What is written beside a volume fails the attempt, and is kept."""
+    recreate = "rm -rf data; mkdir new; echo $TITAN_JOB_ID > new/row; mv new data"
+    fields = {"volumes": {"db": "data"}}
+    job = TitanJob("batch", command=recreate, retries=0, **fields)
+    assert await (await cluster.client.submit_dag("replaced", [job])).wait(60) == "FAILED"
+    fields |= {"job_type": "service", "health": {"command": "test -f data/row"}}
+    service = TitanJob("server", command=f"{recreate}; sleep 600", **fields)
+    run = await cluster.client.submit_dag("replaced", [service])
+    jobs = await cluster.wait_until(
+        lambda: cluster.jobs(str(run)), lambda jobs: jobs["server"].history, timeout_s=60
+    )
+    await run.cancel()
+    kept = {one.read_text(): one for one in tmp_path.glob("cluster/**/default.db.*/*/row")}
+    assert kept.keys() == {"batch\n", "server\n"}
+    assert str(kept["server\n"].parent.parent) in jobs["server"].history[0].detail
+    assert await output_of(cluster, "rm data; head -1 $TITAN_VOLUME_DB/log") == "first"
+
+
 async def test_a_volume_outlives_jobs_services_and_its_worker(tmp_path: Path):
     made = Cluster(tmp_path / "cluster", masters=1, workers=2, slots=2)
     async with running(made, has_failed=lambda: True) as cluster:
@@ -68,6 +87,7 @@ async def test_a_volume_outlives_jobs_services_and_its_worker(tmp_path: Path):
             seen = await output_of(cluster, command, volumes=both, isolation="sandbox")
             assert seen.split() == ["first", "wheel"]
 
+        await check_replaced_links(cluster, tmp_path)
         await client.delete_volume("db")
 
         async def folders() -> list[Path]:

@@ -173,6 +173,16 @@ def test_a_drain_does_not_move_a_service_away_from_its_volume(world: Disks) -> N
     assert "offline" in world.reason(run, "web")
 
 
+def test_a_drain_stops_a_service_with_a_volume_after_the_jobs(world: Disks) -> None:
+    world.set_mode("w0", "cordoned")
+    run = world.submit(job("web", volumes=DB, type="service"), job("report"))
+    assert dict(world.started()) == {"web": "w1", "report": "w1"}
+    world.set_mode("w0", "open")
+    before = world.live(run, "web").id
+    world.set_mode("w1", "draining")
+    assert world.live(run, "web").id == before
+
+
 def test_a_missing_folder_costs_no_retry_and_is_looked_for_after_a_restart(world: Disks) -> None:
     run = world.submit(job("a", volumes=DB, retries=0))
     world.plan()

@@ -196,6 +196,20 @@ def drain(*, worker: str, timeout_s: float | None, reason: str) -> None:
         name=found.name,
         state=found.state,
     )
+    _warn_of_volumes(found)
+
+
+def _warn_of_volumes(worker: WorkerView) -> None:
+    try:
+        volumes = ask.run(lambda client: client.volumes.list())
+    except TitanError:  # the drain has begun, whether or not the caller may list them
+        return
+    if names := [one.name for one in volumes if one.worker == worker.id]:
+        output.say(
+            f"warning: volumes stay on this worker, and their jobs wait for it: {', '.join(names)}. "
+            "To move one, take a snapshot before the worker exits, and restore it",
+            err=True,
+        )
 
 
 @workers.command()

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from titan.exec.attempt_errors import about
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
-from titan.exec.files.attempts import AttemptFiles, left_behind
+from titan.exec.files.attempts import NOT_STORED, AttemptFiles, left_behind
 from titan.exec.functions.orders import call_of
 from titan.exec.functions.protocol import (
     CALL_FAILED,
@@ -43,6 +43,7 @@ from titan.exec.lifecycle.completion import Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.sessions.manager import Sessions
+from titan.exec.volumes import mounts
 from titan.exec.warden.client import WardenClient
 from titan.exec.warden.custody import Exit
 from titan.exec.warden.helpers import last_of
@@ -221,6 +222,8 @@ class ProcessExecutor:
         """Artifacts, a large output and the checkpoint are stored."""
         order, workspace = execution.order, execution.workspace
         end = _explained(execution, end)
+        if execution.mounts:
+            end = _with_replaced_volumes(execution, end)
         has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
         went_well = execution.has_succeeded(end)
         if went_well and order.spec.type != "service":
@@ -259,6 +262,27 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
         detail = left_behind([one for one in names if globs.first_match(kept, one) is None])
         end = replace(end, finding=(LEFT_FILES,) if detail else ())
     return replace(end, detail=detail)
+
+
+def _with_replaced_volumes(execution: Execution, end: ProcessEnded) -> ProcessEnded:
+    """It fails if it has written to a volume's path, but not to the volume."""
+    cwd, reasons = execution.workspace.cwd, []
+    for one in mounts.replaced(execution.mounts, cwd):
+        name, path = one.volume.name, one.volume.path
+        reason = f"it replaced {path}, the link to volume '{name}'; empty that folder instead"
+        try:
+            if kept := mounts.keep_replacement(one, cwd, end.attempt):
+                reason += f". Its files are in {kept} on the worker"
+        except OSError as error:
+            reason += f". Its files could not be kept: {error.strerror or error}"
+        log.warning("attempt %d: %s", end.attempt, reason, extra=about(end.attempt))
+        reasons.append(reason)
+    if reasons:
+        return replace(end, cause=end.cause or NOT_STORED, detail="; ".join(reasons))
+    for one in mounts.unlinked(execution.mounts, cwd):
+        remark = f"it removed {one.volume.path}, a link; volume '{one.volume.name}' keeps its files"
+        end = replace(end, detail=end.detail or remark)
+    return end
 
 
 def _tells_unkept(spec: JobSpec) -> bool:

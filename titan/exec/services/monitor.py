@@ -21,6 +21,7 @@ from titan.exec.services import probes
 from titan.exec.services.listening import Hosts, observed
 from titan.exec.services.probes import ProbeFailed
 from titan.exec.services.thresholds import STARTING, HealthThresholds
+from titan.exec.volumes import mounts
 from titan.exec.warden.custody import now_ms
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms
 from titan.ids import AttemptId
@@ -101,6 +102,9 @@ class ServiceMonitor:
             await asyncio.sleep(judge.next_in_ms(now_ms=now_ms()) / 1000)
             await self._locate(order)
             why = await self._ask(context, health)
+            if context.mounts and mounts.replaced(context.mounts, context.workspace.cwd):
+                self._feed(UnhealthyTooLong(attempt=order.attempt))  # its writes would not last
+                return
             if not why:  # it may have begun to listen just now
                 await self._locate(order)
             if judge.hear(ok=not why, now_ms=now_ms()) or self._has_moved(order.attempt):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Container, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -57,6 +58,40 @@ def link(mount: Mount, cwd: Path) -> None:
     else:
         path.unlink(missing_ok=True)
     path.symlink_to(mount.target)
+
+
+def replaced(mounts: Sequence[Mount], cwd: Path) -> list[Mount]:
+    """The persistent volumes at whose path the job has put something else, as with `rm -r` and `mkdir`."""
+    found = _links(mounts, cwd)
+    return [
+        one for one, path in found if os.path.lexists(path) and not _leads_into(path, one.target)
+    ]
+
+
+def unlinked(mounts: Sequence[Mount], cwd: Path) -> list[Mount]:
+    """The persistent volumes at whose path there is nothing any more."""
+    return [one for one, path in _links(mounts, cwd) if not os.path.lexists(path)]
+
+
+def _links(mounts: Sequence[Mount], cwd: Path) -> list[tuple[Mount, Path]]:
+    linked = (one for one in mounts if not (one.volume.is_cache or one.volume.path.startswith("/")))
+    return [(one, cwd / one.volume.path) for one in linked]
+
+
+def _leads_into(path: Path, target: Path) -> bool:
+    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(target))
+
+
+def keep_replacement(mount: Mount, cwd: Path, attempt: int) -> Path | None:
+    """Move it beside the volume's data, once the job's processes are gone. Raises `OSError`.
+
+    None if there is nothing to keep, or if the way to it leads through a link of the job's.
+    """
+    path = cwd / mount.volume.path
+    own = Path(os.path.realpath(cwd.parent), cwd.name, mount.volume.path)
+    if Path(os.path.realpath(path)) != own or (path.is_dir() and not any(path.iterdir())):
+        return None
+    return Path(shutil.move(path, mount.source.with_name(f"outside-{attempt}")))
 
 
 def admit(

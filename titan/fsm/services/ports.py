@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.propagation import pending
 from titan.fsm.services import routes
@@ -17,6 +18,8 @@ from titan.fsm.state.records import Service
 from titan.fsm.workers.policies import accepts
 from titan.ids import AttemptId
 from titan.spec.messages import msg
+from titan.spec.replicas import is_exclusive
+from titan.spec.version_gates import Since
 
 
 def holder(state: State, machine: str, port: int) -> Attempt | None:
@@ -126,6 +129,8 @@ def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) ->
 def has_other_worker(state: State, attempt: Attempt) -> bool:
     """Whether an open worker could run the service of an attempt whose own worker is draining."""
     run = state.runs[attempt.run]
+    if state.version >= Since.KEPT_FOLDERS and is_exclusive(decode_spec(run.jobs[attempt.job])):
+        return False  # its volume is here
     return any(_may_take(worker, run, run.jobs[attempt.job]) for worker in state.workers.values())
 
 
