@@ -70,6 +70,19 @@ async def test_a_problem_is_as_old_as_the_monitor_knows_it_though_nobody_has_ask
     assert [one.since_ms for one in problems.findings()] == [began_ms]
 
 
+@pytest.mark.parametrize(("delay_s", "wanted"), [(4, []), (14, [("master", "m2", "default")])])
+def test_a_voter_that_lags_is_a_problem_until_it_has_caught_up(delay_s, wanted):
+    machine, now = MachineDriver(), {}
+    problems = problems_of(machine, status=lambda: msgspec.structs.replace(HEALTHY, **now))
+    for second in range(100, 130):
+        now.update(commit_index=second, held={"m2": second - delay_s})
+        machine.now_ms += 1000
+        found = listed(machine, problems)
+    assert found == wanted
+    now.update(held={"m2": second})
+    assert listed(machine, problems) == []
+
+
 def told(machine):
     notices = [notice_view(machine.state, one) for one in machine.state.notices.values()]
     assert all(compose(one).title for one in notices)

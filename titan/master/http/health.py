@@ -131,6 +131,10 @@ class Operations:
         if status.leader and not status.is_voter:
             return web.Response(status=503, text="not a voter yet\n")
         if status.leader and (status.is_ready or status.role == "follower"):
+            try:
+                await self.forwarding.confirm(timeout_s=_CONFIRM_TIMEOUT_S)
+            except NotLeader:
+                return web.Response(status=503, text="not current\n")
             return web.Response(text="ready\n")
         return web.Response(status=503, text="no leader\n")
 

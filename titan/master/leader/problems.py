@@ -7,6 +7,7 @@ state can tell is in `titan/fsm/activity/attention.py`.
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -32,6 +33,7 @@ CAPTURED_WORDS: Final = (
     "clusters, then restart the worker"
 )
 MASTERS_PERIOD_S: Final = 10.0  # of questions to all masters
+_LAG_MS_MAX: Final = 10_000  # a voter that lacks older writes cannot stand in for another
 _STATUS: Final = ("cluster", "status")
 _CA: Final = ("cluster", "ca")
 _STORAGE: Final = ("cluster", "storage")
@@ -81,6 +83,7 @@ class ClusterProblems:
     masters: list[MasterInfo] | None = None  # until they have been asked
     rival: Welcome | None = None  # a master on the other side of a split
     _since_ms: dict[tuple[AttentionKind, str], int] = field(default_factory=dict)
+    _commits: deque[tuple[int, int]] = field(default_factory=deque)  # times and commit indexes
 
     def look(self) -> list[Problem]:
         """Each problem once: processes that share a disk or a certificate give it the same name."""
@@ -127,15 +130,32 @@ class ClusterProblems:
         noted = self.state().troubles.get(key_of(problem.alert, problem.about))
         return seen_ms if noted is None else min(seen_ms, noted.since_ms)
 
+    def _lagging(self, status: RaftStatus) -> set[str]:
+        """The voters that lack a write which was committed `_LAG_MS_MAX` ago."""
+        commits, now_ms = self._commits, self.now_ms()
+        if not commits or now_ms - commits[-1][0] >= _LAG_MS_MAX / 10:
+            commits.append((now_ms, status.commit_index))
+        while len(commits) > 1 and now_ms - commits[1][0] >= _LAG_MS_MAX:
+            commits.popleft()
+        at_ms, index = commits[0]
+        others = set(status.voters) - {self.address} if now_ms - at_ms >= _LAG_MS_MAX else set()
+        return {one for one in others if status.held.get(one, index) < index}
+
     def _members(self, status: RaftStatus) -> Iterator[Problem]:
-        up = {self.address, *status.peers_up}
-        spare = sum(one in up for one in status.voters) - len(status.voters) // 2 - 1
+        up, lagging = {self.address, *status.peers_up}, self._lagging(status)
+        spare = len(up.intersection(status.voters) - lagging) - len(status.voters) // 2 - 1
         for address in (*status.voters, *status.learners):
             reason = status.unready.get(address, Unready.STARTING)
             if address not in up:
                 is_last = spare <= 0 and address in status.voters
                 cause = "down" + ("; one more failure loses the quorum" if is_last else "")
                 yield Problem(AttentionKind.MASTER, address, cause, _STATUS, MASTER_DOWN)
+            elif address in lagging:
+                cause = (
+                    f"over {_LAG_MS_MAX // 1000} s behind the leader; check its network and disk"
+                )
+                risk = "; one more failure stops writes until it has caught up" * (spare <= 0)
+                yield Problem(AttentionKind.MASTER, address, cause + risk, _STATUS)
             elif reason is not Unready.STARTING:
                 cause = f"not a voter yet: {reason.words}"
                 yield Problem(AttentionKind.MASTER, address, cause, _STATUS)
