@@ -58,7 +58,7 @@ async def test_a_service_does_not_resume_on_a_folder_that_was_replaced(
     await client.workers.cordon(new.name)
     await output_of(cluster, "true")
     await client.snapshot_volume("db")
-    command = f"echo $TITAN_VOLUME_DB >> {starts}; exec sleep 1000"
+    command = f"realpath $TITAN_VOLUME_DB >> {starts}; exec sleep 1000"
     job = TitanJob("pg", command=command, job_type="service", port="none", volumes={"db": "data"})
     run = str(await client.submit_dag("db", [job]))
     await started(1)

@@ -27,6 +27,20 @@ async def output_of(cluster: Cluster, command: str, **fields) -> str:
     return (await cluster.client.fetch_logs("a", run=run)).strip()
 
 
+async def check_absolute_paths(cluster: Cluster) -> None:
+    """After a restore, neither links nor stored paths lead to the replaced folder."""
+    await output_of(
+        cluster, 'cd data; echo good > v; ln -s "$(pwd -P)/v" real; echo $TITAN_VOLUME_DB/v > at'
+    )
+    await cluster.client.snapshot_volume("db")
+    await output_of(cluster, "echo bad > data/v")
+    (volume,) = await cluster.client.volumes.list()
+    others = [one.id for one in await cluster.client.list_workers() if one.id != volume.worker]
+    await cluster.client.workers.cordon(*others)
+    await cluster.client.restore_volume("db")
+    assert await output_of(cluster, "echo $(cat data/real $(cat data/at))") == "good good"
+
+
 async def check_replaced_links(cluster: Cluster, tmp_path: Path) -> None:
     """What is written beside a volume fails the attempt, and is kept."""
     recreate = "rm -rf data; mkdir new; echo $TITAN_JOB_ID > new/row; mv new data"
@@ -40,7 +54,7 @@ async def check_replaced_links(cluster: Cluster, tmp_path: Path) -> None:
         lambda: cluster.jobs(str(run)), lambda jobs: jobs["server"].history, timeout_s=60
     )
     await run.cancel()
-    kept = {one.read_text(): one for one in tmp_path.glob("cluster/**/default.db.*/*/row")}
+    kept = {one.read_text(): one for one in tmp_path.glob("cluster/*/volumes/default.db.*/*/row")}
     assert kept.keys() == {"batch\n", "server\n"}
     assert str(kept["server\n"].parent.parent) in jobs["server"].history[0].detail
     assert await output_of(cluster, "rm data; head -1 $TITAN_VOLUME_DB/log") == "first"
@@ -87,6 +101,7 @@ async def test_a_volume_outlives_jobs_services_and_its_worker(tmp_path: Path):
             seen = await output_of(cluster, command, volumes=both, isolation="sandbox")
             assert seen.split() == ["first", "wheel"]
 
+        await check_absolute_paths(cluster)
         await check_replaced_links(cluster, tmp_path)
         await client.delete_volume("db")
 

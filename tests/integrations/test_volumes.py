@@ -24,7 +24,7 @@ defaults:
   volumes: {{db: var/data, pip: {{path: cache, cache: true}}}}
 jobs:
   - id: plain
-    command: echo plain >> var/data/log; touch cache/plain; echo $TITAN_VOLUME_DB > WHERE
+    command: echo plain >> var/data/log; touch cache/plain; realpath $TITAN_VOLUME_DB > WHERE
   - {{id: sandbox, depends_on: plain, isolation: sandbox, python: /usr/bin/python3}}
   - {{id: user, depends_on: sandbox, isolation: container, image: "{IMAGE_WITH_USER}"}}
   - {{id: root, depends_on: user, isolation: container, image: "{IMAGE}"}}

@@ -117,6 +117,7 @@ class Execution(Holder):
         self.task: asyncio.Task[Any] | None = None  # what its stage waits for
         self.is_standby = False
         self.is_signalled = False  # the worker has asked its process to end
+        self.was_forced = False  # it did not end in time, and got KILL
         self.end: ProcessEnded | None = None  # as far as it is known
         self.preparation_log_bytes = 0  # once it is released without having run
         # Of an attempt with a process of its own:
@@ -216,6 +217,7 @@ class Executions:
     def kill(self, attempt: AttemptId) -> None:
         """Send KILL to its processes, or stop storing what it has left."""
         if (execution := self._interrupt(attempt, cancels=Stage.STORING)) is not None:
+            execution.was_forced = True
             self._wardens.kill(execution.process.key)
 
     def _interrupt(self, attempt: AttemptId, *, cancels: Stage) -> Execution | None:

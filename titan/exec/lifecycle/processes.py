@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from titan.exec.attempt_errors import about
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
-from titan.exec.files.attempts import NOT_STORED, AttemptFiles, left_behind
+from titan.exec.files.attempts import AttemptFiles, left_behind
 from titan.exec.functions.orders import call_of
 from titan.exec.functions.protocol import (
     CALL_FAILED,
@@ -61,6 +61,7 @@ _DAEMONIZED: Final = (
     "it daemonized, and background processes are killed when it exits; run it in the foreground"
 )
 _CONFINED: Final = ("sandbox", "container")  # the warden would see only their runtime's processes
+_VOLUME_REPLACED: Final = "volume_replaced"
 _NAMES_SHOWN: Final = 3
 _OF_THE_MACHINE: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC)
 _TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
@@ -193,6 +194,12 @@ class ProcessExecutor:
                 f"the job ended and {execution.left_running}; to let them finish, `wait` for them"
             )
             log_bytes += len(append_to_log(execution, text))
+        if execution.was_forced and any(not one.volume.is_cache for one in execution.mounts):
+            text = (
+                "it did not exit in time and was killed, so its volumes may hold unfinished writes"
+            )
+            log.warning("attempt %d: %s", key, text, extra=about(key))
+            log_bytes += len(append_to_log(execution, text))
         cpu_us, memory_mb = execution.used(cpu_us=cpu_us, memory_mb=in_mb(memory_kb))
         end = ProcessEnded(
             attempt=key,
@@ -278,7 +285,7 @@ def _with_replaced_volumes(execution: Execution, end: ProcessEnded) -> ProcessEn
         log.warning("attempt %d: %s", end.attempt, reason, extra=about(end.attempt))
         reasons.append(reason)
     if reasons:
-        return replace(end, cause=end.cause or NOT_STORED, detail="; ".join(reasons))
+        return replace(end, cause=end.cause or _VOLUME_REPLACED, detail="; ".join(reasons))
     for one in mounts.unlinked(execution.mounts, cwd):
         remark = f"it removed {one.volume.path}, a link; volume '{one.volume.name}' keeps its files"
         end = replace(end, detail=end.detail or remark)

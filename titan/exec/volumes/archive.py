@@ -7,6 +7,7 @@ import os
 import stat
 import tarfile
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import IO, Final
 
@@ -22,6 +23,7 @@ _EMPTY_BLOCK: Final = bytes(4096)
 
 def pack(folder: Path, target: Path, *, cancelled: threading.Event) -> Digest:
     """Archive a folder that nobody writes to. Sockets, pipes and devices are left out."""
+    folder = folder.resolve()  # an operator may have moved it, and left a link
     with tarfile.open(target, "w:gz", compresslevel=1) as tar:
         tar.add(folder, _ROOT, recursive=False)
         for entry in below(folder):
@@ -33,10 +35,13 @@ def pack(folder: Path, target: Path, *, cancelled: threading.Event) -> Digest:
         return Digest(hashlib.file_digest(file, "sha256").hexdigest())
 
 
-def unpack(source: Path, folder: Path, *, cancelled: threading.Event) -> None:
+def unpack(
+    source: Path, folder: Path, *, cancelled: threading.Event, relink: Callable[[str], str] = str
+) -> None:
     """Fill an empty folder, durably. Raises `ValueError` for anything that `pack` does not write.
 
     A member's parent must be a directory of the archive, so nothing is written through a link.
+    `relink` gives the target of each symbolic link.
     """
     folders: dict[str, tarfile.TarInfo] = {}
     files: set[str] = set()
@@ -46,11 +51,15 @@ def unpack(source: Path, folder: Path, *, cancelled: threading.Event) -> None:
                 if cancelled.is_set():
                     raise InterruptedError
                 name, parent = member.name, member.name.rpartition("/")[0] or _ROOT
+                if name == _ROOT and member.issym():  # earlier releases did not follow it
+                    member.type, member.mode = tarfile.DIRTYPE, 0o700
                 if name == _ROOT and member.isdir():
                     folders[name] = member
                     continue
                 if not is_inside(name) or parent not in folders:
                     raise ValueError(f"the snapshot has {name!r}, which is outside the volume")
+                if member.issym():
+                    member.linkname = relink(member.linkname)
                 if member.isdir():
                     (folder / name).mkdir(mode=0o700)
                     folders[name] = member

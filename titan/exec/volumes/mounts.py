@@ -24,10 +24,10 @@ class Mount(NamedTuple):
     target: Path  # where the job sees that
 
 
-def mount_of(spec: JobSpec, volume: VolumeSpec, source: Path) -> Mount:
-    """A plain process sees the folder where it is."""
+def mount_of(spec: JobSpec, volume: VolumeSpec, source: Path, *, seen_as: Path) -> Mount:
+    """`seen_as`: the path that leads a plain process to the folder."""
     if spec.isolation == "process":
-        return Mount(volume, source, source)
+        return Mount(volume, source, seen_as)
     is_absolute = volume.path.startswith("/")
     return Mount(volume, source, Path(volume.path) if is_absolute else _INSIDE / volume.name)
 

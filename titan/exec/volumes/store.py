@@ -3,6 +3,7 @@
 The state machine gives a volume to one live attempt, but a revoked attempt's process may still be exiting.
 So a folder also has one holder here, until its processes are gone. The next holder also waits for any
 other process in the folder, such as a daemon that survived because its keeper was killed with the worker.
+Jobs reach it through a link whose name outlasts a restore, because they store absolute paths.
 A folder is created only when the leader calls it new, and is removed only when the leader names it.
 """
 
@@ -44,6 +45,7 @@ T = TypeVar("T")
 _DATA: Final = "data"  # the job owns it; the folder around it decides who may enter
 _REPLACED: Final = "replaced"  # beside the data: when the volume last got another folder
 _CACHES: Final = "caches"
+_CURRENT: Final = "current"  # has those links
 _FOLDER: Final = re.compile(r"[a-z0-9_-]+\.[a-z0-9_-]+\.[0-9-]+")
 _NO_ATTEMPT: Final = AttemptId(0)
 _FIRST_LOOK_S: Final = 0.05
@@ -90,7 +92,8 @@ class VolumeStore:
 
         `user` and `is_open` are as in `mounts.admit`. `say` is told which process it waits for.
         """
-        await self._hold([one.folder for one in order.volumes], holder=order.attempt, say=say)
+        folders = [one.folder for one in order.volumes]
+        await self._hold(folders, holder=order.attempt, say=say, links=map(_volume_of, folders))
         for one in order.volumes:
             if not one.is_new and not (self._path(one.folder) / _DATA).is_dir():
                 log.error("volume %s is missing from %s", one.name, self._path(one.folder))
@@ -101,6 +104,8 @@ class VolumeStore:
             for one in new:
                 await self._create(one)
             await self._report(order.attempt)
+        for folder in folders:
+            await undisturbed(self._make_current, folder)
         admit = functools.partial(mounts.admit, user=user, is_open=is_open, hosts=self._hosts)
         for mount in self._mount(order, user=user):
             await undisturbed(admit, mount, order.attempt)
@@ -108,7 +113,10 @@ class VolumeStore:
 
     def adopt(self, order: RunAttempt, *, user: JobUser | None) -> None:
         """The attempt was started by an earlier worker process."""
-        self._holders |= {one.folder: order.attempt for one in order.volumes}
+        for one in order.volumes:
+            self._holders |= dict.fromkeys((one.folder, _volume_of(one.folder)), order.attempt)
+            with contextlib.suppress(OSError):  # an earlier release has made no link
+                self._make_current(one.folder)
         self._mount(order, user=user)
 
     def mounts_of(self, attempt: AttemptId) -> Sequence[Mount]:
@@ -133,11 +141,13 @@ class VolumeStore:
                 name = f"{namespace}.{volume.name}"
                 former = self._former_owner(spec, user)
                 source = self.caches.take(f"{name}.{owner}", former=former and f"{name}.{former}")
+                seen_as = source
             elif volume.name in folders:
                 source = self._path(folders[volume.name]) / _DATA
+                seen_as = self._link_of(folders[volume.name]) / _DATA
             else:
                 continue  # a reconstruction must not write to the original's data
-            found.append(mounts.mount_of(spec, volume, source))
+            found.append(mounts.mount_of(spec, volume, source, seen_as=seen_as))
         return found
 
     def _former_owner(self, spec: JobSpec, user: JobUser | None) -> str:
@@ -151,6 +161,17 @@ class VolumeStore:
         self._root.mkdir(exist_ok=True)
         self._root.chmod(0o711)
 
+    def _link_of(self, folder: str) -> Path:
+        return self._root / _CURRENT / _volume_of(folder)
+
+    def _make_current(self, folder: str) -> None:
+        link, target = self._link_of(folder), Path("..", self._path(folder).name)
+        link.parent.mkdir(exist_ok=True)
+        link.parent.chmod(0o711)
+        if not link.is_symlink() or link.readlink() != target:
+            link.unlink(missing_ok=True)
+            link.symlink_to(target)
+
     async def _create(self, volume: VolumeFolder) -> None:
         folder = self._path(volume.folder)
         folder.mkdir(mode=0o700)
@@ -159,11 +180,20 @@ class VolumeStore:
             part = self._scratch / f"{volume.folder}.restore"
             try:
                 await download(self._links, volume.snapshot, part, what="snapshot")
-                await _in_thread(functools.partial(archive.unpack, part, folder / _DATA))
+                relink = functools.partial(self._relinked, volume.folder)
+                await _in_thread(
+                    functools.partial(archive.unpack, part, folder / _DATA, relink=relink)
+                )
             finally:
                 remove_file(part)
         for one in (folder, self._root, self._root.parent):
             await undisturbed(sync_folder, one)
+
+    def _relinked(self, folder: str, target: str) -> str:
+        """An absolute link into the volume, as it was on any worker, leads into the restored one."""
+        name = re.escape(_volume_of(folder))
+        found = re.fullmatch(rf"/.*?/(?:{name}\.[0-9-]+|{_CURRENT}/{name})/{_DATA}(/.*)?", target)
+        return f"{self._link_of(folder) / _DATA}{found[1] or ''}" if found else target
 
     async def _report(self, attempt: AttemptId, *, missing: str = "") -> None:
         report = ReportVolumes(worker=self._worker, writer=attempt, missing=missing)
@@ -177,13 +207,19 @@ class VolumeStore:
         return self._root / folder
 
     async def _hold(
-        self, folders: Iterable[str], *, holder: object, say: Callable[[str], object] = log.warning
+        self,
+        folders: Sequence[str],
+        *,
+        holder: object,
+        say: Callable[[str], object] = log.warning,
+        links: Iterable[str] = (),
     ) -> None:
-        wanted = dict.fromkeys(folders, holder)
+        """`links` must not change while an attempt on an older folder may still follow them."""
+        wanted = dict.fromkeys((*folders, *links), holder)
         while not wanted.keys().isdisjoint(self._holders):
             await self._freed.wait()
         self._holders |= wanted
-        for folder in wanted:
+        for folder in folders:
             await _until_unused(self._path(folder) / _DATA, say=say)
 
     def _let_go(self, holder: object) -> None:
@@ -286,6 +322,8 @@ class VolumeStore:
     async def _remove(self, folder: str) -> None:
         path = self._path(folder)
         await asyncio.to_thread(remove_tree, path)
+        if (link := self._link_of(folder)).is_symlink() and link.readlink().name == folder:
+            link.unlink()
         if path.exists():
             log.error("cannot remove all of the deleted volume %s; remove it by hand", path)
         forget = ForgetFolders(worker=self._worker, folders=(folder,))
@@ -299,10 +337,15 @@ class VolumeStore:
         await asyncio.gather(*tasks, return_exceptions=True)
 
 
+def _volume_of(folder: str) -> str:
+    """What the names of a volume's folders begin with."""
+    return folder.rpartition(".")[0]
+
+
 async def _until_unused(data: Path, *, say: Callable[[str], object]) -> None:
     """Such a process is not killed: it may be an operator's shell or backup."""
     pause_s, named = _FIRST_LOOK_S, 0
-    while users := await undisturbed(procfs.users_of, str(data)):
+    while users := await undisturbed(procfs.users_of, os.path.realpath(data)):
         if named not in users:
             named = users[0]
             say(
