@@ -47,7 +47,8 @@ def test_a_snapshot_keeps_names_modes_times_and_links(tmp_path: Path) -> None:
     (source / "dangling").symlink_to("nowhere")
     os.utime(source / "base", (1000, 1000))
     source.chmod(0o700)
-    archive.pack(source, tmp_path / "snapshot", **GO_ON)
+    (tmp_path / "moved").symlink_to(source)
+    archive.pack(tmp_path / "moved", tmp_path / "snapshot", **GO_ON)
     archive.unpack(tmp_path / "snapshot", copy, **GO_ON)
     assert listing(copy) == listing(source)
 

@@ -7,6 +7,7 @@ import pytest
 from tests.fsm.driver import MachineDriver, call, gate, job
 from tests.fsm.logs import steps_at_most
 from tests.fsm.test_inputs import cached, change, files, out, play, tick
+from titan.api.cache import BundleScan, RecordScan
 from titan.api.cluster import ListOrders
 from titan.api.gates import DecideGate
 from titan.api.mutations import GetGraph, ListRevisions, MutateRun, Skip, Undo
@@ -220,6 +221,26 @@ def test_a_changed_definition_reruns_that_job_and_no_earlier_one(machine):
     repair(machine, run, version=2, keep_completed=True)
     assert play(machine, run) == ["load", "report"]
     assert decode_spec(machine.job(run, "load")).argv == (b"fixed",)
+
+
+def test_nothing_below_a_result_of_older_code_enters_the_cache(machine):
+    def scan_and_play(run, **endings):
+        ran = play(machine, run, **endings)
+        for key in list(machine.state.scans):
+            machine.do(RecordScan(key=key, scan=BundleScan()))
+        return ran + play(machine, run, **endings)
+
+    jobs = (once("get"), cached("load", "get", retries=0))
+    save(machine, *jobs)
+    run = night(machine, 1)
+    scan_and_play(run, load=FAILS)
+    save(machine, *jobs, bundle=NEW)
+    repair(machine, run, version=2, keep_completed=True)
+    assert scan_and_play(run) == ["load"]
+    for number, ran in enumerate((["get", "load"], ["get"])):
+        again = f"r-2{number:019d}"
+        machine.do(SubmitSaved(run=again, name="etl", date="2026-12-01"))
+        assert scan_and_play(again) == ran
 
 
 def test_results_of_older_code_are_kept_only_on_request_and_say_so(machine):

@@ -74,7 +74,7 @@ def repair(*, runs: tuple[str, ...], since: str, until: str, wait: bool, **given
         code = await report(client, found, wait=wait, is_latest=given["latest"])
         is_default = found.action == "rerun" and not (runs or given["state"])
         if is_default and not (found.runs or found.refused or output.wants_json()):
-            output.say("hint: to rerun completed runs, add --state COMPLETED", err=True)
+            output.say("hint: to rerun completed runs, add --state COMPLETED --job JOB", err=True)
         return code
 
     return ask.run(work)

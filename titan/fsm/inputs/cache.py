@@ -13,10 +13,11 @@ import msgspec
 
 from titan.api.states import JobState
 from titan.fsm.files import artifacts
+from titan.fsm.inputs import code
 from titan.fsm.inputs.identity import call_identity, input_identity
 from titan.fsm.inputs.results import digest
 from titan.fsm.inputs.scans import ignores_position
-from titan.fsm.inputs.sources import has_rerun_ancestor
+from titan.fsm.inputs.sources import ancestors, has_rerun_ancestor
 from titan.fsm.jobs import lifecycle, marks
 from titan.fsm.jobs.filling import filled_spec
 from titan.fsm.jobs.reasons import clock
@@ -45,7 +46,7 @@ _V5_FIELDS: Final = (
 def reuse(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
     """Complete the job with a cached result, if it may have one. `spec` has its values."""
     state = turn.state
-    if run.no_cache or job.id in run.reopened or marks.is_below_mark(state, run, job):
+    if run.no_cache or job.id in run.reopened or _is_exception(state, run, job):
         return False
     if state.version < Since.INPUT_IDENTITY:
         keys = [_v5_key(state, run, job, spec)]
@@ -107,11 +108,32 @@ def remember(turn: Turn, run: Run, job: Job, *, progress: Progress | None) -> No
         and progress.is_cacheable
         and progress.identity == input_identity(turn, run, job)
         and not has_rerun_ancestor(run, job, attempt=progress.attempt)
-        and not marks.is_below_mark(state, run, job)
+        and not _is_exception(state, run, job)
     ):
         result = KnownResult(run.id, job.id, job.ended_ms, job.attempts)
         for key in _keys(turn, run, job, progress.identity):
             _store(state, key, result)
+
+
+def _is_exception(state: State, run: Run, job: Job) -> bool:
+    """Whether a new run of this code could give the job other inputs, which its key does not show."""
+    return marks.is_below_mark(state, run, job) or (
+        state.version >= Since.CALL_CACHE and _is_below_older_code(state, run, job)
+    )
+
+
+def _is_below_older_code(state: State, run: Run, job: Job) -> bool:
+    """Also in the runs that enclose this one."""
+    while not (run.replaced_code and any(_is_older(run, one) for one in ancestors(run, job))):
+        if (above := state.job(run.parent_run, run.parent_job)) is None:
+            return False
+        run, job = state.runs[run.parent_run], above
+    return True
+
+
+def _is_older(run: Run, job: Job) -> bool:
+    spec = decode_spec(job)
+    return code.follows_run(run, job, spec) and code.bundle_of(run, spec) != run.bundle
 
 
 def _store(state: State, key: str, result: KnownResult) -> None:
