@@ -1,5 +1,6 @@
 """Volumes with real processes: data outlives jobs, services, a wiped worker and a restore."""
 
+import asyncio
 import os
 import shutil
 from pathlib import Path
@@ -41,6 +42,17 @@ async def check_absolute_paths(cluster: Cluster) -> None:
     assert await output_of(cluster, "echo $(cat data/real $(cat data/at))") == "good good"
 
 
+async def check_killed_writer(cluster: Cluster, tmp_path: Path) -> None:
+    command = f"trap '' TERM; touch {tmp_path}/deaf; sleep 600"
+    job = TitanJob("slow", command=command, volumes={"db": "data"}, stop_timeout="100ms")
+    run = await cluster.client.submit_dag("slow", [job])
+    await cluster.wait_until(
+        lambda: asyncio.to_thread((tmp_path / "deaf").exists), bool, timeout_s=60
+    )
+    assert (await cluster.client.snapshot_volume("db", stop=True)).warning
+    await run.cancel()
+
+
 async def check_replaced_links(cluster: Cluster, tmp_path: Path) -> None:
     """What is written beside a volume fails the attempt, and is kept."""
     recreate = "rm -rf data; mkdir new; echo $TITAN_JOB_ID > new/row; mv new data"
@@ -78,7 +90,8 @@ async def test_a_volume_outlives_jobs_services_and_its_worker(tmp_path: Path):
         await cluster.wait_until(lines, lambda seen: "started" in seen, timeout_s=60)
         with pytest.raises(Conflict, match="in use by 'web'"):
             await client.snapshot_volume("db")
-        assert (await client.snapshot_volume("db", stop=True)).number == 1
+        first = await client.snapshot_volume("db", stop=True)
+        assert (first.number, first.warning) == (1, "")
         await cluster.wait_until(lines, lambda seen: seen.count("started") == 2, timeout_s=60)
         await run.cancel()
         assert await output_of(cluster, "echo $(cat data/log)") == "first" + 2 * " started stopped"
@@ -102,6 +115,7 @@ async def test_a_volume_outlives_jobs_services_and_its_worker(tmp_path: Path):
             assert seen.split() == ["first", "wheel"]
 
         await check_absolute_paths(cluster)
+        await check_killed_writer(cluster, tmp_path)
         await check_replaced_links(cluster, tmp_path)
         await client.delete_volume("db")
 

@@ -153,7 +153,7 @@ class FinishSnapshot(ClientCommand, frozen=True, kw_only=True, tag="volume.finis
     folder: str
     number: int
     digest: Digest = Digest("")
-    error: str = ""
+    error: str = ""  # beside a digest, it is a warning
 
 
 class ForgetFolders(ClientCommand, frozen=True, kw_only=True, tag="volume.forget_folders"):
@@ -189,6 +189,7 @@ class VolumeSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     digest: Digest
     size_bytes: int
     created_ms: int
+    warning: Since8[str] = ""  # why it may lack the last writes
 
 
 class FolderView(msgspec.Struct, frozen=True, kw_only=True):

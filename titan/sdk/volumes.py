@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from typing import Final
 
 from titan.api.volumes import (
@@ -62,6 +63,10 @@ class VolumesApi(ClientCore):
             volume = found[0]
             for snapshot in volume.snapshots:
                 if snapshot.number == number:
+                    if snapshot.warning:
+                        logging.getLogger(__name__).warning(
+                            "titan: volume '%s': %s", name, snapshot.warning
+                        )
                     return snapshot
             if volume.pending_snapshot != number:
                 raise Conflict(f"the snapshot of volume '{name}' failed: {volume.snapshot_error}")

@@ -60,6 +60,8 @@ def snapshots(name: str) -> None:
         for one in shown
     ]
     output.print_table(("#snapshot", "#size", "taken"), rows, empty="no snapshots")
+    for one in (one for one in shown if one.warning):
+        output.say(f"warning: snapshot {one.number}: {one.warning}", err=True)
     if volume.snapshot_error:
         output.say(f"the last snapshot failed: {volume.snapshot_error}", err=True)
 

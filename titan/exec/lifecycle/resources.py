@@ -347,7 +347,7 @@ class VolumeResource(Resource[Execution]):
 
     def release(self, execution: Execution) -> None:
         if execution.order.spec.volumes:
-            self.volumes.detach(execution.key)
+            self.volumes.detach(execution.key, was_killed=execution.was_forced)
 
 
 @dataclass

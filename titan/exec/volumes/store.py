@@ -44,6 +44,11 @@ T = TypeVar("T")
 
 _DATA: Final = "data"  # the job owns it; the folder around it decides who may enter
 _REPLACED: Final = "replaced"  # beside the data: when the volume last got another folder
+_KILLED: Final = "killed"  # beside the data: its last writer did not exit in time
+_KILLED_WORDS: Final = (
+    "its last writer did not exit in time and was killed, so what that had not saved is lost; "
+    "raise its stop_timeout, or choose its stop_signal"
+)
 _CACHES: Final = "caches"
 _CURRENT: Final = "current"  # has those links
 _FOLDER: Final = re.compile(r"[a-z0-9_-]+\.[a-z0-9_-]+\.[0-9-]+")
@@ -123,11 +128,15 @@ class VolumeStore:
         """The attempt's volumes; none before `attach`."""
         return self._mounts.get(attempt, ())
 
-    def detach(self, attempt: AttemptId) -> None:
+    def detach(self, attempt: AttemptId, *, was_killed: bool = False) -> None:
         """No process of the attempt is left."""
         for mount in self._mounts.pop(attempt, ()):
             if mount.volume.is_cache:
                 self.caches.give_back(mount.source)
+                continue
+            with contextlib.suppress(OSError):
+                mark = mount.source.with_name(_KILLED)
+                mark.touch() if was_killed else mark.unlink()
         if self._holders:
             self._let_go(attempt)
 
@@ -305,6 +314,7 @@ class VolumeStore:
             source = self._path(order.folder) / _DATA
             digest = await _in_thread(functools.partial(archive.pack, source, target))
             await self._links.upload(digest, target, waits_for_space=False)
+            error = _KILLED_WORDS if source.with_name(_KILLED).exists() else ""
         except (TitanError, OSError, ValueError) as problem:
             digest, error = Digest(""), str(problem)
         finally:

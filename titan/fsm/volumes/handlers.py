@@ -86,6 +86,8 @@ def finish_snapshot(state: State, cmd: FinishSnapshot, at: Stamp) -> Outcome:
         made = VolumeSnapshot(
             number=cmd.number, digest=blob.digest, size_bytes=blob.size, created_ms=at.now_ms
         )
+        if state.version >= Since.KEPT_FOLDERS:
+            made = replace(made, warning=cmd.error[: ERROR_TEXT_BYTES_MAX // 4])
         kept = (*volume.snapshots, made)
         blob_refs.release(turn, [one.digest for one in kept[:-VOLUME_SNAPSHOTS_MAX]])
         volume.snapshots = kept[-VOLUME_SNAPSHOTS_MAX:]
