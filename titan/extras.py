@@ -18,6 +18,13 @@ EXTRAS: Final = {
     "s3": "s3fs>=2024.6",
     "sftp": "paramiko>=3.5",
 }
+OF_MASTERS: Final = (
+    "kubernetes",
+    "notify",
+    "otel",
+    "s3",
+    "sftp",
+)  # any master may come to need them
 
 
 def pip_command(*arguments: str) -> str:

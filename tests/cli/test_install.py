@@ -68,7 +68,8 @@ def test_a_master_becomes_a_service_that_is_ready_when_it_serves(
     heard.bind(str(tmp_path / "notify"))
     heard.settimeout(20)
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    with subprocess.Popen(shlex.split(setting(file.read_text(), "ExecStart"))) as process:
+    command = setting(file.read_text(), "ExecStart").removesuffix(" $TITAN_OPTIONS")
+    with subprocess.Popen(shlex.split(command)) as process:
         try:
             assert heard.recv(100) == b"STATUS=starts"
             assert heard.recv(100).startswith(b"READY=1\nSTATUS=master 127.0.0.1")
@@ -94,13 +95,27 @@ def test_a_worker_keeps_its_options_and_its_token_stays_out_of_sight(
     command = shlex.split(setting(text, "ExecStart").replace("%%", "%"))
     assert command[3:] == [
         "worker", "--masters", "10.0.0.1:9090", "--capability", "GPU 100%", "--data",
-        str(tmp_path / "here"), "--drain-timeout", "120",
+        str(tmp_path / "here"), "--drain-timeout", "120", "$TITAN_OPTIONS",
     ]  # fmt: skip
     assert int(setting(text, "TimeoutStopSec")) > 125
     assert setting(text, "Restart") == "on-failure"  # `titan workers drain` sends it away for good
     settings = Path(setting(text, "EnvironmentFile").removeprefix("-"))
-    assert settings.read_text() == "TITAN_TOKEN=titan-join-worker-x\n"
+    assert settings.read_text() == 'TITAN_OPTIONS=""\nTITAN_TOKEN=titan-join-worker-x\n'
     assert settings.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_reinstall_replaces_options_and_token_and_keeps_other_settings(
+    calls: Path, tmp_path: Path
+) -> None:
+    settings = tmp_path / "config/titan/titan-worker.env"
+    settings.parent.mkdir(parents=True)
+    before = 'A=1\nTITAN_OPTIONS="--slots 1\n --data /disk"\nTITAN_TOKEN=old\nB=2'
+    settings.write_text(before)
+    with pytest.raises(UserError):  # it would start over in the default directory
+        asked("--user", "worker")
+    assert (settings.read_text(), calls.exists()) == (before, False)
+    asked("--user", "worker", "--data", str(tmp_path / "disk"), "--token", "new")
+    assert settings.read_text() == 'A=1\nB=2\nTITAN_OPTIONS=""\nTITAN_TOKEN=new\n'
 
 
 def test_nothing_is_written_for_a_service_that_could_not_start(
@@ -127,6 +142,7 @@ def test_new_installs_use_separate_users_and_old_ones_move_on_request(calls, tmp
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     monkeypatch.setattr(shutil, "chown", lambda *_: None)
     monkeypatch.setattr(service_users, "create", created.append)
+    monkeypatch.setattr(module.layout, "PACKAGED_UNITS", tmp_path / "no package")
     monkeypatch.setattr(
         service_users, "give", lambda folder, user: given.append((folder.name, user))
     )
@@ -141,7 +157,8 @@ def test_new_installs_use_separate_users_and_old_ones_move_on_request(calls, tmp
     def users(*words):
         asked(*words)
         text = (tmp_path / f"titan-{words[-1]}.service").read_text()
-        return setting(text, "User"), setting(text, "ExecStart").partition(" --run-as ")[2]
+        command = setting(text, "ExecStart").removesuffix(" $TITAN_OPTIONS")
+        return setting(text, "User"), command.partition(" --run-as ")[2]
 
     assert users("node") == ("titan", "")
     assert users("worker") == ("root", "titan-job")

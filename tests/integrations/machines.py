@@ -17,6 +17,9 @@ from typing import Final
 
 import psutil
 
+from tests.cluster import systemd
+from tests.cluster.cluster import CALM
+
 ROOT: Final = Path(__file__).parents[2]
 PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _BOOT: Final = r"""
@@ -83,6 +86,17 @@ class Machine:
         for name in ("PIP_INDEX_URL", "PIP_DEFAULT_TIMEOUT", "https_proxy", "HTTPS_PROXY"):
             self.environment |= {name: os.environ[name]} if name in os.environ else {}
 
+    def boot_systemd(self) -> None:
+        """Gives it the `systemctl` and `journalctl` of `tests/cluster/systemd.py`, and a `sudo`."""
+        self.run(f"mkdir -p /run/systemd/system /etc/systemd/system {systemd.SYSTEM_STATE}")
+        calm = "".join(f"{name}={value}\n" for name, value in CALM.items())
+        self.path(f"{systemd.SYSTEM_STATE}/environment").write_text(calm)
+        program = f"#!/usr/bin/python3\n{Path(systemd.__file__).read_text()}"
+        sudo = '#!/bin/sh\nexec "$@"\n'
+        for name, text in (("systemctl", program), ("journalctl", program), ("sudo", sudo)):
+            self.path(f"/usr/bin/{name}").write_text(text)
+            self.path(f"/usr/bin/{name}").chmod(0o755)
+
     def path(self, name: str) -> Path:
         """A file of the machine, as seen from here. Absolute links in it would lead out of the machine."""
         return Path(f"/proc/{self._init.pid}/root{name}")
@@ -102,7 +116,7 @@ class Machine:
         enter = ["nsenter", f"--target={self._init.pid}", *self._spaces, "--root", "--wd"]
         enter += [f"--setuid={uid}", f"--setgid={gid}"] if user else []
         return subprocess.run(
-            [*enter, "/bin/sh", "-ec", line], env={**self.environment, **env},
+            [*enter, "/bin/sh", "-ec", f"cd /srv; {line}"], env={**self.environment, **env},
             stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900, check=False,
         )  # fmt: skip
 

@@ -36,7 +36,7 @@ def doctor(*, folders: tuple[Path, ...], engine: str) -> None:
 
     \b
     Examples:
-      titan doctor --data /var/lib/titan
+      titan doctor --data /var/lib/titan-node
     """
     findings = _look(folders, engine)
     if output.wants_json():

@@ -7,7 +7,6 @@ import pwd
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -19,12 +18,14 @@ from click.shell_completion import CompletionItem
 from titan.atomic_files import replace_file
 from titan.cli import output
 from titan.cli.aliases import add_option_aliases
-from titan.cli.servers import service_users
+from titan.cli.servers import layout, service_users
 from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, unit
 from titan.errors import UserError
 
 _TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
+_OPTIONS: Final = "TITAN_OPTIONS"
+_VALUE: Final = r"""(?:"(?:[^"\\]|\\[\s\S])*"|'[^']*'|[^\n\\]|\\[\s\S])*"""  # may span lines
 _BOOTED: Final = Path("/run/systemd/system")  # as sd_booted(3) has it
 _SEPARATE: Final = {NODE: (MASTER_USER, ""), WORKER: (WORKER_USER, JOB_USER)}  # service, jobs
 _PASS_ON: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
@@ -37,6 +38,7 @@ class Place(NamedTuple):
     settings: Path
     data: Path
     systemctl: tuple[str, ...]
+    older_settings: tuple[Path, ...] = ()  # still read, because released scripts write there
 
 
 class _Kind(click.Choice[str]):
@@ -105,23 +107,29 @@ def install(
     kind = NODE if kind == "master" else kind
     name = service or f"titan-{kind}"
     place = _place(name, is_own=is_own)
-    if not any(each.partition("=")[0] == "--data" for each in options):
+    has_data = any(each.partition("=")[0] == "--data" for each in options)
+    if not has_data:
         options = (*options, "--data", str(place.data))
     words, token, leaving_s = _checked(kind, options)
     file, data = place.units / f"{name}.service", Path(words[words.index("--data") + 1])
     if separate_users and (is_own or runs_as):
         raise UserError("--separate-users cannot be combined with --user or --as")
+    drop_in = place.units / f"{name}.service.d" / layout.SHARED_USER_DROP_IN
+    shares_user = data.resolve() == layout.SHARED_USER_DATA.resolve()
+    earlier = _first_text(file) or ("" if is_own else _packaged_unit(name, data=data))
+    running = _first_text(drop_in) or earlier
     user, job_user = ("" if is_own else runs_as), ""
     if not (is_own or runs_as):
-        user, job_user = (None if separate_users else _users_so_far(file, data)) or _SEPARATE[kind]
+        so_far = _users_so_far(running if shares_user else earlier, data)
+        user, job_user = (None if separate_users else so_far) or _SEPARATE[kind]
     if job_user and "--run-as" not in words:
         words += ["--run-as", job_user]
     text = unit(
         Service(
             kind=kind,
-            command=[sys.executable, "-m", "titan", kind, *words],
+            command=[*layout.program(), kind, *words],
             user=user,
-            environment_file=str(place.settings),
+            environment_files=[*map(str, place.older_settings), str(place.settings)],
             stop_s=leaving_s,
         )
     )
@@ -129,17 +137,20 @@ def install(
         output.say(text.rstrip())
         return
     _check_machine(runs_as, is_own=is_own)
+    settings = _settings(place.settings, token=token, has_data=has_data)
     for needed in {MASTER_USER, JOB_USER} & {user, job_user}:
         service_users.create(needed)
     if separate_users and data.exists():
-        if file.exists():
+        if running:
             _ask(place, "stop", name)
+        if shares_user and data.is_symlink():
+            _move_shared_data(to=data)
         service_users.give(data, user=user)
-    elif file.exists() and not no_start and not keeps_jobs(file.read_text(), text):
+    elif running and not no_start and not keeps_jobs(running, text):
         _ask(place, "stop", name)
     _write(file, text, mode=0o644)
-    if token:
-        _write(place.settings, f"{_TOKEN}={token}\n", mode=0o600)
+    drop_in.unlink(missing_ok=True)
+    _write(place.settings, settings, mode=0o600)
     _make_folder(data, user=user)
     _ask(place, "daemon-reload")
     if no_start:
@@ -153,9 +164,43 @@ def install(
     output.say(f"{name} is running and enabled at boot; view its log: {follow} {name}")
 
 
-def _users_so_far(file: Path, data: Path) -> tuple[str, str] | None:
+def _move_shared_data(*, to: Path) -> None:
+    """Replaces the link by the directory, because jobs of their own user cannot enter the master's home."""
+    to.unlink()
+    shutil.move(layout.SHARED_USER_DATA, to)
+    shutil.rmtree(to / "environments", ignore_errors=True)  # they contain their old path
+
+
+def _first_text(*files: Path) -> str:
+    return next((file.read_text() for file in files if file.exists()), "")
+
+
+def _packaged_unit(name: str, *, data: Path) -> str:
+    """The Debian package's unit, if `data` is the directory that it uses."""
+    settings = layout.settings_of(name)
+    options = settings.read_text() if os.access(settings, os.R_OK) else ""
+    is_its_data = data.resolve() == layout.data_of(name).resolve() or str(data) in options
+    return _first_text(layout.PACKAGED_UNITS / f"{name}.service") if is_its_data else ""
+
+
+def _settings(file: Path, *, token: str, has_data: bool) -> str:
+    """The environment file with the new token, and without options that would override the new ones."""
+    text = _first_text(file)
+    for value in re.findall(rf"^[ \t]*{_OPTIONS}=({_VALUE})", text, re.MULTILINE):
+        if "--data" in value and not has_data:
+            raise UserError(
+                f"{_OPTIONS} in {file} names a data directory: {value}", hint="repeat its --data"
+            )
+        if value.strip("\"' "):
+            output.say(f"these options replace {_OPTIONS}={value} in {file}", err=True)
+    for name, value in {_OPTIONS: '""', **({_TOKEN: token} if token else {})}.items():
+        text = re.sub(rf"^[ \t]*{name}={_VALUE}\n?", "", text, flags=re.MULTILINE)
+        text = f"{text.rstrip()}\n{name}={value}\n".lstrip()
+    return text
+
+
+def _users_so_far(text: str, data: Path) -> tuple[str, str] | None:
     """The users of an earlier install, which a reinstall keeps: of the service and of its jobs."""
-    text = file.read_text() if file.exists() else ""
     if user := re.search(r"^User=(.+)$", text, re.MULTILINE):
         job_user = re.search(r"^ExecStart=.* --run-as (\S+)", text, re.MULTILINE)
         return user[1], job_user[1] if job_user else ""
@@ -167,8 +212,8 @@ def _users_so_far(file: Path, data: Path) -> tuple[str, str] | None:
 def _place(name: str, *, is_own: bool) -> Place:
     if not is_own:
         return Place(
-            Path("/etc/systemd/system"), Path("/etc/titan", f"{name}.env"), Path("/var/lib", name),
-            ("systemctl",),
+            layout.UNITS, layout.settings_of(name), layout.data_of(name), ("systemctl",),
+            (Path("/etc/titan", f"{name}.env"),),
         )  # fmt: skip
     settings = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
     data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share")

@@ -101,8 +101,8 @@ def node(
 
     \b
     Examples:
-      titan master --listen 10.0.0.1:9090 --data /var/lib/titan
-      titan master --listen 10.0.0.2:9090 --data /var/lib/titan \\
+      titan master --listen 10.0.0.1:9090 --data /var/lib/titan-node
+      titan master --listen 10.0.0.2:9090 --data /var/lib/titan-node \\
           --join 10.0.0.1:9090 --token TOKEN
     """
     process.require_linux("titan master")

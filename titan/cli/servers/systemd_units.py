@@ -23,7 +23,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=notify
-ExecStart={command}
+ExecStart={command} $TITAN_OPTIONS
 {lines}
 # 2: invalid command line, 78: this machine no longer belongs to the cluster.
 RestartPreventExitStatus=2 78
@@ -64,7 +64,7 @@ class Service(NamedTuple):
     kind: str
     command: Sequence[str]
     user: str = ""
-    environment_file: str = ""
+    environment_files: Sequence[str] = ()  # later ones take precedence
     stop_s: float = 0.0  # how long the jobs of a worker may take to end
 
 
@@ -76,8 +76,7 @@ def unit(service: Service) -> str:
         lines.append(f"User={quoted(service.user)}")
         if is_node:
             lines.append(_GUARDED)
-    if service.environment_file:
-        lines.append(f"EnvironmentFile=-{service.environment_file.replace('%', '%%')}")
+    lines += [f"EnvironmentFile=-{file.replace('%', '%%')}" for file in service.environment_files]
     return _UNIT.format(
         about="master" if is_node else "worker",
         command=" ".join(map(quoted, service.command)),

@@ -12,6 +12,7 @@ CLI and SDK:
   XDG_CONFIG_HOME: Base directory for logins and user services. Defaults to `~/.config`.
   XDG_DATA_HOME: Base directory for the data of `titan install --user`. Defaults to `~/.local/share`.
 Masters and workers:
+  TITAN_OPTIONS: More options for a systemd service, in its settings file such as `/etc/default/titan-node`.
   TITAN_TOKEN: Join token. Unlike `--token`, it does not appear in the process list.
   TITAN_LOG: Log level, one of `debug`, `info` (default), `warning` and `error`.
   TITAN_LOG_FORMAT: Log format, `lines` (default) or `json`.
