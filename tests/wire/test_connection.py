@@ -129,6 +129,34 @@ async def until(condition: Callable[[], bool], *, timeout_s: float = 5.0) -> Non
             await asyncio.sleep(0.005)
 
 
+async def test_a_sender_whose_pings_wait_behind_its_data_keeps_its_connection(
+    server: tuple[Server, Listener], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("titan.wire.connection.PING_AFTER_S", 0.1)
+    monkeypatch.setattr("titan.wire.connection.SILENCE_S", 1.0)
+    ended = asyncio.Event()
+
+    async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            while data := await reader.read(5_000):
+                writer.write(data)
+                await asyncio.sleep(0.02)
+
+    async def throttle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        far_reader, far_writer = await asyncio.open_connection(*split_address(server[1].address))
+        await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
+        ended.set()
+
+    async with await asyncio.start_server(throttle, "127.0.0.1", 0) as proxy:
+        sender = await dial(f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}", HELLO, Refusing())
+        sender.raw(bytes(500_000))
+        await until(lambda: bool(server[0].raws) or sender.is_closed, timeout_s=30)
+        was_closed = sender.is_closed
+        sender.close()
+        await ended.wait()
+    assert not was_closed
+
+
 async def test_many_calls_share_one_connection(client: Connection) -> None:
     asked = [BlobMissing(digests=(str(n),)) for n in range(200)]
     answers = await asyncio.gather(*(client.call(one, timeout_s=5) for one in asked))

@@ -3,7 +3,9 @@
 Owns the socket and the pending calls; the other side's requests are served by `Answering`. Never
 decides what a message means: that is the `Handler`'s. `endpoint.py` makes connections (`dial`, `listen`).
 Frames of one loop turn leave in one write; a peer that does not read is cut off at a bound; a silent
-one is pinged and then given up. A closed connection is in no reference cycle: see `master/gc_tuning.py`.
+one is pinged and then given up. A side that only receives sends pongs unasked, because on a slow link
+the sender's pings wait behind its data. A closed connection is in no reference cycle: see
+`master/gc_tuning.py`.
 """
 
 from __future__ import annotations
@@ -66,6 +68,7 @@ class Connection(asyncio.Protocol):
         self._gone = asyncio.Event()  # after `_closed`: the transport has nothing left to do
         self._error: TitanError = ConnectionLost("closed")
         self._heard_s = self._loop.time()
+        self._has_sent = False  # since the watchdog last looked
         self._watchdog: asyncio.TimerHandle | None = None
         self._early: list[Frame] = []
         self.greeting: asyncio.Future[Frame] = self._loop.create_future()
@@ -206,6 +209,7 @@ class Connection(asyncio.Protocol):
         than a small message. Without TLS the first leaves at once, which shortens a round trip."""
         if self.is_closed:
             raise fresh(self._error)
+        self._has_sent = True
         if len(payload) >= _LARGE_PAYLOAD_BYTES and (self._is_plain or self._writes_at_once):
             self.flush()
             for part in (encode_head(kind, ident, len(payload)), payload):
@@ -305,8 +309,12 @@ class Connection(asyncio.Protocol):
         if silent_s > SILENCE_S:
             self.close(ConnectionLost(f"{self.remote} has been silent for {SILENCE_S:.0f} s"))
             return
-        if silent_s >= PING_AFTER_S and self._handler is not None:  # never ahead of the welcome
-            self.send_frame(Kind.PING, 0)
+        if self._handler is not None:  # never ahead of the welcome
+            if silent_s >= PING_AFTER_S:
+                self.send_frame(Kind.PING, 0)
+            elif not self._has_sent:
+                self.send_frame(Kind.PONG, 0)
+        self._has_sent = False
         self._watchdog = self._loop.call_later(PING_AFTER_S, self._watch)
 
     # --- dispatch -----------------------------------------------------------------------------
