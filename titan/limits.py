@@ -600,7 +600,7 @@ SNAPSHOT_STEP_BYTES: Final = (
     MIB  # of a state frozen in one turn of the loop: about 5 ms of usual jobs
 )
 SNAPSHOT_BLOCK_BYTES: Final = 4 * MIB  # one checksummed block of a snapshot file
-SNAPSHOT_CHUNK_BYTES: Final = 256 * KIB  # one piece of a snapshot on its way to a laggard
+SNAPSHOT_CHUNK_BYTES: Final = 16 * KIB  # at 1 Mbit/s, one is answered within an election timeout
 REPLAY_S: Final = 1.0  # a snapshot is due when a restart would apply the log for longer …
 REPLAY_PER_SNAPSHOT: Final = 4  # … and for so many times as long as the last snapshot took
 SNAPSHOT_GENERATIONS: Final = 2  # the newest may turn out damaged

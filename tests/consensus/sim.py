@@ -151,6 +151,7 @@ class Net:
         self.latency_s = 0.001
         self.link_latency: dict[tuple[str, str], float] = {}
         self.link_message_s: dict[tuple[str, str], float] = {}
+        self.link_bytes_per_s: dict[tuple[str, str], float] = {}
         self.up: set[tuple[str, str]] = set()
         self.blocked: set[tuple[str, str]] = set()
         self.held: dict[tuple[str, str], list[bytes]] = {}
@@ -179,6 +180,8 @@ class Net:
         link = (source, target)
         at = self.cluster.now + self.link_latency.get(link, self.latency_s)
         at = max(at, self.last.get(link, 0.0)) + self.link_message_s.get(link, 0.0)
+        if link in self.link_bytes_per_s:
+            at += len(payload) / self.link_bytes_per_s[link]
         self.last[link] = at
         self.sent += 1
         heapq.heappush(self.queue, (at, self.sent, source, target, payload))

@@ -17,6 +17,7 @@ FILES = {
     "R": "test_regressions", "N": "test_snapshot_stories", "V": "test_serving", "G": "test_guard",
     "J": "test_journal", "S": "test_snapshots", "F": "test_fuzz", "P": "test_processes",
     "C": "test_codec", "A": "test_raft", "B": "test_bare", "M": "test_membership",
+    "L": "test_slow_links",
 }  # fmt: skip
 ROW = re.compile(r"^\| (H\d[^|]*)\|([^|]*)\|([^|]*)\|$", re.MULTILINE)
 ROWS = ROW.findall(DESIGN.read_text())

@@ -68,6 +68,10 @@ class Learners:
         """A member answered an append."""
         self._answers[peer] = answer
 
+    def lost(self, peer: str) -> None:
+        """The connection that carried a member's answers has ended."""
+        self._answers.pop(peer, None)
+
     def forget(self) -> None:
         """The leadership or the list of members has changed."""
         self._trials.clear()
@@ -99,8 +103,7 @@ class Learners:
         is_stored = is_answered and self._core.match_index(address) >= trial.index
         obstacle = self._obstacle(address)
         if obstacle is None and now - trial.sent_at > self._config.election_max_s:
-            has_all = self._core.match_index(address) >= trial.index
-            obstacle = Unready.SLOW if has_all else Unready.BEHIND
+            obstacle = self._late(address)
         if obstacle is not None:
             if obstacle not in trial.logged and address in self._answers:
                 trial.logged |= {obstacle}
@@ -111,10 +114,16 @@ class Learners:
         if is_stored:
             trial.seq, trial.index, trial.sent_at = probe
 
+    def _late(self, address: str) -> Unready:
+        has_all = self._core.match_index(address) >= self._trials[address].index
+        return Unready.SLOW if has_all else Unready.BEHIND
+
     def _obstacle(self, address: str) -> Unready | None:
         answer = self._answers.get(address)
-        if answer is None or not self.is_alive(address):
+        if answer is None or address not in self._core.connected_peers:
             return Unready.UNREACHABLE
+        if not self.is_alive(address):  # on a slow link, one append takes seconds to arrive
+            return self._late(address)
         if not answer["has_room"]:
             return Unready.DISK_FULL
         for voter in filter(self.is_alive, self._members.voting_peers):

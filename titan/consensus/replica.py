@@ -188,6 +188,7 @@ class Replica:
 
     def peer_lost(self, peer: str) -> None:
         """The connection that `peer` sent over ended: perhaps its process died."""
+        self._leading.learners.lost(peer)
         self.guard.peer_down(peer)
 
     def propose(self, payload: bytes, waiter: Waiter, *, is_essential: bool = False) -> None:
