@@ -45,6 +45,8 @@ _TITAN: Final = str(Path(titan.__file__).parent)
 class InstantLog:
     """A log that commits by itself, one entry per turn of the loop."""
 
+    is_stalled = False
+
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
         self.entries: list[bytes] = []

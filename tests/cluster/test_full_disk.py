@@ -111,6 +111,12 @@ async def test_a_follower_with_a_full_disk_stays_up_and_catches_up(
 
             await cluster.wait_until(causes, lambda said: "refuses" in "".join(said), timeout_s=30)
             assert await lag() > 100
+            cluster.masters[1].kill()
+            await cluster.wait_until(causes, lambda said: "down" in "".join(said), timeout_s=30)
+            for change in (("set", "key", "x"), ("delete", "key")):
+                code, _, err = await titan("store", *change, "--masters", cluster.addresses[0])
+                assert (code, address in err) == (69, True), err
+            cluster.masters[1].start()
             filler.unlink()
             await cluster.wait_until(lag, lambda entries: entries == 0, timeout_s=60)
         assert await client.store_get("key") == value

@@ -69,3 +69,22 @@ def test_a_follower_without_space_claims_nothing_and_is_not_sent_it_again(monkey
     c["B"].disk.free = 1 << 40
     assert c.run(2, until=lambda: full.status.applied_index == leader.status.last_index)
     assert full.status.heard_ms_ago < 1000
+
+
+def test_nothing_is_taken_while_the_quorum_needs_a_follower_that_stores_nothing(monkeypatch):
+    c = with_full("B")
+    leader = c["A"].live
+    with monkeypatch.context() as patch:
+        patch.setattr(c["B"].live._journal, "_allocated", 0)
+        assert c.write("A", "grows=1")[0].is_ok
+        c.run(1)
+        assert leader.status.stalled_by == ()
+        c.crash("C")
+        c.run(1)
+        assert leader.status.stalled_by == ("B",)
+        with pytest.raises(DiskFull, match="B"):
+            leader.propose(b"frees=1", Waiter(), is_essential=True)
+    c["B"].disk.free = 1 << 40
+    c.run(2)
+    assert leader.status.stalled_by == ()
+    assert c.write("A", "grows=2")[0].is_ok

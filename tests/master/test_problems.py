@@ -22,7 +22,7 @@ from titan.fsm.activity.attention import attention
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.objects import ObjectStore
 from titan.limits import ATTENTION_OUTAGE_MS
-from titan.master.leader.problems import ProblemWatch
+from titan.master.leader.problems import ProblemWatch, Writes
 from titan.master.notices.message import compose
 from titan.sdk import AsyncClient
 from titan.spec.namespaces import namespace_of
@@ -81,6 +81,28 @@ def test_a_voter_that_lags_is_a_problem_until_it_has_caught_up(delay_s, wanted):
     assert found == wanted
     now.update(held={"m2": second})
     assert listed(machine, problems) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "wanted"),
+    [
+        ({}, Writes.AT_RISK),
+        ({"full": ("m2",)}, Writes.REFUSED),
+        ({"full": ("m2",), "stalled_by": ("m2",)}, Writes.STALLED),
+        ({"held": {"m2": 0}}, Writes.WAITING),
+    ],
+)
+def test_a_master_that_is_down_is_listed_with_what_happens_to_writes(status, wanted):
+    machine = MachineDriver()
+    status = msgspec.structs.replace(HEALTHY, voters=("m1", "m2", "m3"), **status)
+    problems = problems_of(machine, status=lambda: status)
+    problems.look()
+    machine.now_ms += 20_000
+    causes = {(one.kind, one.subject): one.cause for one in problems.look()}
+    assert causes["master", "m3"].endswith(wanted)
+    assert any(Writes.AT_RISK in one for one in causes.values()) == (wanted is Writes.AT_RISK)
+    advises_deleting = "titan artifacts delete" in causes.get(("disk", "m2"), "")
+    assert advises_deleting == (wanted is Writes.REFUSED)
 
 
 def told(machine):

@@ -10,7 +10,7 @@ from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.commands import Entry, decode_entry, encode_command
 from titan.api.coordination import KvPut
 from titan.consensus.api import RaftStatus, Role
-from titan.errors import LimitExceeded, NotLeader, Unavailable, UnknownOutcome
+from titan.errors import DiskFull, LimitExceeded, NotLeader, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.machine import Result
 from titan.ids import AttemptId, RunId
@@ -36,6 +36,7 @@ class HeldLog:
     """A log that commits when the test says so."""
 
     status = STATUS
+    is_stalled = False
 
     def __init__(self) -> None:
         self.entries: list[Entry] = []
@@ -48,6 +49,8 @@ class HeldLog:
     def propose(
         self, payload: bytes, *, is_essential: bool = False
     ) -> asyncio.Future[AppliedEntry]:
+        if self.is_stalled:
+            raise DiskFull
         self.entries.append(decode_entry(payload))
         self.futures.append(asyncio.get_running_loop().create_future())
         return self.futures[-1]
@@ -104,6 +107,21 @@ async def test_what_arrives_while_an_entry_is_in_flight_shares_the_next() -> Non
     assert log.entries[2].epoch == 3
     assert log.entries[2].now_ms == 7
     assert log.entries[2].proposals[0].command == KvPut(key="k", value=b"x")
+
+
+async def test_nothing_waits_behind_an_entry_that_full_disks_hold_up() -> None:
+    log = HeldLog()
+    proposer = await leading(log)
+    first = put(proposer, b"1", 1)
+    await turn()
+    waiting = put(proposer, b"2", 2)
+    log.is_stalled = True
+    repeated, later = put(proposer, b"1", 1), put(proposer, b"3", 3)
+    await turn()
+    errors = [type(one.exception()) for one in (waiting, repeated, later)]
+    assert errors == [DiskFull, UnknownOutcome, DiskFull]
+    log.commit(1)
+    assert (await first).index == 2
 
 
 async def test_much_waiting_is_sent_although_an_entry_is_in_flight() -> None:

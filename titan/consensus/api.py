@@ -62,6 +62,7 @@ class RaftStatus(msgspec.Struct, frozen=True, kw_only=True):
     held: dict[str, int] = {}  # on the leader: the last index that each other is known to hold
     full: tuple[str, ...] = ()  # whose disk is full: this one, and on the leader also the others
     unready: dict[str, Unready] = {}  # on the leader, by learner
+    stalled_by: tuple[str, ...] = ()  # on the leader: full voters that keep it from committing
 
 
 class Freeze(Protocol):
@@ -103,6 +104,10 @@ class Raft(Protocol):
     @property
     def status(self) -> RaftStatus:
         """The current view; cheap."""
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether `status.stalled_by` names anybody, so that `propose` refuses every entry; cheaper."""
 
     def propose(self, payload: bytes, *, is_essential: bool = False) -> Any:
         """Append one entry: a `Promise` of what `machine.apply` returned here. An entry that

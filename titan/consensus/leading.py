@@ -99,6 +99,13 @@ class Leading:
         """Whether this member leads and has applied an entry of its own term."""
         return self._core.is_leader and 0 < self._core.noop_index <= self._core.applied_index
 
+    @property
+    def stalled_by(self) -> tuple[str, ...]:
+        """The full followers that store nothing, if no entry can be committed without one of them."""
+        if not self._core.is_leader:
+            return ()
+        return self._room.stalling(self._core, voters=self._members.voting_peers)
+
     # --- inputs ----------------------------------------------------------------------------
 
     def propose(self, payload: bytes, waiter: Waiter, *, is_essential: bool = False) -> None:
@@ -112,6 +119,13 @@ class Leading:
         ):
             raise DiskFull(
                 hint="free space in the data directory; `titan cluster storage` shows what uses it"
+            )
+        if stalled := self.stalled_by:
+            raise DiskFull(
+                "too few masters can store writes, even deletions; full and behind: "
+                + ", ".join(stalled),
+                hint="remove other files from their disks or enlarge them, "
+                "or start the masters that are down",
             )
         # A follower stalls when it cannot write its log, and without these no delete would commit.
         voters = self._members.voting_peers

@@ -127,6 +127,11 @@ class RaftNode:
         return self._replica.status
 
     @property
+    def is_stalled(self) -> bool:
+        """See `api.Raft.is_stalled`."""
+        return bool(self._replica.stalled_by)
+
+    @property
     def counters(self) -> Counter[str]:
         """How often each protection was needed."""
         return self._replica.counters

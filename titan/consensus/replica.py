@@ -166,7 +166,8 @@ class Replica:
         self.guard.incoming(peer, message)
         self._follow_roster()
         if message["type"] == codec.ACK:
-            self.room.heard(peer, has_room=message["has_room"])
+            is_following = message["success"] or message["reset"]
+            self.room.heard(peer, has_room=message["has_room"], is_following=is_following)
             if self._has_learners:
                 self._leading.learners.heard(peer, message)
             self._leading.settle_reads()
@@ -284,6 +285,11 @@ class Replica:
         """Whether this member leads and has applied an entry of its own term."""
         return self._leading.is_ready
 
+    @property
+    def stalled_by(self) -> tuple[str, ...]:
+        """On the leader: the full followers that keep every entry from being committed."""
+        return self._leading.stalled_by
+
     def _settle(self) -> None:
         self._leading.settle()
         if self._applier.digests.dispute is not None:
@@ -356,7 +362,7 @@ class Replica:
             members=self.members, address=self.config.address,
             unready=self._leading.learners.obstacles if is_leader else {},
             full=full if self.room.was_here else (self.config.address, *full),
-            stalled_s=self.room.stalled_s,
+            stalled_s=self.room.stalled_s, stalled_by=self.stalled_by,
         )  # fmt: skip
 
     @property
@@ -417,6 +423,7 @@ def _status_of(
     unready: dict[str, Unready],
     full: tuple[str, ...],
     stalled_s: float,
+    stalled_by: tuple[str, ...],
 ) -> RaftStatus:
     """The view of the member at `address` at this moment."""
     roster = members.roster
@@ -438,6 +445,7 @@ def _status_of(
         held={each: core.match_index(each) for each in roster.addresses if core.is_leader},
         unready=unready,
         full=full,
+        stalled_by=stalled_by,
     )
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Final
 
 from titan import limits
@@ -28,6 +28,7 @@ class FreeSpace:
         self._clock = clock
         self._has_room = True
         self._peers: dict[str, bool] = {}
+        self._stalled_peers: set[str] = set()
         self.checked_at = float("-inf")
         self._refused_bytes = 0
         self._refuses_until = float("-inf")
@@ -79,9 +80,13 @@ class FreeSpace:
         """For how long this follower has stored nothing that a leader sent."""
         return 0.0 if self._stalled_at is None else self._clock() - self._stalled_at
 
-    def heard(self, peer: str, *, has_room: bool) -> None:
-        """A peer said whether its log may grow."""
+    def heard(self, peer: str, *, has_room: bool, is_following: bool) -> None:
+        """A peer said whether its log may grow. It `is_following` if it took or corrected an append."""
         self._peers[peer] = has_room
+        if not (has_room or is_following):
+            self._stalled_peers.add(peer)
+        elif self._stalled_peers:
+            self._stalled_peers.discard(peer)
 
     def without_room(self, peers: Iterable[str]) -> tuple[str, ...]:
         """Those of `peers` that last said that they have none."""
@@ -89,14 +94,18 @@ class FreeSpace:
 
     def blocking(self, core: Core, *, voters: tuple[str, ...]) -> tuple[str, ...]:
         """The full ones of the leader's voting peers, if nothing can be committed without one of them."""
-        connected = core.connected_peers
-        up = [one for one in voters if one in connected]
-        full = self.without_room(up)
-        return full if 2 * (1 + len(up) - len(full)) <= 1 + len(voters) else ()
+        return _needed(self.without_room(voters), core=core, voters=voters)
+
+    def stalling(self, core: Core, *, voters: tuple[str, ...]) -> tuple[str, ...]:
+        """The same for those that store nothing: then not even an essential entry commits."""
+        if not self._stalled_peers:
+            return ()
+        return _needed(self._stalled_peers, core=core, voters=voters)
 
     def forget(self) -> None:
         """What was said to an earlier leader is old."""
         self._peers.clear()
+        self._stalled_peers.clear()
         self._stalled_at = None
 
     def best_elsewhere(self, core: Core, *, voters: tuple[str, ...]) -> str:
@@ -107,3 +116,11 @@ class FreeSpace:
             if self._peers.get(each) and each in core.connected_peers
         ]
         return max(roomy)[1] if roomy else ""
+
+
+def _needed(full: Container[str], *, core: Core, voters: tuple[str, ...]) -> tuple[str, ...]:
+    """The connected voters among `full`, if the leader and the other connected ones are no majority."""
+    connected = core.connected_peers
+    up = [one for one in voters if one in connected]
+    found = tuple(one for one in up if one in full)
+    return found if 2 * (1 + len(up) - len(found)) <= 1 + len(voters) else ()

@@ -7,6 +7,7 @@ state can tell is in `titan/fsm/activity/attention.py`.
 from __future__ import annotations
 
 import asyncio
+import enum
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -41,6 +42,17 @@ _REFUSES: Final = "full, so this master refuses writes"
 _FREES_SPACE: Final = (
     "free space with `titan artifacts delete KEY` or `titan cluster storage prune --older-than 1d`"
 )
+_OTHER_FILES: Final = "not even deletions work, so remove other files from this disk or enlarge it"
+
+
+class Writes(enum.StrEnum):
+    """What the masters that are down, behind or full do to writes."""
+
+    SAFE = ""
+    AT_RISK = "; one more failure loses the quorum"
+    REFUSED = "; writes other than deletions are refused until it is back or a full disk has space"
+    WAITING = "; writes have stopped until it is back or a lagging master has caught up"
+    STALLED = "; writes have stopped until it is back or a full disk has space"
 
 
 class Problem(NamedTuple):
@@ -92,7 +104,7 @@ class ClusterProblems:
             *self._members(status),
             *self._of_workers(),
             *self._budgets(),
-            *map(_with_remedy, self._disks(status)),
+            *(_with_remedy(one, status) for one in self._disks(status)),
         ]
         unique, now_ms = {(one.kind, one.subject): one for one in found}, self.now_ms()
         self._since_ms = {key: self._since_ms.get(key, now_ms) for key in unique}
@@ -143,19 +155,23 @@ class ClusterProblems:
 
     def _members(self, status: RaftStatus) -> Iterator[Problem]:
         up, lagging = {self.address, *status.peers_up}, self._lagging(status)
-        spare = len(up.intersection(status.voters) - lagging) - len(status.voters) // 2 - 1
+        spare = _spare(status, up - lagging)
         for address in (*status.voters, *status.learners):
             reason = status.unready.get(address, Unready.STARTING)
             if address not in up:
-                is_last = spare <= 0 and address in status.voters
-                cause = "down" + ("; one more failure loses the quorum" if is_last else "")
+                cause = "down" + _writes(status, up=up, lagging=lagging) * (
+                    address in status.voters
+                )
                 yield Problem(AttentionKind.MASTER, address, cause, _STATUS, MASTER_DOWN)
             elif address in lagging:
                 cause = (
                     f"over {_LAG_MS_MAX // 1000} s behind the leader; check its network and disk"
                 )
-                risk = "; one more failure stops writes until it has caught up" * (spare <= 0)
-                yield Problem(AttentionKind.MASTER, address, cause + risk, _STATUS)
+                if spare < 0 or address in status.stalled_by:
+                    cause += "; writes have stopped until it has caught up"
+                elif spare == 0:
+                    cause += "; one more failure stops writes until it has caught up"
+                yield Problem(AttentionKind.MASTER, address, cause, _STATUS)
             elif reason is not Unready.STARTING:
                 cause = f"not a voter yet: {reason.words}"
                 yield Problem(AttentionKind.MASTER, address, cause, _STATUS)
@@ -247,11 +263,28 @@ class ProblemWatch(LeaderService):
         self.problems.look()
 
 
-def _with_remedy(problem: Problem) -> Problem:
+def _spare(status: RaftStatus, members: set[str]) -> int:
+    """How many more voters than a majority are among `members`."""
+    return len(members.intersection(status.voters)) - len(status.voters) // 2 - 1
+
+
+def _writes(status: RaftStatus, *, up: set[str], lagging: set[str]) -> Writes:
+    if status.stalled_by:
+        return Writes.STALLED
+    spare = _spare(status, up - lagging)
+    if spare < 0 and lagging & up:
+        return Writes.WAITING
+    if status.full and _spare(status, up.difference(status.full)) < 0:
+        return Writes.REFUSED
+    return Writes.AT_RISK if spare <= 0 else Writes.SAFE
+
+
+def _with_remedy(problem: Problem, status: RaftStatus) -> Problem:
     """Of a master's disk. Its command only shows what uses the space."""
     if problem.alert != DISK_FULL:
         return problem
-    return problem._replace(cause=f"{problem.cause}; {_FREES_SPACE}")
+    remedy = _OTHER_FILES if status.stalled_by else _FREES_SPACE
+    return problem._replace(cause=f"{problem.cause}; {remedy}")
 
 
 def _of_budget(view: StorageView, resource: str) -> str:

@@ -89,7 +89,7 @@ class Proposer:
         self._epoch = 0
         self._waiting: list[_Waiting] = []
         self._waiting_bytes = 0
-        self._in_flight = 0
+        self._in_flight: list[list[_Waiting]] = []
         self._flush_scheduled = False
         self._open_listeners: list[Callable[[], None]] = []
         self.commands_total = 0
@@ -172,9 +172,9 @@ class Proposer:
             self._loop.call_soon(self._flush)
 
     def _may_send(self) -> bool:
-        if self._in_flight == 0:
+        if not self._in_flight or self._raft.is_stalled:  # then it is refused, with the cause
             return True
-        return self._waiting_bytes >= PIPELINE_BYTES and self._in_flight < IN_FLIGHT_MAX
+        return self._waiting_bytes >= PIPELINE_BYTES and len(self._in_flight) < IN_FLIGHT_MAX
 
     def _flush(self) -> None:
         self._flush_scheduled = False
@@ -203,21 +203,25 @@ class Proposer:
         except TitanError as error:
             may_retry = isinstance(error, DiskFull) and not is_essential
             essential = []
+            held_up = self._in_flight if self._raft.is_stalled else []
+            appended = {_request_of(one) for entry in held_up for one in entry} - {None}
             for one in batch:
-                if may_retry and _is_essential(one.proposal):
+                if appended and _request_of(one) in appended:  # a retry: its first try may commit
+                    _fail(one.answer, UnknownOutcome(str(error), hint=error.hint))
+                elif may_retry and _is_essential(one.proposal):
                     essential.append(one)
                 else:
                     _fail(one.answer, error)
             if essential:
                 self._send(essential, epoch=epoch, is_essential=True)
             return
-        self._in_flight += 1
+        self._in_flight.append(batch)
         self.entries_total += 1
         self.commands_total += len(batch)
         applied.add_done_callback(functools.partial(self._settle, batch))
 
     def _settle(self, batch: list[_Waiting], applied: asyncio.Future[AppliedEntry]) -> None:
-        self._in_flight -= 1
+        self._in_flight.remove(batch)
         error = UnknownOutcome("cancelled") if applied.cancelled() else applied.exception()
         if error is not None:
             for one in batch:
@@ -246,6 +250,12 @@ class Proposer:
             self._held_back.add(one, run=run)
         else:
             _fail(one.answer, NotLeader())
+
+
+def _request_of(one: _Waiting) -> tuple[str, int] | None:
+    """What a client's retries have in common."""
+    proposal = msgspec.msgpack.decode(one.proposal, type=Proposal)
+    return (proposal.client, proposal.request) if proposal.client else None
 
 
 def _is_essential(proposal: bytes) -> bool:
