@@ -78,11 +78,21 @@ def test_every_other_parameter_is_refused_by_name():
     assert [one.split("'")[1] for one in raised.value.problems] == list("abcdefg")
 
 
+KNOWN_NOW = date(2026, 1, 1)
+START = date.today()
+BEFORE = START.replace(day=1)
+
+
 def test_a_default_that_would_stay_the_day_of_the_deploy_is_refused():
     def frozen(first: date = date(2026, 1, 1), day: date = date.today()): ...  # noqa: B008
 
-    with pytest.raises(InvalidSpec, match="'day'"):
-        inputs_of(frozen)
+    def as_text(now: str = "now", day: str = date.today().isoformat()): ...
+
+    def by_name(last: date = KNOWN_NOW, day: date = BEFORE): ...
+
+    for function in (frozen, as_text, by_name):
+        with pytest.raises(InvalidSpec, match="'day'"):
+            inputs_of(function)
 
 
 def test_the_ends_of_a_range_do_not_both_get_the_date_of_the_run():

@@ -27,7 +27,12 @@ _TYPES: Final = {str: "string", int: "int", float: "float", bool: "bool", date: 
 _ALLOWED: Final = "str, int, float, bool, date, a Literal or an enum, each optionally with None"
 _EMPTY: Final = inspect.Parameter.empty
 _SECTION: Final = re.compile(r"^(?:(?:Args|Arguments|Parameters):?$|:param )", re.MULTILINE)
-_CLOCK: Final = re.compile(r"today|yesterday|(?<![a-z])(?:utc)?now(?![a-z])", re.IGNORECASE)
+# In the name of a function whose result differs for each call.
+_CHANGES: Final = re.compile(
+    r"today|yesterday|(?<![a-z])(?:(?:utc)?now|uuid[147])(?![a-z])"
+    r"|^(?:time\.)?(?:time(?:_ns)?|strftime|localtime|gmtime)$|^(?:random|secrets)\.",
+    re.IGNORECASE,
+)
 
 
 class _Parameter(NamedTuple):
@@ -46,8 +51,10 @@ def inputs_of(function: Callable[..., Any]) -> dict[str, Input]:
         for name, one in _parameters(function).items()
     }
     for name, one in found.items():
-        if one.type == "date" and one.default and _CLOCK.search(_default_source(function, name)):
-            why = f"its default would stay {one.default}; without one, it gets the run's date"
+        if one.default is not None and _changes_with_time(function, name):
+            remedy = "default to None, and compute it in the function"
+            remedy = "without one, it gets the run's date" if one.type == "date" else remedy
+            why = f"its default would stay {one.default}; {remedy}"
             raise InvalidSpec(problems=(_about(function, name, why),))
     return found
 
@@ -155,13 +162,39 @@ def _help(docstring: str, name: str) -> str:
     return found[1] if found else ""
 
 
-def _default_source(function: Callable[..., Any], name: str) -> str:
+def _changes_with_time(function: Callable[..., Any], name: str) -> bool:
+    """Whether the default, or a global that it is made of, calls the clock or draws a random value."""
+    parts, seen = _default_of(function, name), set[str]()
+    for part in parts:
+        for node in ast.walk(part):
+            if isinstance(node, ast.Call) and _CHANGES.search(ast.unparse(node.func)):
+                return True
+            if isinstance(node, ast.Name) and node.id not in seen:
+                seen.add(node.id)
+                parts += _values_of(function, node.id)
+    return False
+
+
+def _default_of(function: Callable[..., Any], name: str) -> list[ast.expr]:
     with suppress(OSError, TypeError, SyntaxError):
         node = ast.parse(textwrap.dedent(inspect.getsource(function))).body[0]
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             given = node.args
             names = reversed([*given.posonlyargs, *given.args, *given.kwonlyargs])
             defaults = reversed([*given.defaults, *given.kw_defaults])
-            pairs = zip(names, defaults, strict=False)
-            return "".join(ast.unparse(one) for key, one in pairs if one and key.arg == name)
-    return ""
+            return [
+                one for key, one in zip(names, defaults, strict=False) if one and key.arg == name
+            ]
+    return []
+
+
+def _values_of(function: Callable[..., Any], name: str) -> list[ast.expr]:
+    """What the function's module assigns to a global. One that is imported counts by its name."""
+    found: list[ast.expr] = []
+    with suppress(OSError, TypeError, SyntaxError):
+        for node in ast.parse(inspect.getsource(inspect.getmodule(function) or function)).body:
+            if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
+                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+                if any(getattr(it, "id", "") == name for one in targets for it in ast.walk(one)):
+                    found.append(node.value)
+    return found or [ast.Call(ast.Name(name), [], [])] * name.isupper()
