@@ -13,7 +13,9 @@ from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelRun, RetryJob
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.fsm.activity.attention import open_failures
+from titan.fsm.triggers.calendars import steps_due
 from titan.fsm.views import read
+from titan.spec import triggers
 from titan.spec.model import Input
 from titan.spec.triggers import PIPELINE, TriggerSpec
 
@@ -139,3 +141,23 @@ def test_what_a_repeated_run_triggers_takes_nothing_from_the_cache(machine, date
     first = start(machine, date)
     assert list(below(first)) == [True, True]
     assert list(below(again(machine, first))) == [runs, runs]
+
+
+@pytest.mark.parametrize("is_by_date", [False, True])
+def test_a_cached_job_below_another_pipeline_serves_no_other_date(machine, is_by_date):
+    save(machine, job("load", env={"DAY": "$TITAN_RUN_DATE"}))
+    machine.do(SavePipeline(name="report", jobs=(cached("total"),)))
+    declared = {"upstream": ["etl"]} if is_by_date else {"pipeline": "etl"}
+    machine.do(SetTriggers(pipeline="report", triggers=triggers.read({"t": declared})))
+    for day in (DAY, "2026-12-02"):
+        play(machine, run := start(machine, day))
+        (one,) = machine.state.triggers.values()
+        if is_by_date:
+            run = machine.do(SubmitSaved(run=f"r{day}", name="report", date=day))
+            for step in list(steps_due(machine.state, one, now_ms=machine.now_ms)):
+                machine.do(step)
+        else:
+            event = f"{run}@{one.waiting[run].at}"
+            taken = TakeEvent(name=one.name, revision=one.revision, id=event, outcome="started")
+            run = machine.do(taken)[1]
+        assert play(machine, run) == ["total"]

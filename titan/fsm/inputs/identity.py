@@ -192,7 +192,9 @@ def _date_from_above(turn: Turn, run: Run, job: Job) -> tuple[Any, ...]:
         for one in _ancestors(turn, outer, below)
         if dated.may_read_date(turn.state, outer, one)
     ]
-    return (run.date, run.interval, sorted(readers)) if readers else ()
+    runs = (outer for outer, _ in _enclosing(turn.state, run, job))
+    is_below = readers or any(dated.follows_other_dates(turn.state, one) for one in runs)
+    return (run.date, run.interval, sorted(readers)) if is_below else ()
 
 
 def _work_of(spec: JobSpec) -> bytes:

@@ -14,6 +14,7 @@ import msgspec
 
 from titan.api.triggers import NoteTrigger, RejectDelivery, TakeEvent
 from titan.fsm.channels import telling
+from titan.fsm.inputs import dated
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
@@ -151,10 +152,14 @@ def _settle(turn: Turn, trigger: Trigger, cmd: TakeEvent, run: RunId, *, hops: i
 
 
 def _is_repeated(state: State, trigger: Trigger, cause: Run) -> bool:
-    """Whether the run has redone work. What it has changed is in no cache key of the triggered run."""
+    """Whether the run has redone work, or done that of its date. What it has changed is in no cache key
+    of the triggered run."""
     if state.version < Since.REPEATED_CAUSES:
         return False
     if JobId("") in cause.reopened or cause.rerun_of or cause.no_cache:
+        return True
+    jobs = read_only(cause.jobs).values()
+    if cause.uses_dates and any(dated.may_read_date(state, cause, one) for one in jobs):
         return True
     return cause.uses_dates and any(
         run.date == cause.date
