@@ -155,6 +155,14 @@ def test_a_large_result_comes_from_where_its_call_ran(cluster, monkeypatch):
         default_client.cache_clear()
 
 
+def test_a_decorator_may_supply_an_argument(cluster):
+    def query(connection, number):
+        return connection, number
+
+    connected = functools.wraps(query)(lambda *args: query("db", *args))
+    assert task(connected).submit(1).result() == ("db", 1)
+
+
 def test_futures_of_the_other_ways_are_arguments_too(cluster):
     _, mix, _, _ = tasks()
     handle = cluster.submit(mix.options(serializer="cloudpickle"), 1)

@@ -57,7 +57,13 @@ def numbers(count: int) -> list[int]:
     return list(range(count))
 
 
+@task
+async def fetch(name: str) -> bytes:
+    return name.encode()
+
+
 async def futures() -> int:
+    assert_type(await fetch.submit("a"), bytes)
     first = add.submit(1, y=2)
     assert_type(add.submit(first, 3), TaskFuture[int])
     parts = add.map(numbers.submit(first), [1, first])

@@ -483,6 +483,10 @@ class CallsApi(RunsApi, ValuesApi):
         """
         timeout = seconds_of(timeout)
         nodes = several(nodes) if isinstance(nodes, str) else nodes
+        if skip_transient and not nodes:  # from the handle of a run that was submitted without any
+            logging.getLogger(__name__).warning(
+                "titan: no nodes of run %s are known here; use result(JOB_ID)", run
+            )
         found = await self._results(
             str(run), nodes, timeout=timeout, skips_transient=skip_transient
         )

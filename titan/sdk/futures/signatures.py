@@ -6,7 +6,7 @@ positional arguments. Any other call is checked against the function's own signa
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -100,6 +100,10 @@ class Submits(Generic[P, R]):
         """The task, and the arguments that precede the caller's."""
         return self, ()
 
+    @overload
+    def submit(
+        self: Submits[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> TaskFuture[T]: ...
     @overload
     def submit(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskFuture[R]: ...
     @overload

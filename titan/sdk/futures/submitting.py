@@ -159,10 +159,21 @@ def _check(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any])
     try:
         task._check_arguments(args, kwargs)
     except TypeError as error:
+        if _is_for_decorator(task.__wrapped__, args, kwargs):
+            return
         unknown = (one for one in kwargs if one not in task._signature.parameters)
         hints = [OPTIONS_ELSEWHERE[one] for one in unknown if one in _OF_A_CALL]
         hint = f"; use {hints[0]}" if hints else ""
         raise TypeError(f"{task.__qualname__}(): {error}{hint}") from None
+
+
+def _is_for_decorator(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
+    """A decorator with `functools.wraps` shows the inner signature, but may supply arguments itself."""
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(*args, **kwargs)
+    except (TypeError, ValueError):
+        return False
+    return hasattr(function, "__wrapped__")
 
 
 def _fill_defaults(bound: inspect.BoundArguments, function: Callable[..., Any]) -> None:
