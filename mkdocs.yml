@@ -111,6 +111,7 @@ nav:
       - agents/mcp.md
   - Operate:
       - operate/deployment.md
+      - operate/install-line.md
       - operate/masters.md
       - operate/workers.md
       - operate/long-jobs.md

@@ -222,6 +222,9 @@ MEMORY_WATCH_S: Final = 0.1  # how late a worker without cgroups notices a job o
 SSH_CONNECT_TIMEOUT_S: Final = 10  # an unreachable host delays a launch by this much
 SSH_CALL_TIMEOUT_S: Final = 45.0  # to list, start or stop workers on a host
 SSH_INSTALL_TIMEOUT_S: Final = 600.0  # each to upload and to install Titan
+INSTALL_JOIN_TIMEOUT_S: Final = (
+    120.0  # each for a certificate and a vote; a master insists for 60 s
+)
 SSH_CONNECTIONS_MAX: Final = 8  # hosts listed at once; a default jump host drops logins from 10
 SSH_HOST_BACKOFF_CAP_S: Final = 120  # between tries of a host that fails
 LAUNCHED_KEPT_MAX: Final = (

@@ -6,14 +6,16 @@ an overlay that is mounted only in its own namespace. Needs root.
 
 from __future__ import annotations
 
+import contextlib
 import os
 import platform
 import shutil
 import subprocess
 import time
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import psutil
 
@@ -52,6 +54,14 @@ def debian_base(debootstrap: str) -> Path:
         subprocess.run([debootstrap, "--variant=minbase", packages, suite, partial], check=True)
         partial.rename(base)
     return base
+
+
+def _read_all(screen: BinaryIO) -> bytes:
+    text = b""
+    with contextlib.suppress(OSError):  # the terminal has closed
+        while chunk := screen.read(4096):
+            text += chunk
+    return text
 
 
 class Machine:
@@ -109,7 +119,12 @@ class Machine:
             shutil.copy(source, self.path(name))
 
     def attempt(
-        self, line: str, *, user: str = "", env: Mapping[str, str] = {}
+        self,
+        line: str,
+        *,
+        user: str = "",
+        env: Mapping[str, str] = {},
+        stderr: int = subprocess.PIPE,
     ) -> subprocess.CompletedProcess[str]:
         """Runs a line of shell. `user` is UID:GID."""
         uid, _, gid = user.partition(":")
@@ -117,7 +132,8 @@ class Machine:
         enter += [f"--setuid={uid}", f"--setgid={gid}"] if user else []
         return subprocess.run(
             [*enter, "/bin/sh", "-ec", f"cd /srv; {line}"], env={**self.environment, **env},
-            stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900, check=False,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr,
+            text=True, timeout=900, check=False,
         )  # fmt: skip
 
     def run(self, line: str, *, user: str = "", env: Mapping[str, str] = {}) -> str:
@@ -134,6 +150,24 @@ class Machine:
                 return done.stdout
             time.sleep(0.5)
         return self.run(line)
+
+    def on_terminal(self, line: str) -> str:
+        """What a line of shell, which must succeed, writes to a terminal as its standard error."""
+        screen, terminal = os.openpty()
+        with os.fdopen(screen, "rb", buffering=0) as shown, ThreadPoolExecutor(1) as pool:
+            reading = pool.submit(_read_all, shown)
+            done = self.attempt(line, stderr=terminal)
+            os.close(terminal)
+            text = reading.result().decode()
+        assert done.returncode == 0, f"on {self.name}: {line}\n{done.stdout}{text}"
+        return text
+
+    def plug(self, switch: Machine, *, address: str) -> None:
+        """Connects it to the bridge `lan` of another machine."""
+        switch.ip(f"link add {self.name} type veth peer name eth0 netns {self._init.pid}")
+        switch.ip(f"link set {self.name} master lan up")
+        self.ip(f"address add {address}/24 dev eth0")
+        self.ip("link set eth0 up")
 
     def ip(self, words: str) -> None:
         assert "--net" in self._spaces

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import click
 
 from titan.config import split_address
-from titan.errors import Unavailable
+from titan.errors import TitanError, Unavailable
 from titan.sdk import caller
 from titan.sdk.transport.discovery import first_masters
 
@@ -51,6 +51,16 @@ def look(work: Callable[[ReadingClient], Awaitable[T]], *, deadline_s: float = D
     from titan.sdk.reading import ReadingClient
 
     return asyncio.run(_served(ReadingClient, None, work, deadline_s=deadline_s))
+
+
+async def installer_url(client: AsyncClient) -> str:
+    """For an install line; "" if the cluster offers none."""
+    from titan.wire.messages import GetInstaller, InstallerAt
+
+    try:
+        return (await client._ask(GetInstaller(), InstallerAt)).url
+    except TitanError:  # as from older masters; the token is of use without it
+        return ""
 
 
 async def transport(masters: Masters = None) -> Transport:

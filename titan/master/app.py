@@ -19,6 +19,7 @@ from titan.config import split_address
 from titan.errors import UserError
 from titan.master.config import MasterConfig
 from titan.master.gc_tuning import LONE_PAUSE_MAX_S, keep_garbage_small
+from titan.master.installer.served import EVERYWHERE
 from titan.master.membership import original
 from titan.master.membership.identity import keep_joining, save_identity
 from titan.master.membership.members import hand_over
@@ -29,11 +30,11 @@ from titan.master.runtime import Runtime
 from titan.master.state import secure_start
 from titan.master.wiring import Master
 from titan.providers import ProviderContext
+from titan.security.install_line import install_line
 from titan.wire.room import make_room
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
-EVERYWHERE: Final = ("0.0.0.0", "::")  # noqa: S104 - listened on, but no address of anybody
 LEAVE_TIMEOUT_S: Final = 1.0  # for handing over; a supervisor's patience is longer
 
 
@@ -183,7 +184,9 @@ def _dashboard(master: Master) -> str:
 
 async def _invite(master: Master, ready: Callable[[str], None]) -> None:
     """Print the commands by which others join a cluster that this master has just founded."""
-    while master.security is not None and (lines := await master.security.invited()):
+    if url := await master.installer.url():
+        log.info("to install this release on another machine: %s", install_line(url))
+    while master.security is not None and (lines := await master.security.invited(url)):
         for line in lines:
             ready(line)
 

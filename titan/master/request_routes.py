@@ -75,6 +75,7 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
         wire.GetRingKeys: share_keys,
         wire.KeepRingKeys: share_keys,
         wire.CheckKeyring: Route(master.secrets.check, takes_caller=True, catches_up=True),
+        wire.GetInstaller: Route(master.installer.tell),
         wire.WhoAmI: Route(who_am_i, takes_caller=True),
         wire.PutSignIn: order(lambda put: need_sign_ins(sign_ins).put(put)),
         wire.ReplaceAuthority: Route(_without_authority),

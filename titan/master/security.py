@@ -51,6 +51,7 @@ from titan.security import certificates, launch_tokens
 from titan.security.certificates import Authority, Holder
 from titan.security.credentials import Credentials
 from titan.security.enrolling import LOOK_S, enroll_if_needed
+from titan.security.install_line import first_lines
 from titan.security.keyring import (
     AUTHORITY,
     Key,
@@ -399,17 +400,19 @@ class Security:
         self._tokens = tuple(tokens)
         self._is_invited.set()
 
-    async def invited(self) -> tuple[str, ...]:
+    async def invited(self, installer_url: str) -> tuple[str, ...]:
         """How others join; waits until this master has made tokens for it, for ever where it does not."""
         await self._is_invited.wait()
         self._is_invited.clear()
         master, worker, admin = self._tokens
         address = self._config.listen
+        lines = first_lines(installer_url, master=str(master), worker=str(worker), admin=str(admin))
         return (
             "This cluster is secure: machines join with a token and users sign in. Valid for one day:",
             f"  titan master --listen HOST:PORT --data DIR --join {address} --token {master}",
             f"  titan worker --data DIR --masters {address} --token {worker}",
             f"  titan login {address} --token {admin}",
+            *(lines if installer_url else ()),
             "For more tokens: titan tokens create master|worker, titan users invite NAME",
         )
 

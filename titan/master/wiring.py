@@ -23,6 +23,7 @@ from titan.master.http.health import Operations
 from titan.master.http.identities import Identities
 from titan.master.http.server import Http
 from titan.master.http.trusted_proxies import TrustedProxies
+from titan.master.installer.served import Installer
 from titan.master.key_escrow import KeyEscrow
 from titan.master.key_exchange import KeyExchange
 from titan.master.leader.bundle_archives import BundleArchives
@@ -94,6 +95,7 @@ class Master:
 
             security = Security(config, member_id=identity.member_id, state=self.state)
         self.security = security
+        self.installer = Installer(config, http_address=lambda: self.status.http_address)
         tls = security.credentials.client if security else None
         self.member = member = LocalMember(
             config, identity, replica=replica, runtime=runtime, tls=tls
@@ -331,6 +333,7 @@ class Master:
                 sign_ins=self.security.sign_ins if self.security else None,
                 identities=security.identities if security else Identities(self.state, seals=None),
             ),
+            installer=self.installer,
             operations=Operations(
                 address=self.config.listen,
                 certificate_ends_ms=lambda: security.credentials.ends_ms if security else 0,

@@ -181,6 +181,15 @@ class Renewal:
         return False
 
 
+async def masters_of(address: str, *, authority: str) -> tuple[str, ...]:
+    """All masters, as the one at `address` knows them. Raises `AccessDenied` if it has another CA."""
+    tls = trusting(await _root_of(address, digest=authority))
+    hello = Hello(role=ROLE_JOINER)
+    connection = await dial(address, hello, Refusing(), timeout_s=TIMEOUT_S, tls=tls)
+    connection.close()
+    return tuple(dict.fromkeys((address, *(one.address for one in connection.welcome.masters))))
+
+
 async def _root_of(address: str, *, digest: str) -> bytes:
     return certificates.find_root((await ask_roots(address)).certificates, digest=digest)
 

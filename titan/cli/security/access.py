@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shlex
+import sys
 import warnings
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
@@ -16,11 +18,12 @@ from titan.cli import ask, output, verbs
 from titan.cli.groups import Group
 from titan.cli.options import Decorator, client_options, json_option
 from titan.cli.units import Duration
-from titan.errors import Conflict, NotFound, UserError
+from titan.errors import Conflict, NotFound, TitanError, UserError
 from titan.files.data_folders import CREDENTIALS
 from titan.files.text_files import read_stream
 from titan.sdk.access import JOINERS
 from titan.sdk.transport.discovery import first_masters
+from titan.security.install_line import install_line
 from titan.spec.durations import in_words
 from titan.spec.version_gates import Since
 
@@ -219,6 +222,18 @@ def _show_invitation(token: str, *, name: str, masters: tuple[str, ...]) -> None
     output.report(token, name=name, token=token)
     login = f"titan login {','.join(masters)} --username {shlex.quote(name)}"
     output.say(f"{name} runs `{login}` and pastes this token", err=True)
+    _show_install_line(token, masters=masters)
+
+
+def _show_install_line(token: str, *, masters: ask.Masters) -> None:
+    if not sys.stderr.isatty():  # scripts expect the token alone, and may log stderr
+        return
+    with contextlib.suppress(TitanError):
+        if url := ask.run(ask.installer_url, masters=masters):
+            line = install_line(url, token=token)
+            output.confirm(
+                f"on a machine without Titan, this line installs it and joins:\n  {line}"
+            )
 
 
 @users.command()
@@ -516,6 +531,8 @@ def create(
     token = ask.run(work)
     output.report(token, token=token)
     output.confirm(f"valid for {in_words(round(ttl_s * 1000))}")
+    if what in JOINERS:
+        _show_install_line(token, masters=None)
 
 
 @tokens.command("delete")

@@ -2,26 +2,34 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import pwd
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
 from titan.atomic_files import replace_file
-from titan.cli import output
+from titan.cli import ask, output
 from titan.cli.aliases import add_option_aliases
 from titan.cli.servers import layout, service_users
 from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, unit
-from titan.errors import UserError
+from titan.errors import TitanError, UserError
+from titan.files.data_folders import CREDENTIALS
+from titan.polling import Poll
+from titan.security.install_line import first_lines
+
+if TYPE_CHECKING:
+    from titan.sdk.async_client import AsyncClient
 
 _TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
 _OPTIONS: Final = "TITAN_OPTIONS"
@@ -151,6 +159,7 @@ def install(
     _write(file, text, mode=0o644)
     drop_in.unlink(missing_ok=True)
     _write(place.settings, settings, mode=0o600)
+    is_new = not (data.exists() and any(data.iterdir()))
     _make_folder(data, user=user)
     _ask(place, "daemon-reload")
     if no_start:
@@ -162,6 +171,39 @@ def install(
     _ask(place, "restart", name)  # also where it has run with other options
     follow = "journalctl --user -u" if is_own else "journalctl -u"
     output.say(f"{name} is running and enabled at boot; view its log: {follow} {name}")
+    # Only on a terminal: the output of a script may be kept where others read it.
+    if is_new and kind == NODE and not token and sys.stderr.isatty():
+        listen = words[words.index("--listen") + 1] if "--listen" in words else ""
+        _show_install_lines(listen, credentials=data / CREDENTIALS)
+
+
+def _show_install_lines(listen: str, *, credentials: Path) -> None:
+    """For a secure cluster that was just founded, with new tokens like those in the master's log."""
+
+    async def lines(client: AsyncClient) -> tuple[str, ...]:
+        if not (url := await ask.installer_url(client)):
+            return ()
+        tokens = {
+            role: await client.create_join_token(role, uses=int(role == "admin"))
+            for role in ("master", "worker", "admin")
+        }
+        return (*first_lines(url, **tokens), "These lines are valid for one day.")
+
+    async def once_founded() -> None:
+        poll = Poll(0.5, timeout_s=ask.DEADLINE_S)
+        while True:
+            try:
+                for line in await ask.with_client(lines, masters=(listen,)):
+                    output.confirm(line)
+                return
+            except TitanError as error:
+                if not await poll.again():
+                    output.confirm(f"the log has the lines that add machines ({error})")
+                    return
+
+    if listen and credentials.is_dir():
+        os.environ["TITAN_CREDENTIALS"] = str(credentials)
+        asyncio.run(once_founded())
 
 
 def _move_shared_data(*, to: Path) -> None:

@@ -26,6 +26,7 @@ from titan.master.http.openapi import document
 from titan.master.http.routes import ENDPOINTS
 from titan.master.http.trusted_proxies import NOBODY, TrustedProxies
 from titan.master.http.unread_bodies import IGNORED_HEADER
+from titan.master.installer import served
 from titan.master.public_url import NOWHERE, PublicUrl
 from titan.security.permissions import EVERYBODY, Principal, need
 from titan.spec import traceparent
@@ -49,6 +50,7 @@ class Http:
         address: str,
         api: Api,
         operations: Operations,
+        installer: served.Installer,
         bind: str = "",
         public: PublicUrl = NOWHERE,
         proxies: TrustedProxies = NOBODY,
@@ -61,6 +63,7 @@ class Http:
         self._address = address
         self._api = api
         self._operations = operations
+        self._installer = installer
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self._pages = Pages()
@@ -77,7 +80,7 @@ class Http:
         self._api.headers = guard.headers
         self._api.public = self._public
         app = web.Application(middlewares=[guard.middleware], client_max_size=HTTP_BODY_BYTES_MAX)
-        app.add_routes(self._routes(""))
+        app.add_routes([web.get(served.ROUTE, self._installer.serve), *self._routes("")])
         if below := self._public.path:  # of a proxy that passes its path on, too
             app.add_routes([web.get(below, _into_folder), *self._routes(below)])
         self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=CLOSE_TIMEOUT_S)

@@ -86,7 +86,16 @@ from titan.wire.messages.cluster import (
 )
 from titan.wire.messages.environments import AskEnvironments, EnvironmentsSeen
 from titan.wire.messages.exec import DescribeJob, Exec
-from titan.wire.messages.joining import Enroll, Enrolled, GetRoots, PasswordLogin, Renew, Roots
+from titan.wire.messages.joining import (
+    Enroll,
+    Enrolled,
+    GetInstaller,
+    GetRoots,
+    InstallerAt,
+    PasswordLogin,
+    Renew,
+    Roots,
+)
 from titan.wire.messages.keyring import (
     CheckKeyring,
     GetRingKeys,
@@ -177,6 +186,7 @@ __all__ = [
     "FollowUpdate",
     "GetBlob",
     "GetCluster",
+    "GetInstaller",
     "GetRingKeys",
     "GetRoots",
     "GetSnapshot",
@@ -184,6 +194,7 @@ __all__ = [
     "Goodbye",
     "Heartbeat",
     "Hello",
+    "InstallerAt",
     "JobExplained",
     "KeepRingKeys",
     "KeyUpdate",

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from titan.wire.messages.base import Message
+from typing import ClassVar
+
+from titan.wire.messages.base import Message, RequestRules
 
 
 class GetRoots(Message, frozen=True, kw_only=True, tag="join.roots"):
@@ -17,6 +19,20 @@ class Roots(Message, frozen=True, kw_only=True, tag="join.roots_are"):
 
     certificates: bytes
     now_ms: int = 0  # the time of day there; who cannot connect compares
+
+
+class GetInstaller(Message, frozen=True, kw_only=True, tag="join.installer"):
+    """Call → `InstallerAt`, of the asked master."""
+
+    rules = RequestRules("admin", "add machines")
+
+    since: ClassVar[int] = 8
+
+
+class InstallerAt(Message, frozen=True, kw_only=True, tag="join.installer_at"):
+    """For `titan.security.install_line`; "" if the master offers none."""
+
+    url: str
 
 
 class Enroll(Message, frozen=True, kw_only=True, tag="join.enroll"):

@@ -93,6 +93,7 @@ class Host:
             release=release.id,
             python=release.python,
             index=self._options.index_url,
+            module="titan.exec.app",
         )
 
     async def start(self, order: WorkerOrder, *, release: str, address: str) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import titan
+from titan.extras import EXTRAS, OF_MASTERS
 
 DISTRIBUTION: Final = "titan-cluster"
 _PACKAGES: Final = ("titan", "titan_sdk")
@@ -27,10 +28,11 @@ class Release(NamedTuple):
     wheel_name: str
     wheel: bytes
     constraints: bytes  # the versions of its dependencies on this master
+    extras: tuple[str, ...] = ()  # what this master has beyond the dependencies, as requirements
 
 
-def pack_release() -> Release:
-    """Reads and compresses the installed package. Blocks."""
+def pack_release(*, with_extras: bool = False) -> Release:
+    """Reads and compresses the installed package, always into the same bytes. Blocks."""
     distribution = metadata.distribution(DISTRIBUTION)
     stem = f"titan_cluster-{distribution.version}"
     root = Path(titan.__file__).parent.parent
@@ -46,10 +48,15 @@ def pack_release() -> Release:
     record = "".join(f"{name},sha256={_digest(data)},{len(data)}\n" for name, data in files.items())
     files[f"{stem}.dist-info/RECORD"] = f"{record}{stem}.dist-info/RECORD,,\n".encode()
     packed = io.BytesIO()
-    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
+    with zipfile.ZipFile(packed, "w") as archive:
         for name, data in files.items():
-            archive.writestr(name, data)
-    python, constraints = "{}.{}".format(*sys.version_info), _constraints(distribution)
+            member = zipfile.ZipInfo(name)  # without the time of day
+            member.external_attr = 0o644 << 16
+            archive.writestr(member, data, zipfile.ZIP_DEFLATED, compresslevel=1)
+    names = [_name_in(EXTRAS[extra]) for extra in OF_MASTERS if with_extras]
+    extras = tuple(name for name in names if any(metadata.distributions(name=name)))
+    python = "{}.{}".format(*sys.version_info)
+    constraints = _constraints([*(distribution.requires or ()), *extras])
     digest = hashlib.sha256((record + constraints + python).encode()).hexdigest()[:12]
     return Release(
         id=f"{distribution.version}-{digest}",
@@ -57,6 +64,7 @@ def pack_release() -> Release:
         wheel_name=f"{stem}-py3-none-any.whl",
         wheel=packed.getvalue(),
         constraints=constraints.encode(),
+        extras=extras,
     )
 
 
@@ -64,18 +72,20 @@ def _digest(data: bytes) -> str:
     return base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
 
 
-def _constraints(root: metadata.Distribution) -> str:
+def _name_in(requirement: str) -> str:
+    return re.split(r"[^\w.-]", requirement, maxsplit=1)[0]
+
+
+def _constraints(pending: list[str]) -> str:
     versions: dict[str, str] = {}
-    pending = [root]
     while pending:
-        for requirement in pending.pop().requires or ():
-            name = re.split(r"[^\w.-]", requirement, maxsplit=1)[0]
-            if name in versions or re.search(r"\bextra\s*==", requirement):
-                continue
-            try:
-                found = metadata.distribution(name)
-            except metadata.PackageNotFoundError:
-                continue  # for another platform or Python
-            versions[name] = found.version.partition("+")[0]  # an index has no local versions
-            pending.append(found)
+        name = _name_in(requirement := pending.pop())
+        if name in versions or re.search(r"\bextra\s*==", requirement):
+            continue
+        try:
+            found = metadata.distribution(name)
+        except metadata.PackageNotFoundError:
+            continue  # for another platform or Python
+        versions[name] = found.version.partition("+")[0]  # an index has no local versions
+        pending += found.requires or ()
     return "".join(f"{name}=={version}\n" for name, version in sorted(versions.items()))

@@ -50,6 +50,7 @@ done
 # The login shell reads this, so it has nothing that csh or fish would treat differently from sh.
 UPLOAD: Final = """sh -c 'cd && IFS= read -r d && mkdir -p -- "$d" && cd -- "$d" && tar -xzf -'"""
 
+# Install lines run this too, with options and extras for uv as arguments.
 INSTALL: Final = r"""
 build=$root/builds/$build
 link=$root/releases/$release-$(uname -m)
@@ -62,8 +63,8 @@ export UV_SYSTEM_CERTS=1
 [ -z "$index" ] || export UV_DEFAULT_INDEX="$index"
 $uv venv --quiet --no-project --python "$python" venv 2>/dev/null ||
     $uv venv --quiet --no-project --python '>=3.11' venv
-$uv pip install --quiet --python venv/bin/python --constraints constraints.txt ./*.whl
-venv/bin/python -I -c 'import titan.exec.app'
+$uv pip install --quiet --python venv/bin/python --constraints constraints.txt ./*.whl "$@"
+venv/bin/python -I -c "import $module"
 rm -f uv ./*.whl
 mkdir -p "$root/releases"
 [ -x "$link/bin/python" ] || rm -f "$link"
