@@ -72,6 +72,12 @@ def test_a_wrong_certificate_ends_the_handshake(tmp_path, authority, wrong):
         handshake(tmp_path, server, client, roots=authority.certificate)
 
 
+def test_a_holders_name_is_no_host_name(tmp_path, authority):
+    worker = issued(authority, c.Holder("worker", "master.example"), hosts=())
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(tmp_path, worker, worker, host="master.example", roots=authority.certificate)
+
+
 def test_an_authority_comes_back_from_its_files_and_signs_on(authority):
     again = c.Authority.load(certificate=authority.certificate, key=authority.key)
     _, made = issued(again, c.Holder("worker", "w"))

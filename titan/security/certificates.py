@@ -145,6 +145,8 @@ class Authority:
         if not asked.is_signature_valid:
             raise UserError("the certificate signing request is not signed by its own key")
         names = [x509.UniformResourceIdentifier(holder.uri), *_names(hosts)]
+        if not any(isinstance(one, x509.DNSName) for one in names):
+            names.append(x509.DNSName("titan.invalid"))  # or clients take the common name for one
         subject = x509.Name(
             [x509.NameAttribute(NameOID.COMMON_NAME, _truncated(holder.id, 64) or holder.role)]
         )
