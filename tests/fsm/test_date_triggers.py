@@ -129,6 +129,20 @@ def test_an_upstream_that_runs_several_times_a_day_must_succeed_each_time(world:
     )
 
 
+def test_the_intervals_below_upstreams_at_different_hours_do_not_overlap(world: World) -> None:
+    world.schedule("a", "0 0 * * *")
+    world.schedule("b", "0 4 * * *")
+    world.depend("c", upstream=["a", "b"])
+    for _ in range(2):
+        world.machine.wait(DAY_MS)
+        world.fire()
+        for name in "ab":
+            world.finish(world.runs(name)[-1])
+        world.advance()
+    first, second = (run.interval for run in world.runs("c"))
+    assert first.end == second.start == world.runs("a")[-1].interval.start
+
+
 def test_an_outdated_run_says_so_and_is_replaced_without_the_cache(world: World) -> None:
     def save(rate: int) -> None:
         world.save(

@@ -161,3 +161,11 @@ def test_a_cached_job_below_another_pipeline_serves_no_other_date(machine, is_by
             taken = TakeEvent(name=one.name, revision=one.revision, id=event, outcome="started")
             run = machine.do(taken)[1]
         assert play(machine, run) == ["total"]
+
+
+def test_a_reverted_job_runs_again_for_a_date_that_other_code_has_redone(machine):
+    ran = []
+    for command in (b"good", b"bad", b"good", b"good"):
+        save(machine, cached("load", argv=(command,)), bundle="")
+        ran.append(bool(play(machine, start(machine))))
+    assert ran == [True, True, True, False]

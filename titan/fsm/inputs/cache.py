@@ -30,7 +30,8 @@ from titan.fsm.state.records import KnownResult
 from titan.fsm.storage import allowances
 from titan.ids import JobId
 from titan.limits import RESULTS_KNOWN_MAX
-from titan.spec.model import JobSpec
+from titan.spec.conditions import ITEM
+from titan.spec.model import SCHEDULED_TIME, JobSpec
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.version_gates import Since
@@ -67,6 +68,9 @@ def reuse(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
     if (found := next(usable, None)) is None:
         return False
     known, source = found
+    last = state.results.get(_date_key(run, job, spec)) if run.uses_dates else None
+    if last is not None and last.ended_ms > known.ended_ms:
+        return False  # it has since done the date's work in another way
     manifest = state.artifacts.get(known.run, {}).get(known.job)
     size = len(source.output) + len(source.output_notes) + len(_encode(manifest))
     if allowances.why_not_expand(state, run.namespace, size=size) is not None:
@@ -99,6 +103,12 @@ def _valid(turn: Turn, key: str, *, cache_ms: int) -> tuple[KnownResult, Job] | 
 def remember(turn: Turn, run: Run, job: Job, *, progress: Progress | None) -> None:
     """Cache the result of a job that has completed, unless its inputs changed while it ran."""
     state, spec = turn.state, decode_spec(job)
+    if run.uses_dates and job.added is None:
+        _store(
+            state,
+            _date_key(run, job, spec),
+            KnownResult(run.id, job.id, job.ended_ms, job.attempts),
+        )
     if state.version < Since.INPUT_IDENTITY:
         with suppress(ExpressionError):
             key = _v5_key(state, run, job, filled_spec(state, run, spec))
@@ -113,6 +123,13 @@ def remember(turn: Turn, run: Run, job: Job, *, progress: Progress | None) -> No
         result = KnownResult(run.id, job.id, job.ended_ms, job.attempts)
         for key in _keys(turn, run, job, progress.identity):
             _store(state, key, result)
+
+
+def _date_key(run: Run, job: Job, spec: JobSpec) -> str:
+    """Of the job's last execution for the run's date and parameters, whatever its code and inputs were."""
+    chosen = {name: one for name, one in run.parameters.items() if name != SCHEDULED_TIME}
+    work = (spec.instance_of, spec.env.get(ITEM)) if spec.instance_of else job.id
+    return qualified(run.namespace, digest(run.name, work, run.date, run.interval, chosen).hex())
 
 
 def _is_exception(state: State, run: Run, job: Job) -> bool:

@@ -96,17 +96,21 @@ def may_get_interval(state: State, pipeline: str, date: str) -> bool:
 
 
 def interval_for(state: State, trigger: Trigger, date: str, own: DatedRun) -> Interval | None:
-    """The run's own interval, or else what the upstream results of the date cover together."""
+    """The run's own interval, or else that of the upstream results of the date. It ends with the first
+    upstream pipeline's, so that the next date's begins there."""
     if own.interval is not None:
         return own.interval
     records = (record_of(state, beside(trigger.name, up), date) for up in trigger.spec.upstream)
-    results = (one for record in records if record for one in record.results)
-    known = [one.interval for one in results if one.interval and not is_partial_failure(one)]
-    if not known:
+    each = [
+        [one.interval for one in record.results if one.interval and not is_partial_failure(one)]
+        for record in records
+        if record
+    ]
+    if not any(each):
         return None
-    return Interval(
-        min((one.start for one in known), key=time_of), max((one.end for one in known), key=time_of)
-    )
+    ends = (max((one.end for one in known), key=time_of) for known in each if known)
+    starts = (one.start for known in each for one in known)
+    return Interval(min(starts, key=time_of), min(ends, key=time_of))
 
 
 # --- what is missing ------------------------------------------------------------------------------
