@@ -78,3 +78,19 @@ def test_a_worker_is_told_which_of_its_folders_are_replaced(world: Database) -> 
     world.must(RestoreVolume(name="db", stop=True))
     world.report_idle()
     assert tasks_for(world.state, world.state.workers["w1"]).replaced == {world.first: 10_000}
+
+
+@pytest.mark.parametrize(("mark", "problems"), [(10_000, []), (-9000, []), (-10_000, ["db"])])
+def test_a_replaced_folder_that_was_used_again_waits_for_a_decision(
+    world: Database, mark: int, problems: list[str]
+) -> None:
+    world.must(RestoreVolume(name="db", stop=True))
+    world.report_idle()
+    world.set_mode("w1", "cordoned")
+    assert world.started() == [("pg", "w0")]
+    writer = world.live(world.run, "pg").id
+    newer = world.folder(world.run, "pg").folder
+    world.restore_cluster()
+    world.host("w0", reads=8, holds=(writer,), folders=(newer,))
+    world.host("w1", reads=8, folders=(world.first,), replaced={world.first: mark})
+    assert (world.problems(), writer in world.state.attempts) == (problems, not problems)

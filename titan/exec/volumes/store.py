@@ -111,6 +111,8 @@ class VolumeStore:
             await self._report(order.attempt)
         for folder in folders:
             await undisturbed(self._make_current, folder)
+            if (replaced_ms := self.replaced([folder]).get(folder, 0)) > 0:
+                await self._mark(folder, at_ms=-replaced_ms)
         admit = functools.partial(mounts.admit, user=user, is_open=is_open, hosts=self._hosts)
         for mount in self._mount(order, user=user):
             await undisturbed(admit, mount, order.attempt)
@@ -251,7 +253,7 @@ class VolumeStore:
         return tuple(found[:VOLUME_FOLDERS_REPORTED_MAX])
 
     def replaced(self, folders: Iterable[str]) -> dict[str, int]:
-        """When each of these was last replaced, if it ever was."""
+        """When each of these was last replaced, if it ever was; negative if a job has used it since."""
         found = {}
         for folder in folders:
             with contextlib.suppress(OSError, ValueError):

@@ -43,12 +43,27 @@ def worker_joined(turn: Turn, worker: Worker, cmd: JoinWorker) -> None:
         own = volume.folder if home_of(volume) == worker.id else None
         replaced_ms = cmd.replaced.get(own.name, 0) if own else 0
         is_replaced = replaced_ms > volume.used_ms  # adopting it again counts as a use
-        if (is_replaced or folders.has_newer(state, key)) and (writer := writer_of(state, volume)):
+        is_stale = _note_used_again(turn, key, cmd) or is_replaced or folders.has_newer(state, key)
+        if is_stale and (writer := writer_of(state, volume)):
             attempts.release(turn, writer, cause=STOPPED)
         if is_replaced:
             untie(turn, key)
             folders.kept_of(state, key)[-1].needs_decision = True
             turn.events.append(VolumeChanged(key))
+
+
+def _note_used_again(turn: Turn, key: str, cmd: JoinWorker) -> bool:
+    """Whether a folder that is known as replaced was adopted afterwards. Its worker negates the time."""
+    found = [
+        one
+        for one in folders.listed(turn.state, key)
+        if one.folder.worker == cmd.worker
+        and -cmd.replaced.get(one.folder.name, 0) >= one.since_ms > 0
+    ]
+    for one in found:
+        one.needs_decision = True
+        turn.events.append(VolumeChanged(key))
+    return bool(found)
 
 
 def _keys(state: State, cmd: JoinWorker) -> list[str]:

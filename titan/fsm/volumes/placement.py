@@ -117,7 +117,11 @@ def of_folders(state: State, key: str) -> Obstacle | None:
         if one.needs_decision and one.state == UNKNOWN:
             why = f"worker {one.worker_name} has the unknown folder {one.folder.name}"
             return Obstacle(name, f"{why}, which may hold its data", adopt)
+    is_tied = key in state.volumes and state.volumes[key].folder is not None
     for one in kept:
+        if one.needs_decision and is_tied:
+            why = f"its folder {one.folder.name} on worker {one.worker_name} may be newer"
+            return Obstacle(name, why, adopt)
         if one.needs_decision:
             why = f"its folder on worker {one.worker_name} was replaced after the backup"
             return Obstacle(name, why, f"starting the worker that has the newer one, then {adopt}")
