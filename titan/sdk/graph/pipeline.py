@@ -11,11 +11,8 @@ from contextvars import Token
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from msgspec.structs import replace
-
 from titan.calls.by_value import INVOKE
 from titan.errors import LimitExceeded, TitanError, UserError
-from titan.ids import JobId
 from titan.limits import CALL_BLOBS_MAX
 from titan.sdk.graph import lost_state
 from titan.sdk.graph.node import Node, placing
@@ -25,7 +22,6 @@ from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
 from titan.spec.call_marks import EMPTY_NOTES
 from titan.spec.call_values import Large, Ref
-from titan.spec.model import BlobRef, Call, CallSetup
 
 if TYPE_CHECKING:
     from titan.ids import Digest
@@ -36,7 +32,7 @@ if TYPE_CHECKING:
     from titan.sdk.sync_client import RunHandle, TitanClient
     from titan.spec.call_buffers import Serialized
     from titan.spec.dates import Day
-    from titan.spec.model import JobSpec
+    from titan.spec.model import BlobRef, CallSetup, JobSpec
 
 R = TypeVar("R")
 _STORED_MAX = CALL_BLOBS_MAX - 2  # the function and the other arguments may need a blob each
@@ -193,6 +189,7 @@ class Pipeline:
         if function is operator.call and not callable(task.task_options.get("setup")):
             return _Function(home_in_module("builtins", INVOKE))
         from titan.sdk.fingerprint import of_content
+        from titan.spec.model import BlobRef
 
         if function is operator.call:
             digest, data = task.fixed_code
@@ -216,6 +213,11 @@ class Pipeline:
     def _add_call(
         self, task: Task[..., R], function: _Function, args: Any, kwargs: Any, where: _Placeholders
     ) -> Node[R]:
+        from msgspec.structs import replace
+
+        from titan.ids import JobId
+        from titan.spec.model import BlobRef, Call
+
         home = function.home
         given = task.encode(args, kwargs, where=where, stored=where.stored)
         inputs = where.inputs
@@ -265,6 +267,7 @@ class Pipeline:
     def _setup(self, setup: Callable[[], Any], *, home: FunctionHome) -> CallSetup:
         """That of a function serialized by value is serialized with it."""
         from titan.spec.call_marks import BY_VALUE
+        from titan.spec.model import CallSetup
 
         if home.module == BY_VALUE:
             return CallSetup(BY_VALUE, home.name)
@@ -274,6 +277,8 @@ class Pipeline:
 
     def _keep(self, data: Serialized) -> BlobRef:
         """A large argument, which is stored when the pipeline is submitted; equal ones are kept once."""
+        from titan.spec.model import BlobRef
+
         digest, copy = self._snapshots.take(data)
         self._blobs.setdefault(digest, copy)
         return BlobRef(digest, len(data))
@@ -437,7 +442,7 @@ def numbered_call(
     snapshots: Snapshots,
     uses: Iterable[FunctionHome],
     edges: Callable[[Any], Node[Any]],
-    group: ProcessGroup,
+    group: ProcessGroup | None = None,
 ) -> tuple[Pipeline, Node[R]]:
     """A pipeline of one call that joins a run as its `number`th. `uses`: functions in its arguments."""
     graph = Pipeline(task.job_name)

@@ -27,7 +27,6 @@ from typing import (
 
 from titan.calls.setup import run_once
 from titan.errors import UserError
-from titan.ids import JobId
 from titan.limits import (
     CALL_BLOB_BYTES_MAX,
     CALL_BLOBS_BYTES_MAX,
@@ -263,6 +262,8 @@ class Task(Submits[P, R]):
     def spec(self, job_id: str, call: Call, parents: Iterable[str]) -> JobSpec:
         """Returns the job definition for one call. Shared options are not validated again."""
         import msgspec
+
+        from titan.ids import JobId
 
         return msgspec.structs.replace(
             self._template,
