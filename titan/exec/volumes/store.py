@@ -136,9 +136,11 @@ class VolumeStore:
             if mount.volume.is_cache:
                 self.caches.give_back(mount.source)
                 continue
-            with contextlib.suppress(OSError):
-                mark = mount.source.with_name(_KILLED)
-                mark.touch() if was_killed else mark.unlink()
+            mark = mount.source.with_name(_KILLED)
+            try:
+                mark.touch() if was_killed else mark.unlink(missing_ok=True)
+            except OSError as error:
+                log.warning("cannot record how the writer of %s ended: %s", mount.source, error)
         if self._holders:
             self._let_go(attempt)
 
