@@ -36,7 +36,7 @@ class ProcessGroup:
         is_in_task = attempt_id(os.environ)
         self._name = os.environ.get("TITAN_RUN_ID", "") if is_in_task else secrets.token_hex(8)
         self._is_needed = False  # from then on for all calls, which may read what one has written
-        self._stateless: set[CodeType] = set()
+        self._examined: set[CodeType] = set()
 
     def joined(self, spec: JobSpec, task: Task[..., Any], args: Sequence[Any]) -> JobSpec:
         """The call, in the group if it needs to be. A variable would be part of a cache key."""
@@ -52,11 +52,11 @@ class ProcessGroup:
     def _is_new_with_state(self, given: Any) -> bool:
         if not callable(given) or type(function := sources.plain(given)) is not FunctionType:
             return False
-        if function.__code__ in self._stateless:
+        if function.__code__ in self._examined:
             return False
-        if len(self._stateless) >= _FUNCTIONS_MAX:
-            self._stateless.clear()
-        self._stateless.add(function.__code__)
+        if len(self._examined) >= _FUNCTIONS_MAX:
+            self._examined.clear()
+        self._examined.add(function.__code__)
         return _may_keep_state(function)
 
 
