@@ -166,6 +166,7 @@ HISTORY_KEEP_MS: Final = (
 )  # an archived record: over a year, to compare with the last
 HISTORY_CHECK_S: Final = 10.0  # between two looks at what has become too old
 HISTORY_SLACK_MS: Final = 86_400_000  # runs that are due wait this long to share one segment
+HISTORY_SLACK_BYTES: Final = GIB  # files beyond a size limit that may wait to share one segment
 HISTORY_SLACK_MS_MIN: Final = (
     3_600_000  # … or a tenth of `keep_ms`, down to this: 9,600 in 400 days
 )

@@ -140,8 +140,13 @@ def test_a_unit_that_people_misread_is_refused_or_named(titan, client, monkeypat
     assert (released.code, "1M" in released.err) == (0, True)
     monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     assert titan("cluster", "retention", "set", "--size", "4096").code == 2
-    for flag in ("--runs", "--jobs", "--for", "--records-for"):  # elsewhere, 0 removes a limit
-        assert titan("cluster", "retention", "set", flag, "0").code == 2
+    before = client.cluster.retention.get()
+    for flag in ("--runs", "--jobs", "--for"):  # only in the released spelling does 0 delete
+        assert titan("cluster", "retention", flag, "0").code == 2
+    client.cluster.retention.set(runs=5000, jobs=500_000)
+    for flag in ("--runs", "--for", "--records-for"):
+        assert titan("cluster", "retention", "set", flag, "0").code == 0
+    assert client.cluster.retention.set(jobs=0) == before
     assert client.cluster.retention.get().bytes_max == 0
 
 

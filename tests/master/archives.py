@@ -17,7 +17,6 @@ from titan.api.files import GetOutputs, PublishBlob
 from titan.api.jobs import GetJob, GetJobSpec, GetOutput, GetResults, ListJobs
 from titan.api.mutations import GetGraph, ListDead, ListRevisions
 from titan.api.notes import ListNotes
-from titan.api.retention import ExpireRuns
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.services import ListServiceRevisions
 from titan.api.steps import ListSteps
@@ -32,7 +31,7 @@ from titan.master.history.reading import Reading
 from titan.master.history.store import SegmentStore
 from titan.master.history.writing import SegmentWriter
 from titan.master.leader.proposer import Settled
-from titan.master.storage.retention import Expired, expired_runs
+from titan.master.storage.retention import RetentionEnforcer
 
 
 class Archive(MachineDriver):
@@ -107,13 +106,10 @@ class Archive(MachineDriver):
             await service(_Term(self), self.writer, lambda: self.now_ms).tick()
         await LedgerFeeder(_Term(self), self.writer).tick()
 
-    def enforce(self) -> None:
-        """What `RetentionEnforcer` does now."""
-        for one in list(filter(None, expired_runs(self.state, now_ms=self.now_ms))):
-            if isinstance(one, Expired):
-                self.do(ExpireRuns(runs=((one.run.id, one.run.ended_ms),), limit=one.limit))
-            else:
-                self.do(one)
+    async def enforce(self) -> None:
+        """What `RetentionEnforcer` does now, and with the runs that this has archived."""
+        for _ in range(2):
+            await RetentionEnforcer(_Term(self), self.writer, lambda: self.now_ms).tick()
 
     async def seen(self, run: RunId, namespace: str) -> list[Any]:
         """Every view of one run."""

@@ -333,15 +333,30 @@ async def test_a_count_spares_archived_runs_that_are_kept_longer_in_half_of_it(
     assert await archive.ids() == [*kept[1:], *others[6:]]
 
 
-def test_a_reset_does_not_take_the_records_of_a_namespace_with_a_short_age() -> None:
-    machine = MachineDriver()
+def test_only_an_age_that_is_stated_shortens_records() -> None:
+    machine, own = MachineDriver(), partial(SetNamespaceRetention, name="default")
     machine.do(SetRetention(history_ms=730 * DAY_MS))
-    machine.do(SetNamespaceRetention(name="default", keep_ms=14 * DAY_MS))
-    assert machine.refuse(SetRetention(reset=True)) == "invalid"
-    machine.do(SetNamespaceRetention(name="default", history_ms=730 * DAY_MS))
+    for lifting in (SetRetention(reset=True), SetRetention(history_ms=0)):
+        assert machine.refuse(lifting) == "invalid"
+    machine.do(own(keep_ms=14 * DAY_MS))
+    assert machine.refuse(SetRetention(reset=True, keep_ms=20 * DAY_MS)) == "invalid"
+    machine.do(own(history_ms=730 * DAY_MS))
     machine.do(SetRetention(reset=True))
-    assert machine.refuse(SetNamespaceRetention(name="default", history_ms=0)) == "invalid"
-    machine.do(SetNamespaceRetention(name="default", history_ms=0, keep_ms=0))
+    for lifted in (own(history_ms=0), own(history_ms=0, keep_ms=0), own(reset=True)):
+        assert machine.refuse(lifted) == "invalid"
+    machine.do(own(history_ms=400 * DAY_MS, bytes_max=1000))
+    assert machine.refuse(own(history_ms=0, keep_ms=0)) == "invalid"  # the size would delete them
+    machine.do(own(reset=True))
+
+
+@pytest.mark.parametrize("limit", ["runs_max", "jobs_max", "keep_ms", "history_ms"])
+def test_one_limit_of_the_cluster_is_lifted(limit: str) -> None:
+    machine = MachineDriver()
+    machine.do(SetRetention(lease_ms=DAY_MS))
+    before = machine.state.retention
+    machine.do(SetRetention(**{limit: 40 * DAY_MS if limit.endswith("ms") else 5}))
+    machine.do(SetRetention(**{limit: 0}, zero_lifts=True))
+    assert machine.state.retention == before
 
 
 async def test_a_longer_age_of_files_keeps_runs_in_memory_as_long(archive: Archive) -> None:
@@ -361,7 +376,7 @@ async def test_no_deletion_is_forgotten_however_many_pipelines_have_limits(
     for name in names:
         archive.do(SetPipelineRetention(name=name, runs_max=1))
         finished(archive, 2, name=name)
-        archive.enforce()
+        await archive.enforce()
     cuts = archive.state.history_cuts["default"]
     assert (len(cuts), sum(one.runs for one in cuts)) == (limits.HISTORY_CUTS_MAX + 1, len(names))
     assert await says_deleted(archive, ListRuns(name=names[0]))
@@ -371,8 +386,24 @@ async def test_a_size_limit_counts_archived_files(archive: Archive) -> None:
     finished(archive, 10)
     await archive.lead()
     archive.do(SetRetention(bytes_max=650))
-    archive.enforce()
+    await archive.enforce()
     assert [one.files_expired for one in await archive.listed()] == [False] * 6 + [True] * 4
+
+
+@pytest.mark.parametrize("scope", ["cluster", "namespace"])
+async def test_a_size_limit_takes_only_files_once_records_have_an_age(
+    archive: Archive, scope: str
+) -> None:
+    runs = [finished(archive, name=("even", "odd")[n % 2])[0] for n in range(6)]
+    bundles = [archive.run(run).bundle for run in runs]
+    archive.wait(limits.RETENTION_FRESH_MS)
+    change = SetRetention if scope == "cluster" else partial(SetNamespaceRetention, name="default")
+    archive.do(change(bytes_max=250, history_ms=730 * DAY_MS))
+    await archive.enforce()
+    assert await archive.ids() == runs
+    assert [one.files_expired for one in await archive.listed()] == [False] * 2 + [True] * 4
+    assert [one in archive.state.blob_refs for one in bundles] == [False] * 4 + [True] * 2
+    assert not await says_deleted(archive, ListRuns())
 
 
 @pytest.mark.parametrize("was_set", [False, True])

@@ -52,7 +52,7 @@ def finished(archive: Archive, namespace: str, count: int, name: str = "x") -> l
 async def enforced(archive: Archive, namespace: str) -> list[RunId]:
     """The runs that still have their files."""
     archive.wait(1)
-    archive.enforce()
+    await archive.enforce()
     await archive.lead()
     copy = Machine()
     copy.restore(archive.machine.freeze())

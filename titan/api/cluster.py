@@ -56,7 +56,11 @@ def _describe_retention(cmd: SetRetention, _: object) -> str:
     names = ("runs", "jobs", "for ms", "files for ms", "bytes")
     values = (cmd.runs_max, cmd.jobs_max, cmd.keep_ms, cmd.lease_ms, cmd.bytes_max)
     newer = (("history ms", cmd.history_ms), ("from the", "defaults" if cmd.reset else None))
-    fields = (*zip(names, values, strict=True), *newer)
+    fields = (
+        *zip(names, values, strict=True),
+        *newer,
+        ("0 is", "none" if cmd.zero_lifts else None),
+    )
     return ", ".join(f"{name} {value}" for name, value in fields if value is not None)
 
 
@@ -77,6 +81,7 @@ class SetRetention(ClientCommand, frozen=True, kw_only=True, tag="retention.set"
     bytes_max: Since7[int | None] = None
     history_ms: Since8[int | None] = None
     reset: Since8[bool] = False  # start from the default policy
+    zero_lifts: Since8[bool] = False  # a count or `keep_ms` of 0 removes that limit
 
 
 class AdvanceTime(Command, frozen=True, kw_only=True, tag="time.advance"):

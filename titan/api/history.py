@@ -45,6 +45,7 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
     revisions: dict[str, int] = {}  # by service: the last number that its deploys have used
     roots: int = 0  # those of `runs` that are not sub-runs
     jobs: int = 0
+    latest_ms: int = 0  # the last end of any run: a sub-run can be repeated by itself
 
 
 class ArchiveRuns(Command, frozen=True, kw_only=True, tag="archive.runs"):

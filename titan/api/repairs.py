@@ -167,7 +167,7 @@ class RepairView(msgspec.Struct, frozen=True, kw_only=True):
     refused: list[RunRepair]
     left_out: list[RunRepair] = []
     backfills: list[BackfillStop] = []
-    incomplete: str = ""  # which archived runs it leaves out
+    incomplete: str = ""  # which archived or deleted runs it may lack
 
 
 async def carry_out(

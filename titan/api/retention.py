@@ -101,7 +101,7 @@ class NamespaceRetention(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HistoryCut(msgspec.Struct, frozen=True, kw_only=True):
-    """What one limit has deleted in a namespace: `runs` top-level runs that had ended by `until_ms`.
+    """What one limit has deleted in a namespace: `runs` runs, with sub-runs, that had ended by `until_ms`.
 
     `limit` is `prune`, or `cluster`, `namespace` or `pipeline`, a dot, and `runs`, `jobs`, `size` or
     `age`. With `only_files`, their records are kept, and `runs` is 0. With `audit`, it has deleted
@@ -115,11 +115,9 @@ class HistoryCut(msgspec.Struct, frozen=True, kw_only=True):
     pipeline: str = ""  # whose limit it is; "" also for several
     only_files: bool = False
     audit: str = ""
-
-    @property
-    def is_early(self) -> bool:
-        """Whether they went before the age that the policy states, and nobody asked for that."""
-        return self.limit.endswith((".runs", ".jobs", ".size"))
+    name: str = (
+        ""  # of runs that went by the limit of `pipeline` under another name, as sub-runs do
+    )
 
     @property
     def words(self) -> str:
@@ -132,6 +130,7 @@ class HistoryCut(msgspec.Struct, frozen=True, kw_only=True):
         if self.audit:
             return f"{cause} has deleted audit entries of kind {self.audit} up to {self.until}"
         what = "the files of runs" if self.only_files else counted(self.runs, "run")
+        what += f" of {self.name}" * bool(self.name)
         return f"{cause} has deleted {what} that had ended by {self.until}"
 
     @property

@@ -303,7 +303,7 @@ class Master:
             ReplicaController(term, now_ms),
             StorageEnforcer(term, peers, self.storage),
             BlobReclaimer(term, problems.is_disk_short, now_ms),
-            RetentionEnforcer(term, now_ms),
+            RetentionEnforcer(term, self._segments, now_ms),
             archiver,
             AuditArchiver(term, self._segments, now_ms),
             ArchiveRetention(term, self._segments, now_ms),

@@ -301,6 +301,30 @@ class FleetApi(ClientCore):
 
         Expired data is deleted in the background.
         """
+        return await self._limit_cluster(
+            runs=runs,
+            jobs=jobs,
+            keep_s=keep_s,
+            files_s=files_s,
+            size=size,
+            history_s=history_s,
+            reset=reset,
+            zero_lifts=False,
+        )
+
+    async def _limit_cluster(
+        self,
+        *,
+        runs: int | None,
+        jobs: int | None,
+        keep_s: float | None,
+        files_s: float | None,
+        size: int | str | None,
+        history_s: float | None,
+        reset: bool,
+        zero_lifts: bool = True,
+    ) -> Retention:
+        """Without `zero_lifts`, a count or `keep_s` of 0 keeps no run."""
         order = SetRetention(
             runs_max=runs,
             jobs_max=jobs,
@@ -309,6 +333,7 @@ class FleetApi(ClientCore):
             bytes_max=size_limit(size),
             history_ms=_ms(history_s),
             reset=reset,
+            zero_lifts=zero_lifts and 0 in (runs, jobs, keep_s),
         )
         await self._write(order)
         return await self.get_retention()

@@ -119,24 +119,19 @@ class StorageApi(FleetApi):
         history_s: float | None = None,
         reset: bool = False,
     ) -> Retention | PipelineRetention:
-        """Updates and returns the retention policy. Omitted settings are unchanged.
+        """Updates and returns the retention policy. Omitted settings are unchanged; 0 removes a limit.
 
         - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
         - `keep_s`: how long to keep a run after it finishes.
         - `files_s`: how long to keep an unreferenced file after its upload.
-        - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
-        - `pipeline`: sets `runs`, `keep_s` and `size` for this pipeline alone; 0 removes a limit.
-        - `history_s`: how long to keep a run's record; `keep_s` then limits only its files.
+        - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`.
+        - `pipeline`: sets `runs`, `keep_s` and `size` for this pipeline alone.
+        - `history_s`: how long to keep a run's record; `keep_s` and `size` then limit only its files.
         - `reset`: start from the default policy, in which no count deletes a run.
         """
         if not pipeline:
             self._refuse_in_namespace("these limits would delete runs", instead="pipeline='NAME'")
-            if 0 in (runs, jobs, keep_s, history_s):
-                raise UserError(
-                    "for the whole cluster, a limit of 0 would delete the history",
-                    hint="reset=True removes the cluster's limits",
-                )
-            return await self.set_retention(
+            return await self._limit_cluster(
                 runs=runs,
                 jobs=jobs,
                 keep_s=keep_s,

@@ -110,7 +110,9 @@ def _say(found: RepairView, *, is_latest: bool) -> None:
     for one in found.left_out:
         output.say(f"{run_title(one)}: left out, {one.why}", err=True)
     if not (found.runs or found.refused or found.backfills):
-        output.say(f"{'' if found.left_out else 'no matching runs; '}nothing to repair", err=True)
+        among = " among those that are kept and readable" * bool(found.incomplete)
+        why = "" if found.left_out else f"no matching runs{among}; "
+        output.say(f"{why}nothing to repair", err=True)
     elif len(found.runs) + len(found.refused) > 1:
         done = f"{output.counted(len(found.runs), 'run')} {'to change' if found.dry_run else 'changed'}"
         output.say(f"{done}, {len(found.refused)} refused" if found.refused else done)

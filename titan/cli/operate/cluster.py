@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
 import time
 from pathlib import Path
@@ -18,7 +19,7 @@ from titan.api.cluster import Retention
 from titan.api.masters import QUORUM_HINT, masters_of, no_quorum, version_of
 from titan.api.namespaces import NamespaceView
 from titan.api.printed import as_printed
-from titan.api.retention import PipelineRetention
+from titan.api.retention import NamespaceRetention, PipelineRetention
 from titan.api.workers import WorkerView
 from titan.cli import aliases, ask, output
 from titan.cli.display.attention import print_attention
@@ -27,10 +28,12 @@ from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_
 from titan.cli.options import check_whole_cluster, client_options, json_option
 from titan.config import split_address
 from titan.errors import Unavailable, UserError
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import BLOB_LEASE_MS_MIN
 from titan.sdk import caller
 from titan.spec.byte_sizes import format_size
 from titan.spec.durations import in_words, seconds_in
+from titan.spec.namespaces import VARIABLE
 from titan.spec.version_gates import Since
 from titan.wire.messages import (
     AddMaster,
@@ -229,6 +232,13 @@ def _seconds(ctx: click.Context, param: click.Parameter, text: str | None) -> fl
     return found
 
 
+_BEYOND_SIZE = {
+    True: "the oldest runs lose their logs and files, and their records stay",
+    False: "the oldest runs lose their logs and files, and those that are not archived yet also their"
+    " records; set --records-for to keep those",
+}
+
+
 @click.group(cls=Group, bare="get")
 def retention() -> None:
     """Show or set retention for finished runs and files."""
@@ -253,7 +263,7 @@ def get_retention(ctx: click.Context, /, *, pipeline: str | None) -> None:
 @click.option("--for", "keep_s", metavar="DURATION", callback=_seconds,
               help="How long to keep a run after it finishes.")  # fmt: skip
 @click.option("--records-for", "history_s", metavar="DURATION", callback=_seconds,
-              help="How long to keep a run's record; --for then limits its files.")  # fmt: skip
+              help="How long to keep records; --for and --size then limit only files.")  # fmt: skip
 @click.option("--reset", is_flag=True, help="Start from the default policy.")
 @click.option("--size", metavar="SIZE",
               help="Maximum total size of the files of finished runs; 0 for no limit.")  # fmt: skip
@@ -268,9 +278,10 @@ def set_retention(
 ) -> None:  # fmt: skip
     """Set retention for the finished runs and files of all namespaces, or of one.
 
-    Omitted settings are unchanged. Every limit that you set also deletes archived runs. Under a limit
-    of the cluster, the namespace that uses most of it loses its oldest runs first. For a NAMESPACE, 0
-    removes a limit.
+    Omitted settings are unchanged, and 0 removes a limit. Every limit that you set deletes runs, also
+    archived ones. Once --records-for is set, --for and --size delete only their logs and files, except
+    a pipeline's --for. Under a limit of the cluster, the namespace that uses most of it loses its oldest
+    runs first.
 
     \b
     Examples:
@@ -291,13 +302,8 @@ def set_retention(
     ):
         raise UserError("the namespace is empty", hint="leave it out for the whole cluster")
     is_change = reset or {runs, jobs, keep_s, size, files_s, history_s} != {None}
+    is_released = aliases.IMPLIED_KEY in click.get_current_context().meta
     if is_change and pipeline is None and not name:
-        is_released = aliases.IMPLIED_KEY in click.get_current_context().meta
-        if history_s == 0 or (not is_released and 0 in (runs, jobs, keep_s)):
-            raise UserError(
-                "for the whole cluster, a limit of 0 would delete the history",
-                hint="--reset removes the cluster's limits, and `titan cluster storage prune` deletes runs",
-            )
         check_whole_cluster(
             "these limits delete runs",
             hint="give the namespace as an argument, or add --pipeline NAME for one of its pipelines",
@@ -305,6 +311,11 @@ def set_retention(
         )
     if size and size.strip().isdecimal() and 0 < int(size) < 1 << 20:
         _check_bytes(size)
+    if is_released and pipeline is None and not name and 0 in (runs, jobs, keep_s):
+        _check_typed(
+            "without `set`, a limit of 0 deletes all finished runs",
+            hint="to remove the limit, use `titan cluster retention set`",
+        )
 
     async def work(
         client: AsyncClient,
@@ -322,7 +333,8 @@ def set_retention(
                 reset=reset,
             )
         elif is_change:
-            await client.set_retention(
+            await client._limit_cluster(
+                zero_lifts=not is_released,
                 runs=runs,
                 jobs=jobs,
                 keep_s=keep_s,
@@ -350,6 +362,7 @@ def set_retention(
     else:
         _print(policy, pipelines, archived=archived)
         _print_namespaces(teams)
+        _print_effects(policy, pipelines, teams)
 
 
 def _print_namespaces(teams: list[NamespaceView]) -> None:
@@ -369,16 +382,39 @@ def _print_namespaces(teams: list[NamespaceView]) -> None:
         output.say("")
         columns = ("namespace", "#runs", "#jobs", "kept for", "records for", "#size")
         output.print_table(columns, rows, empty="")
-    cuts = [f"{one.name}: {cut.words}" for one in teams for cut in one.deleted if cut.is_early]
-    for line in ["", "history cut short", *cuts] if cuts else ():
-        output.say(line)
+
+
+def _print_effects(
+    policy: Retention, pipelines: list[PipelineRetention], teams: list[NamespaceView]
+) -> None:
+    """What the size limits will delete, and what all limits have deleted."""
+    here = os.environ.get(VARIABLE) or DEFAULT_NAMESPACE
+    keeps: dict[bool, list[str]] = {True: [], False: []}
+    for one in teams:
+        own = one.retention or NamespaceRetention()
+        of_pipelines = one.name == here and any(each.bytes_max for each in pipelines)
+        if policy.bytes_max or own.bytes_max or of_pipelines:
+            keeps[policy.is_history_set or own.history_ms > 0].append(one.name)
+    lines = [
+        f"{', '.join(keeps[stay])}: {words}" for stay, words in _BEYOND_SIZE.items() if keeps[stay]
+    ]
+    cuts = [f"{one.name}: {cut.words}" for one in teams for cut in one.deleted]
+    for title, section in (("beyond a size limit", lines), ("deleted so far", cuts)):
+        for line in ["", title, *section] if section else ():
+            output.say(line)
 
 
 def _check_bytes(size: str) -> None:
     """Released scripts give bytes without a unit. A person who types so few has forgotten it."""
-    text = f"--size {size} is in bytes, and finished runs beyond it are deleted"
+    _check_typed(
+        f"--size {size} is in bytes, and finished runs beyond it are deleted",
+        hint=f"write {size}B, or a larger unit such as {size}MiB",
+    )
+
+
+def _check_typed(text: str, *, hint: str) -> None:
     if sys.stdin.isatty():
-        raise UserError(text, hint=f"write {size}B, or a larger unit such as {size}MiB")
+        raise UserError(text, hint=hint)
     output.say(f"warning: {text}", err=True)
 
 

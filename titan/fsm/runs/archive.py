@@ -146,6 +146,7 @@ def _segment_of(state: State, digest: Digest, families: list[list[Run]]) -> Segm
         files={name: _files(state, alike) for name, alike in groups.items()},
         revisions=revisions,
         roots=len(families),
+        latest_ms=max(run.ended_ms for family in families for run in family),
         jobs=sum(len(run.jobs) for family in families for run in family),
     )
 
@@ -182,9 +183,7 @@ def replace_with_remainders(turn: Turn, cmd: ReplaceSegment) -> None:
     old = turn.state.segments[cmd.segment]
     for one in cmd.remainders:
         _add(turn.state, _remainder(old, one))
-    retention.remove_segment(turn, old, remainders=cmd.remainders)
-    for cut in cmd.cuts:
-        cuts.note(turn.state, old.namespace, cut)
+    retention.remove_segment(turn, old, remainders=cmd.remainders, why=cmd.cuts)
 
 
 def _remainder(old: Segment, new: Remainder) -> Segment:
@@ -211,7 +210,7 @@ def expire_files(state: State, cmd: ExpireFiles, at: Stamp) -> Outcome:
         for name in cmd.pipelines:
             if (files := left.pop(name, None)) is not None:
                 blob_refs.release(turn, files.held)
-                cut = cuts.cut_by(cmd.limit, group=name, ended_ms=files.ended_ms, runs=0)
+                cut = cuts.of_files(cmd.limit, group=name, ended_ms=files.ended_ms)
                 cuts.note(state, segment.namespace, cut)
         state.segments[cmd.segment] = replace(segment, files=left)
         if not cmd.spares_cache:

@@ -6,6 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from titan.api.history import Segment
 from titan.api.retention import HistoryCut
 from titan.fsm.state.model import State
 from titan.limits import HISTORY_CUTS_MAX
@@ -14,16 +15,36 @@ from titan.spec.version_gates import Since
 REMOVED: Final = "*"  # stands for all namespaces that have been deleted
 
 
-def cut_by(limit: str, *, group: str, ended_ms: int, runs: int = 1) -> HistoryCut:
-    """Of runs of one pipeline. With no `runs`, of their files."""
-    pipeline = group if limit.startswith("pipeline.") else ""
-    return HistoryCut(
-        limit=limit, until_ms=ended_ms, runs=runs, pipeline=pipeline, only_files=not runs
-    )
+def of_run(limit: str, *, group: str, name: str, ended_ms: int) -> HistoryCut:
+    """Of one run or sub-run. `group` is the pipeline of its top-level run, whose limits it is under."""
+    pipeline = _whose(limit, group)
+    other = name if pipeline not in ("", name) else ""
+    return HistoryCut(limit=limit, until_ms=ended_ms, runs=1, pipeline=pipeline, name=other)
+
+
+def of_segment(limit: str, segment: Segment) -> HistoryCut:
+    """Of all its runs, whatever their names."""
+    until_ms = max(segment.last_ms, segment.latest_ms)
+    return HistoryCut(limit=limit, until_ms=until_ms, runs=segment.runs)
+
+
+def of_files(limit: str, *, group: str, ended_ms: int) -> HistoryCut:
+    """Of the files of one pipeline's runs."""
+    pipeline = _whose(limit, group)
+    return HistoryCut(limit=limit, until_ms=ended_ms, pipeline=pipeline, only_files=True)
+
+
+def _whose(limit: str, group: str) -> str:
+    return group if limit.startswith("pipeline.") else ""
+
+
+def concerns(cut: HistoryCut, name: str) -> bool:
+    """Whether it may have deleted a run with this name or of this pipeline; "" is any."""
+    return cut.runs > 0 and (not name or cut.pipeline in ("", name) or cut.name == name)
 
 
 def with_cut(known: tuple[HistoryCut, ...], cut: HistoryCut) -> tuple[HistoryCut, ...]:
-    """One for each limit. With too many, those of the pipelines that were cut longest ago are joined."""
+    """One for each limit and name. With too many, those that were cut longest ago are joined."""
     others = []
     for one in known:
         if replace(one, runs=cut.runs, until_ms=cut.until_ms) == cut:
@@ -34,14 +55,14 @@ def with_cut(known: tuple[HistoryCut, ...], cut: HistoryCut) -> tuple[HistoryCut
     if len(named) <= HISTORY_CUTS_MAX:
         return (*others, cut)
     others.remove(named[0])
-    return with_cut((*others, cut), replace(named[0], pipeline=""))
+    return with_cut((*others, cut), replace(named[0], pipeline="", name=""))
 
 
 def namespace_is_removed(state: State, namespace: str) -> None:
     """Reports across namespaces still lack its runs. Its names are not kept."""
     for cut in state.history_cuts.pop(namespace, ()):
         if cut.runs:
-            note(state, REMOVED, cut_by("prune", group="", ended_ms=cut.until_ms, runs=cut.runs))
+            note(state, REMOVED, HistoryCut(limit="prune", until_ms=cut.until_ms, runs=cut.runs))
 
 
 def note(state: State, namespace: str, cut: HistoryCut) -> None:

@@ -22,6 +22,7 @@ from titan.api.cluster import Retention, SetRetention
 from titan.api.history import Remainder, Segment
 from titan.api.retention import (
     ExpireRuns,
+    HistoryCut,
     NamespaceRetention,
     PipelineRetention,
     SetNamespaceRetention,
@@ -56,7 +57,8 @@ from titan.limits import (
     RETENTION_RULES_MAX,
     STORAGE_BYTES_MAX,
 )
-from titan.spec.namespaces import MARK, plain, qualified
+from titan.spec.durations import in_words
+from titan.spec.namespaces import MARK, namespace_of, plain, qualified
 from titan.spec.version_gates import Since
 
 _BOUNDS = {
@@ -77,25 +79,17 @@ def set_retention(state: State, cmd: SetRetention, at: Stamp) -> Outcome:
     changes = _changes(cmd)
     if isinstance(changes, Rejected):
         return changes
-    turn = Turn(state, at)
-    before_ms = state.retention.lease_ms
-    policy = with_archive(Retention()) if cmd.reset else state.retention
-    policy = msgspec.structs.replace(
-        policy,
-        history_ms=policy.history_ms if cmd.keep_ms is None or policy.is_history_set else 0,
-        is_history_set=policy.is_history_set or cmd.history_ms is not None,
-        archives_runs=policy.archives_runs and cmd.runs_max is None,
-        archives_jobs=policy.archives_jobs and cmd.jobs_max is None,
+    turn, before_ms = Turn(state, at), state.retention.lease_ms
+    policy = _changed_policy(
+        with_archive(Retention()) if cmd.reset else state.retention, cmd, changes
     )
-    policy = msgspec.structs.replace(policy, **changes, grace_until_ms=0)
     if refusal := _why_ignored(cmd.history_ms, keep_ms=policy.keep_ms):
         return refusal
-    if cmd.reset and cmd.history_ms is None and (name := _relying_namespace(state)):
-        why = (
-            f"retention: namespace {name} keeps its records only by the cluster's period for them, and "
-            "would lose them with its files; give it its own period, or reset its limits first"
-        )
-        return Rejected("invalid", why)
+    asked_ms = cmd.history_ms or (cmd.keep_ms or None if cmd.zero_lifts else cmd.keep_ms)
+    for name in (DEFAULT_NAMESPACE, *state.namespaces):
+        own = state.namespace_retention.get(name, NamespaceRetention())
+        if refusal := _why_shortened(state, name, policy=policy, own=own, asked_ms=asked_ms):
+            return refusal
     state.retention = policy
     if state.version >= Since.SHORTER_LEASES and state.retention.lease_ms < before_ms:
         blob_refs.shorten_leases(state)
@@ -103,11 +97,50 @@ def set_retention(state: State, cmd: SetRetention, at: Stamp) -> Outcome:
     return turn.done("changed")
 
 
-def _relying_namespace(state: State) -> str:
-    """One whose age would also delete its records if the cluster had set none for those; or ""."""
-    rules = state.namespace_retention.items()
-    aged = ((name, own.keep_ms) for name, own in rules if own.keep_ms and not own.history_ms)
-    return next((name for name, keep_ms in aged if ages_in(state, name).record_ms > keep_ms), "")
+def _changed_policy(policy: Retention, cmd: SetRetention, changes: dict[str, int]) -> Retention:
+    default = Retention()
+    if cmd.zero_lifts:
+        changes = {name: value or getattr(default, name) for name, value in changes.items()}
+
+    def is_lifted(given: int | None, *, was: bool) -> bool:
+        return was if given is None else cmd.zero_lifts and not given
+
+    policy = msgspec.structs.replace(
+        policy,
+        is_history_set=policy.is_history_set if cmd.history_ms is None else cmd.history_ms > 0,
+        archives_runs=is_lifted(cmd.runs_max, was=policy.archives_runs),
+        archives_jobs=is_lifted(cmd.jobs_max, was=policy.archives_jobs),
+    )
+    policy = msgspec.structs.replace(policy, **changes, grace_until_ms=0)
+    if policy.is_history_set or (cmd.keep_ms is None and cmd.history_ms is None):
+        return policy
+    has_no_age = is_lifted(cmd.keep_ms, was=policy.keep_ms == default.keep_ms)
+    return msgspec.structs.replace(policy, history_ms=HISTORY_KEEP_MS * has_no_age)
+
+
+def _why_shortened(
+    state: State,
+    namespace: str,
+    *,
+    policy: Retention,
+    own: NamespaceRetention,
+    asked_ms: int | None,
+) -> Rejected | None:
+    """Only an age that the command states may shorten records: removing a limit must not delete any."""
+    before_ms, after_ms = ages_in(state, namespace).record_ms, _ages(policy, own).record_ms
+    sized = (name for name, one in state.pipeline_retention.items() if one.bytes_max)
+    if after_ms < (before_ms if asked_ms is None else min(before_ms, asked_ms)):
+        loss = f"keep its records for {in_words(after_ms)} instead of {in_words(before_ms)}"
+    elif (
+        keeps_records(state, namespace)
+        and not (policy.is_history_set or own.history_ms)
+        and (policy.bytes_max or own.bytes_max or namespace in map(namespace_of, sized))
+    ):
+        loss = "lose records by a size limit"
+    else:
+        return None
+    why = f"retention: namespace {namespace} would {loss}; state their period with --records-for"
+    return Rejected("invalid", why)
 
 
 def _why_ignored(history_ms: int | None, *, keep_ms: int) -> Rejected | None:
@@ -154,13 +187,9 @@ def set_namespace_retention(state: State, cmd: SetNamespaceRetention, at: Stamp)
     own = msgspec.structs.replace(before, **changes)
     if refusal := _why_ignored(cmd.history_ms, keep_ms=own.keep_ms or state.retention.keep_ms):
         return refusal
-    left_ms = max(own.keep_ms, state.retention.history_ms * state.retention.is_history_set)
-    if cmd.history_ms == 0 and own.keep_ms and left_ms == own.keep_ms < before.history_ms:
-        why = (
-            "retention: without a period of their own, the namespace's records would be deleted with "
-            "its files; give a longer one, or reset its limits"
-        )
-        return Rejected("invalid", why)
+    policy, asked_ms = state.retention, cmd.history_ms or cmd.keep_ms or None
+    if refusal := _why_shortened(state, cmd.name, policy=policy, own=own, asked_ms=asked_ms):
+        return refusal
     rules[cmd.name] = own
     if rules[cmd.name] == unlimited:
         del rules[cmd.name]
@@ -177,9 +206,18 @@ def has_own_ages(state: State, namespace: str) -> bool:
 
 def ages_in(state: State, namespace: str) -> Retention:
     """The cluster's policy with the ages of a namespace."""
-    if not has_own_ages(state, namespace):
-        return state.retention
-    own, policy = state.namespace_retention[namespace], state.retention
+    return _ages(state.retention, state.namespace_retention.get(namespace))
+
+
+def keeps_records(state: State, namespace: str) -> bool:
+    """Whether somebody has set an age for its records, so that a size limit takes only their files."""
+    own = state.namespace_retention.get(namespace)
+    return state.retention.is_history_set or bool(own and own.history_ms)
+
+
+def _ages(policy: Retention, own: NamespaceRetention | None) -> Retention:
+    if own is None or not (own.keep_ms or own.history_ms):
+        return policy
     history_ms = own.history_ms or policy.history_ms * policy.is_history_set
     keep_ms = own.keep_ms or policy.keep_ms
     return msgspec.structs.replace(policy, keep_ms=keep_ms, history_ms=history_ms)
@@ -367,26 +405,28 @@ def prune_archive(turn: Turn, namespace: str, *, until_ms: int) -> int:
     runs = 0
     for segment in list(turn.state.segments.values()):
         if segment.namespace == namespace and segment.last_ms <= until_ms:
-            remove_segment(turn, segment)
-            cut = cuts.cut_by("prune", group="", ended_ms=segment.last_ms, runs=segment.roots)
-            cuts.note(turn.state, namespace, cut)
+            remove_segment(turn, segment, why=[cuts.of_segment("prune", segment)])
             runs += segment.runs
             if runs >= FORGET_JOBS_PER_ENTRY:
                 break
     return runs
 
 
-def remove_segment(turn: Turn, segment: Segment, *, remainders: Sequence[Remainder] = ()) -> None:
+def remove_segment(
+    turn: Turn, segment: Segment, *, why: Sequence[HistoryCut], remainders: Sequence[Remainder] = ()
+) -> None:
     """Deletes its runs, except those that are in a remainder or in memory by now."""
     del turn.state.segments[segment.digest]
+    for cut in why:
+        cuts.note(turn.state, segment.namespace, cut)
     moved = {root: one.segment.digest for one in remainders for root in one.roots}
     cached_results.follow(turn, segment.digest, moved)
     blob_refs.release(turn, blob_refs.of_segment(segment))
 
 
 def remove_family(turn: Turn, root: Run) -> None:
-    """Takes a finished run and all its sub-runs out of the state at once."""
-    _forget_family(turn, root, room=UNBOUNDED)
+    """Takes a finished run and all its sub-runs out of the state at once, for the archive."""
+    _delete(turn, root, room=UNBOUNDED, limit="")
     _look_again(turn, by_ms=turn.state.now_ms + DOWNTIME_MS_MIN)
 
 
@@ -404,15 +444,6 @@ def _is_called(state: State, root: Run) -> bool:
     return any(name in state.kin or name in state.unsettled for name in family)
 
 
-def _delete(turn: Turn, root: Run, *, room: int, limit: str) -> int:
-    """`_forget_family`, with a record of the limit that has caused it."""
-    jobs = _forget_family(turn, root, room=room)
-    if root.id not in turn.state.runs:
-        cut = cuts.cut_by(limit, group=root.pipeline or root.name, ended_ms=root.ended_ms)
-        cuts.note(turn.state, root.namespace, cut)
-    return jobs
-
-
 def _cause(state: State) -> str:
     """Why the timer deletes a run now."""
     if not _is_crowded(state):
@@ -421,21 +452,24 @@ def _cause(state: State) -> str:
     return "cluster.runs" if is_many else "cluster.jobs"
 
 
-def _forget_family(turn: Turn, root: Run, *, room: int) -> int:
+def _delete(turn: Turn, root: Run, *, room: int, limit: str) -> int:
     """Forget the ended sub-runs of a run, newest first, and at last the run itself; how many jobs that
-    were. One that somebody has revived stays, on its own."""
+    were. One that somebody has revived stays, on its own. Each is noted as deleted by the `limit`."""
     state, jobs = turn.state, 0
     for name in [name for name in reversed(state.families.get(root.id, {})) if name in state.under]:
-        jobs += _forget_one(turn, state.runs[name])
+        jobs += _forget_one(turn, state.runs[name], root=root, limit=limit)
         if jobs >= room:
             return jobs
     for name in state.families.pop(root.id, ()):
         state.runs[name].root = RunId("")
-    return jobs + _forget_one(turn, root)
+    return jobs + _forget_one(turn, root, root=root, limit=limit)
 
 
-def _forget_one(turn: Turn, run: Run) -> int:
-    state = turn.state
+def _forget_one(turn: Turn, run: Run, *, root: Run, limit: str) -> int:
+    state, group = turn.state, root.pipeline or root.name
+    if limit:
+        cut = cuts.of_run(limit, group=group, name=run.name, ended_ms=run.ended_ms)
+        cuts.note(state, run.namespace, cut)
     revisions.forget(state, run.id)
     dead_letters.forget(state, run)
     del state.runs[run.id]

@@ -17,7 +17,7 @@ from titan.api.retention import HistoryCut, PipelineRetention
 from titan.errors import Conflict, TitanError
 from titan.fsm.activity.attention import open_failures
 from titan.fsm.runs.archive import family_of
-from titan.fsm.runs.cuts import cut_by, with_cut
+from titan.fsm.runs.cuts import of_run, of_segment, with_cut
 from titan.fsm.runs.retention import ages_in, has_own_ages, kept_longer, pipeline_of
 from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
@@ -294,7 +294,9 @@ class _Deletion(NamedTuple):
 
 def _deletion(segment: Segment, families: dict[Family, str]) -> _Deletion:
     each = (
-        cut_by(limit, group=one.group, ended_ms=one.ended_ms) for one, limit in families.items()
+        of_run(limit, group=one.group, name=name, ended_ms=ended_ms)
+        for one, limit in families.items()
+        for name, ended_ms in one.members()
     )
     is_whole = sum(one.runs for one in families) == segment.runs
     roots = None if is_whole else {one.root for one in families}
@@ -344,6 +346,5 @@ class ArchiveRetention(LeaderService):
             found[family.segment][family] = limit
         planned = {digest: _deletion(seen.segments[digest], each) for digest, each in found.items()}
         for one in filter(now.are_all_old, now.segments):
-            cut = cut_by(now.age_of(one)[0], group="", ended_ms=one.last_ms, runs=one.roots)
-            planned[one.digest] = _Deletion(one, None, (cut,))
+            planned[one.digest] = _Deletion(one, None, (of_segment(now.age_of(one)[0], one),))
         return sorted(planned.values(), key=lambda one: (bool(one.roots), one.segment.first_ms))

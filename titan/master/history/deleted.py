@@ -5,27 +5,40 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from titan.api.activity import GetActivity, GetPipelineHistory, GetTimeline, SearchRuns
+from titan.api.activity import (
+    GetActivity,
+    GetPipelineHistory,
+    GetTimeline,
+    ListPipelineSummaries,
+    SearchRuns,
+)
 from titan.api.base import Query
-from titan.api.budgets import ListAgentRuns
+from titan.api.budgets import GetAgentRun, ListAgentRuns
 from titan.api.cluster import ListOrders
 from titan.api.filters import may_be_about
+from titan.api.mutations import ListDead
 from titan.api.paging import page_size
+from titan.api.repairs import PlanRepair
 from titan.api.retention import HistoryCut
 from titan.api.runs import ListRuns
 from titan.api.schedules import GetScheduledRuns
 from titan.api.states import RunState
 from titan.fsm import audit
-from titan.fsm.runs.cuts import REMOVED
+from titan.fsm.repairs.views import search_of
+from titan.fsm.runs.cuts import REMOVED, concerns
+from titan.fsm.runs.retention import ages_in
 from titan.fsm.state.model import State
-from titan.spec.namespaces import plain, qualified
+from titan.ids import is_run_id
+from titan.spec.namespaces import namespace_of, plain, qualified
 
 _NAMED_MAX: Final = 3
+_DAY_MS: Final = 86_400_000
 _FINISHED: Final = ("", RunState.COMPLETED, RunState.FAILED, RunState.CANCELLED)
 PERIODS: Final = frozenset(
     (
         *(ListRuns, SearchRuns, GetPipelineHistory, GetTimeline, GetActivity),
-        *(GetScheduledRuns, ListAgentRuns, ListOrders),
+        *(GetScheduledRuns, ListAgentRuns, GetAgentRun, ListOrders),
+        *(PlanRepair, ListDead, ListPipelineSummaries),
     )
 )
 
@@ -51,12 +64,30 @@ def of_answer(state: State, namespace: str, query: Query, answer: Any) -> str:
             since_ms = start_of(answer, asked=page_size(query))
         case GetTimeline() | GetActivity():
             since_ms = query.since_ms
+        case GetAgentRun() if is_run_id(query.agent_run_id):  # a run goes with its sub-runs
+            return ""
+        case PlanRepair():
+            repair, search = query.repair, search_of(query.repair)
+            if repair.runs or repair.action == "cancel" or search.state not in _FINISHED:
+                return ""
+            name, since_ms = search.name, search.since_ms
+        case ListDead() if query.run:
+            return ""
+        case ListDead():  # a letter would have left the queue with its files
+            own = state.pipeline_retention.values()
+            keep_ms = max([ages_in(state, namespace).keep_ms, *(one.keep_ms for one in own)])
+            last_ms = answer[-1].died_ms if len(answer) >= page_size(query) else query.since_ms
+            name, since_ms = query.name, max(last_ms, state.now_ms - keep_ms)
+        case ListPipelineSummaries():
+            saved = {plain(one) for one in state.pipelines if namespace_of(one) == namespace}
+            if saved <= {one.name for one in answer if one.runs}:
+                since_ms = start_of([run for one in answer for run in one.runs], asked=1)
         case GetScheduledRuns():
             schedule = state.schedules.get(qualified(namespace, query.name))
-            missing = [one.at_ms for one in answer if not one.run]
-            if schedule is None or not missing:
+            if not (missing := [one.at_ms for one in answer if not one.run]):
                 return ""
-            name, since_ms = plain(schedule.pipeline), min(missing)
+            name = plain(schedule.pipeline) if schedule else query.name
+            since_ms = min(missing) - _DAY_MS  # a date can be run before its scheduled time
     return of_runs(state, namespace, name=name, since_ms=since_ms)
 
 
@@ -67,11 +98,7 @@ def start_of(newest: Sequence[Any], *, asked: int) -> int:
 
 def of_runs(state: State, namespace: str, *, name: str, since_ms: int) -> str:
     """Of the runs with this name, or all, that had not ended before then."""
-    cuts = (
-        cut.words
-        for cut in _since(state, namespace, since_ms)
-        if cut.runs and (not name or cut.pipeline in ("", name))
-    )
+    cuts = (cut.words for cut in _since(state, namespace, since_ms) if concerns(cut, name))
     return _said("history", [*cuts, *_if_removed(state, namespace, since_ms)])
 
 

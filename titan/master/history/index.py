@@ -116,6 +116,12 @@ class Family(NamedTuple):
     group: str
     ended_ms: int
     jobs: int
+    others: str | None  # JSON of those of `members` that are not the plain case
+
+    def members(self) -> list[tuple[str, int]]:
+        """The name of each of its runs, and the last time at which a query can find it."""
+        others = [(name, at_ms) for name, at_ms in json.loads(f"[{self.others or ''}]")]
+        return others + [(self.group, self.ended_ms)] * (self.runs - len(others))
 
 
 class Index:
@@ -313,7 +319,9 @@ class Index:
     def families(self, where: Where) -> list[Family]:
         """Those that match, the last to end first."""
         digests = {number: digest for digest, number in self._numbers.items()}
-        columns = "segment, root, count(*), namespace, pipeline, ended_ms, sum(jobs)"
+        member = "json_array(name, max(ended_ms, created_ms, coalesce(last_ms, 0)))"
+        others = f"group_concat(CASE WHEN id != root OR name != pipeline THEN {member} END)"
+        columns = f"segment, root, count(*), namespace, pipeline, ended_ms, sum(jobs), {others}"
         rows = self._select(columns, where, "GROUP BY 1, 2 ORDER BY 6 DESC, 2 DESC")
         return [Family(digests[segment], *rest) for segment, *rest in rows]
 

@@ -220,11 +220,19 @@ class Reading:
 
     async def answer(self, query: Query) -> Any:
         """As `titan.fsm.views.read`. Raises `Unavailable` where an incomplete answer would be wrong."""
-        found = await self._answer(query)
+        try:
+            found = await self._answer(query)
+        except NotFound as error:  # a name is unknown once all its runs are deleted
+            if type(query) in deleted.PERIODS:
+                self.note_period(
+                    query.repair.pipeline if type(query) is PlanRepair else "", since_ms=0
+                )
+                error.hint = "; ".join(filter(None, (error.hint, self.incomplete)))
+            raise
         if type(query) in deleted.PERIODS:
             state = self._store.replica.state
             self.deleted = deleted.of_answer(state, self.namespace, query, found) or self.deleted
-        if isinstance(found, RunsFound):
+        if isinstance(found, RunsFound | RepairView):
             return replace(found, incomplete=self.incomplete)
         return found
 
@@ -454,7 +462,10 @@ class Reading:
 
     def _ended_since(self, since_ms: int) -> bool:
         segments = self._store.replica.state.segments.values()
-        return any(one.namespace == self.namespace and one.last_ms >= since_ms for one in segments)
+        return any(
+            one.namespace == self.namespace and max(one.last_ms, one.latest_ms) >= since_ms
+            for one in segments
+        )
 
     async def _timeline(self, query: GetTimeline) -> Any:
         if not self._ended_since(query.since_ms):
@@ -580,7 +591,7 @@ class Reading:
                 refused.append(replace(one, refused="archived", why=why))
             else:
                 runs.append(one)
-        return replace(plan, runs=runs, refused=refused, incomplete=self.gap)
+        return replace(plan, runs=runs, refused=refused)
 
     async def _select(self, selection: Selection, repair: Repair) -> int:
         """Take the runs that a repair may act on, and those that decide whether it does.

@@ -158,6 +158,7 @@ def _remainder(old: Segment, runs: list[tuple[Head, _Encoded]]) -> tuple[Remaind
         first_ms=min(ends),
         last_ms=max(ends),
         created_ms=max(head.outline.created_ms for head, _ in runs),
+        latest_ms=max(head.outline.ended_ms for head, _ in runs),
         roots=len({head.root for head, _ in runs}),
         jobs=sum(sum(head.outline.counts.values()) for head, _ in runs),
     )

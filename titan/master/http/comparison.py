@@ -94,8 +94,10 @@ async def last_good(history: Reading, run: Run) -> RunId:
     search = SearchRuns(name=run.name, state=RunState.COMPLETED, until_ms=run.created_ms + 1)
     for other in (await history.runs(search, limit=GRID_RUNS_MAX))[0]:
         if other.created_ms < run.created_ms or key_of(await history.filled(other)) < key_of(run):
+            history.note_period(run.name, since_ms=other.created_ms)
             return other.id
-    raise NotFound(f"no earlier run of {run.name} has completed", hint=history.gap)
+    history.note_period(run.name, since_ms=0)
+    raise NotFound(f"no earlier run of {run.name} has completed", hint=history.incomplete)
 
 
 async def compare(state: State, run: Run, *, base: Run) -> Comparison:

@@ -134,7 +134,8 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
             axis.values.items(), telling, matching, latest, strict=True
         )
     ]
-    starts = (_start_ms(axis, text, same) for text, same in zip(axis.values, matching, strict=True))
+    each = zip(axis.values, matching, columns, strict=True)
+    starts = (_start_ms(axis, text, () if one.missing else same) for text, same, one in each)
     is_full = len(columns) == query.limit
     api.history.note_period(name, since_ms=min(starts) if is_full else 0)
     jobs, is_cut = await api.folds.rows(telling, fill=api.history.for_grid)

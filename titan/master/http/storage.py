@@ -78,6 +78,7 @@ class NamespaceRetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=
 class RetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An omitted limit is unchanged. `bytes_max` 0 means no size limit. `history_ms` is how long
     the archive keeps records; `keep_ms` without it sets both. `reset` starts from the defaults.
+    A count or `keep_ms` of 0 keeps no run; with `zero_lifts`, it removes that limit.
     """
 
     runs_max: int | None = None
@@ -87,6 +88,7 @@ class RetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     bytes_max: int | None = None
     history_ms: int | None = None
     reset: bool = False
+    zero_lifts: bool = False
 
 
 class PruneBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

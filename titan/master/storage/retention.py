@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterator
@@ -13,10 +14,19 @@ from typing import NamedTuple
 from titan import limits
 from titan.api.history import ExpireFiles
 from titan.api.retention import ExpireRuns
+from titan.errors import Conflict
 from titan.fsm.files import blob_refs
-from titan.fsm.runs.retention import ages_in, has_own_ages, is_shared, kept_longer, pipeline_of
+from titan.fsm.runs.retention import (
+    ages_in,
+    has_own_ages,
+    is_shared,
+    keeps_records,
+    kept_longer,
+    pipeline_of,
+)
 from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
+from titan.master.history.writing import SegmentWriter
 from titan.master.leader.services import LeaderService
 from titan.master.storage.shares import Counts, fair_shares, jobs_in
 from titan.spec.namespaces import qualified
@@ -25,6 +35,7 @@ from titan.spec.versions import known_to
 _SLICE_S = 0.002  # of planning, before the event loop gets a turn
 _IDLE_RATIO = 50  # planning takes at most this share of the leader's time
 _BATCH = 256
+_WAIT_MS_PER_SEGMENT = 1000
 
 
 class Expired(NamedTuple):
@@ -32,6 +43,16 @@ class Expired(NamedTuple):
 
     run: Run
     limit: str
+
+
+class Oversized(NamedTuple):
+    """A run in memory that keeps its record, but not `size` bytes of files. Those expire in the archive."""
+
+    run: Run
+    size: int
+
+
+_Step = Expired | Oversized | ExpireFiles | None
 
 
 def policy_of(state: State) -> object:
@@ -48,10 +69,12 @@ def _has_work(state: State) -> bool:
 
 @dataclass
 class RetentionEnforcer(LeaderService):
-    """Proposes `ExpireRuns`. The state machine applies the cluster's age limit, and unshared counts."""
+    """The state machine itself applies the cluster's age limit, and unshared counts."""
 
+    writer: SegmentWriter
     now_ms: Callable[[], int]
     period_s = 1.0
+    _archived: tuple[object, int] = field(default=(None, 0), init=False)  # the policy, and when
 
     async def tick(self) -> None:
         """Plan in slices, and give up if the policy changes meanwhile."""
@@ -61,10 +84,13 @@ class RetentionEnforcer(LeaderService):
         policy = policy_of(state)
         archived: list[ExpireFiles] = []
         found = defaultdict[str, list[tuple[RunId, int]]](list)
+        oversized: list[Oversized] = []
         slices, until_s = 1, time.perf_counter() + _SLICE_S
         for one in expired_runs(state, now_ms=self.now_ms()):
             if isinstance(one, ExpireFiles):
                 archived.append(one)
+            elif isinstance(one, Oversized):
+                oversized.append(one)
             elif one is not None:
                 found[one.limit].append((one.run.id, one.run.ended_ms))
             if time.perf_counter() >= until_s:
@@ -78,7 +104,37 @@ class RetentionEnforcer(LeaderService):
                 command = ExpireRuns(runs=tuple(runs[:_BATCH]), limit=limit)
                 settled = await self.term.propose(known_to(command, version=state.version))
                 del runs[: getattr(settled.outcome, "value", _BATCH)]
+        if oversized and self._is_due(oversized):
+            with contextlib.suppress(Conflict):  # a run has changed while it was written
+                await self._archive([one.run for one in reversed(oversized)], policy=policy)
         await asyncio.sleep(slices * _SLICE_S * _IDLE_RATIO)
+
+    def _is_due(self, oversized: list[Oversized]) -> bool:
+        """At a limit, each new run pushes one out. They wait to go together, longer as segments add up."""
+        state, (policy, at_ms) = self.term.state, self._archived
+        wait_ms = min(len(state.segments) * _WAIT_MS_PER_SEGMENT, limits.HISTORY_SLACK_MS_MIN)
+        return (
+            policy != policy_of(state)
+            or self.now_ms() >= at_ms + wait_ms
+            or len(oversized) >= limits.HISTORY_SEGMENT_RUNS
+            or sum(one.size for one in oversized) >= limits.HISTORY_SLACK_BYTES
+        )
+
+    async def _archive(self, runs: list[Run], *, policy: object) -> None:
+        state, busy = self.term.state, self.writer.in_use()
+        batches, jobs = defaultdict[str, list[list[RunId]]](lambda: [[]]), Counter[str]()
+        for run in (run for run in runs if run.id in state.over and run.id not in busy):
+            own = batches[run.namespace]
+            own[-1].append(run.id)
+            jobs[run.namespace] += jobs_in(state, run.id)
+            is_many = len(own[-1]) >= limits.HISTORY_SEGMENT_RUNS
+            if is_many or jobs[run.namespace] >= limits.HISTORY_SEGMENT_JOBS:
+                own.append([])
+                del jobs[run.namespace]
+        for roots in chain.from_iterable(batches.values()):
+            if policy == policy_of(state):
+                await self.writer.archive(roots)
+        self._archived = policy, self.now_ms()
 
 
 @dataclass
@@ -144,8 +200,8 @@ def _take(
     return ""
 
 
-def expired_runs(state: State, *, now_ms: int) -> Iterator[Expired | ExpireFiles | None]:
-    """Yields the runs to delete, newest first, then archived files, and None between steps.
+def expired_runs(state: State, *, now_ms: int) -> Iterator[_Step]:
+    """Yields the runs to delete or to archive, newest first, then archived files, and None between steps.
 
     The state may change between steps. A size limit spares the newest run and those that have just
     finished, whose results a client may be about to read.
@@ -158,7 +214,7 @@ def expired_runs(state: State, *, now_ms: int) -> Iterator[Expired | ExpireFiles
     yield from _beyond(state, _Sizes(state, shares), now_ms=now_ms)
 
 
-def _beyond(state: State, sizes: _Sizes, *, now_ms: int) -> Iterator[Expired | ExpireFiles | None]:
+def _beyond(state: State, sizes: _Sizes, *, now_ms: int) -> Iterator[_Step]:
     by_pipeline, names = Counter[str](), list(reversed(state.over))
     counts = Counts(Counts.of(state).caps if is_shared(state) or state.namespace_retention else {})
     spared = _spared(state, names, counts, now_ms=now_ms) if counts.caps else set()
@@ -175,6 +231,10 @@ def _beyond(state: State, sizes: _Sizes, *, now_ms: int) -> Iterator[Expired | E
             blobs = yield from _blobs_of(state, run)
             is_fresh = now_ms - run.ended_ms < limits.RETENTION_FRESH_MS
             limit = _take(bounds, blobs, is_spared=is_fresh)
+            if limit and keeps_records(state, run.namespace):
+                shared = bounds[-1][1].digests
+                yield Oversized(run, sum(blobs[one] for one in blobs.keys() - shared))
+                limit = ""
         if limit:
             yield Expired(run, limit)
         else:

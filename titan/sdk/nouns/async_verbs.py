@@ -2619,14 +2619,14 @@ class AsyncClusterRetention:
         records_for: Duration | None = None,
         reset: bool = False,
     ) -> Retention | PipelineRetention:
-        """Updates and returns the retention policy. Omitted settings are unchanged.
+        """Updates and returns the retention policy. Omitted settings are unchanged; 0 removes a limit.
 
         - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
         - `for_`: how long to keep a run after it finishes.
         - `files_for`: how long to keep an unreferenced file after its upload.
-        - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
-        - `pipeline`: sets `runs`, `for_` and `size` for this pipeline alone; 0 removes a limit.
-        - `records_for`: how long to keep a run's record; `for_` then limits only its files.
+        - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`.
+        - `pipeline`: sets `runs`, `for_` and `size` for this pipeline alone.
+        - `records_for`: how long to keep a run's record; `for_` and `size` then limit only its files.
         - `reset`: start from the default policy, in which no count deletes a run.
         """
         return await self._client._set_retention(

@@ -291,6 +291,7 @@ Retention and storage:
   FINISHED_JOBS_MAX: Jobs kept in memory across finished runs
   HISTORY_KEEP_MS: Default retention of the records of finished runs
   HISTORY_SLACK_MS: Time that runs may wait to be archived or to expire together
+  HISTORY_SLACK_BYTES: Files beyond a size limit that may wait for their runs to be archived together
   HISTORY_SLACK_MS_MIN: Time that runs may wait to be archived together, however briefly their files are kept
   HISTORY_CHECK_S: Interval between checks for runs to archive by age
   HISTORY_SCRUB_S: Time between two checks of the whole history index
