@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import aiohttp
 import pytest
@@ -26,6 +27,7 @@ from titan.api.retention import SetPipelineRetention
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.storage import PruneRuns
 from titan.cli.local import quiet_ports
+from titan.cli.monitor import outputs
 from titan.errors import Conflict, NotFound, Unavailable
 from titan.fsm import audit
 from titan.ids import new_run_id
@@ -47,7 +49,7 @@ jobs:
     artifacts: {out: [out.md]}
   - id: large
     depends_on: [small]
-    command: seq 5000
+    command: seq 5000; seq 20000 > "$TITAN_OUTPUT"
 """
 ARTIFACT = "/jobs/small/artifacts/file?path=out.md"
 OF_RUN = ("", "/jobs", "/jobs/small", "/jobs/small/spec", "/jobs/small/log", "/jobs/large/log")
@@ -164,8 +166,18 @@ async def test_a_history_outlasts_memory_its_index_and_its_cluster(
         with pytest.raises(Conflict):
             await client.retry("large", runs[1])
         await others_hear_of_the_expiry(master, client, runs[1])
+        await small_outputs_outlast_large_ones(client, runs[1])
 
     await a_lost_segment_is_named(old, address=address, run=runs[1])
+
+
+async def small_outputs_outlast_large_ones(client: AsyncClient, run: str) -> None:
+    """An expired file is readable until it is collected."""
+    with patch.object(client, "_fetched", side_effect=NotFound("no such blob")):
+        rows = await outputs._of_run(client, run)
+        with pytest.raises(NotFound, match="expired"):
+            await client.get_output("large", run)
+    assert [(one["output"], one.get("expired")) for one in rows] == [(7, None), (None, ["output"])]
 
 
 async def others_hear_of_the_expiry(master: OneMaster, client: AsyncClient, run: str) -> None:
@@ -311,10 +323,15 @@ async def test_every_reader_says_so_exactly_when_runs_of_its_period_were_deleted
             caplog.clear()
             await client.list_runs(limit)
             assert caplog.text.count("incomplete") == warnings
-        for command, warnings in (("runs --json", 1), ("usage --csv", 1), ("status", 0)):
+        commands = {"runs --json": 1, "usage --csv": 1, "status": 0, "repair --pipeline etl": 1}
+        for command, warnings in commands.items():
             at = ("--masters", master.config.listen)
             _, out, err = await titan(*command.split(), *at, timeout_s=120)
             assert ("incomplete" in out, err.count("incomplete")) == (False, warnings), command
+        await client._write(PruneRuns())
+        assert "pruning has deleted 2 runs" in (await titan("status", *at, timeout_s=120))[2]
+        policy = await titan("cluster", "retention", "get", *at, timeout_s=120)
+        assert "pruning has deleted 2 runs" in policy[1]
 
 
 async def test_grids_and_plots_span_a_year_and_say_when_a_limit_cuts_them(

@@ -389,6 +389,11 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 outputs = await self._read(GetOutputs(run=view.run, job=view.id), list[OutputsView])
                 if any(one.manifest.transient for one in outputs):
                     raise unreadable(view.id) from None
+                if any(one.expired for one in outputs):
+                    why = (
+                        f"the output of job {view.id} has expired with the files of run {view.run}"
+                    )
+                    raise NotFound(why) from None
                 raise
         if data is None:
             return None

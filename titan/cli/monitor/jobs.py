@@ -131,15 +131,16 @@ def status(*, what: tuple[str, ...], in_run: str) -> None:
 
 def _overview() -> None:
     async def work(client: ReadingClient) -> list[Any]:
-        with omissions.said_once(with_deleted=False):
-            return await together(
+        with omissions.said_once(with_deleted=False) as lacks:
+            found = await together(
                 client.cluster_info(),
                 client.list_runs(10),
                 client.list_workers(),
                 client._attention_if_supported(),
             )
+        return [*found, lacks]
 
-    cluster, latest, workers, attention = ask.look(work)
+    cluster, latest, workers, attention, lacks = ask.look(work)
     online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
     if output.wants_json():
         summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}
@@ -169,7 +170,11 @@ def _overview() -> None:
             )
             for run in latest
         ],
-        empty="no runs yet",
+        empty="no runs can be read"
+        if lacks.gap
+        else f"no runs are kept; {lacks.deleted}"
+        if lacks.deleted
+        else "no runs yet",
     )
     if attention is not None:
         output.say()

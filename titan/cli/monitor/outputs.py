@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import contextlib
 import functools
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -17,7 +18,7 @@ from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.cli.text import Styled
-from titan.errors import TransientResult
+from titan.errors import NotFound, TransientResult
 from titan.sdk.names import Target
 from titan.spec.call_marks import PICKLED
 
@@ -54,25 +55,34 @@ def output_command(*, job: tuple[str, ...], in_run: str, is_streamed: bool) -> N
     async def work(client: AsyncClient) -> list[dict[str, Any]]:
         if target.job:
             return [await _read(client, await found_job(client, target))]
-        jobs, found = await client.list_jobs(target.run), []
-        for at in range(0, len(jobs), _READ_AT_ONCE):
-            found += await asyncio.gather(
-                *(_read(client, one) for one in jobs[at : at + _READ_AT_ONCE])
-            )
-        return [one for one in found if one["output"] is not None or one["files"]]
+        return await _of_run(client, target.run)
 
     found = ask.run(about(target, work))
+    for part, what in (("output", "output"), ("files", "list of files")):
+        if jobs := [one["job"] for one in found if part in one.get("expired", ())]:
+            output.say(f"the {what} of these jobs has expired: {', '.join(jobs)}", err=True)
     if output.wants_json():
         rows = [_for_json(one) for one in found]
         output.print_json(rows[0] if target.job else rows)
     elif target.job:
         _print(found[0])
     else:
-        lines = [
-            (one["job"], _text(one["output"])[:_SHOWN_CHARS], str(len(one["files"])))
-            for one in found
-        ]
+        lines = [_line(one) for one in found]
         output.print_table(("job", "output", "#files"), lines, empty="no job has an output")
+
+
+async def _of_run(client: AsyncClient, run: str) -> list[dict[str, Any]]:
+    jobs, found = await client.list_jobs(run), []
+    read = _read_kept if (await client.get_run(run)).files_expired else _read
+    for at in range(0, len(jobs), _READ_AT_ONCE):
+        found += await asyncio.gather(*(read(client, one) for one in jobs[at : at + _READ_AT_ONCE]))
+    return [one for one in found if one["output"] is not None or one["files"] or "expired" in one]
+
+
+def _line(found: dict[str, Any]) -> tuple[str, str, str]:
+    shown = {"output": _text(found["output"])[:_SHOWN_CHARS], "files": str(len(found["files"]))}
+    shown |= dict.fromkeys(found.get("expired", ()), "(expired)")
+    return found["job"], shown["output"], shown["files"]
 
 
 async def _output(client: AsyncClient, job: JobView) -> Any:
@@ -113,6 +123,22 @@ def _why_opaque(job: str) -> str:
 
 async def _read(client: AsyncClient, job: JobView) -> dict[str, Any]:
     value, files = await asyncio.gather(_output(client, job), client.job_artifacts(job.id, job.run))
+    return _row(job, value, files)
+
+
+async def _read_kept(client: AsyncClient, job: JobView) -> dict[str, Any]:
+    """Of a run whose files have expired. `expired` names the parts that were too large for its record."""
+    value, files, expired = None, [], ["output", "files"]
+    with contextlib.suppress(NotFound):
+        value = await _output(client, job)
+        expired.remove("output")
+    with contextlib.suppress(NotFound):
+        files = await client.job_artifacts(job.id, job.run)
+        expired.remove("files")
+    return _row(job, value, files) | ({"expired": expired} if expired else {})
+
+
+def _row(job: JobView, value: Any, files: Sequence[Any]) -> dict[str, Any]:
     left = [{"path": file.path, "size": file.size, "digest": file.digest} for file in files]
     return {"run": job.run, "job": job.id, "state": job.state, "output": value, "files": left}
 

@@ -39,6 +39,10 @@ _PATROL_S: Final = 5.0  # for one segment: those of a million runs take three ho
 _SOUGHT_MAX: Final = 200  # files looked for at one patrol: those of a million runs take a minute
 _NAMED_MAX: Final = 3
 _PROBLEMS_NAMED_MAX: Final = 10
+_REMEDY: Final = (
+    "start the other masters, or copy the file whose name begins like that from a backup to "
+    "blobs/XX/ in a master's data directory, where XX are its first two characters"
+)
 _LOADS_AT_ONCE: Final = 2  # each holds a run in memory
 
 
@@ -143,6 +147,7 @@ class SegmentStore:
         lost = self._lost(
             [one for one in missing if one.digest in self._unreadable], most=_NAMED_MAX
         )
+        lost += [_REMEDY] * bool(lost)
         if runs := sum(one.runs for one in missing if one.digest not in self._unreadable):
             lost.append(f"{runs} archived runs are still being indexed")
         return f"the history is incomplete: {'; '.join(lost)}" if lost else ""
@@ -205,7 +210,7 @@ class SegmentStore:
                 self._unreadable[digest] = why
             raise Unavailable(
                 f"{name_of(digest)} cannot be read: {why}",
-                hint="start the other masters, or copy the file from a backup",
+                hint=_REMEDY,
             ) from None
 
     # --- indexing -----------------------------------------------------------------------------

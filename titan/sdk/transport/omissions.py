@@ -41,8 +41,8 @@ def collected() -> Iterator[Omissions]:
 
 
 @contextlib.contextmanager
-def said_once(*, with_deleted: bool = True) -> Iterator[None]:
+def said_once(*, with_deleted: bool = True) -> Iterator[Omissions]:
     """For the pages of one list. A look at the latest runs does not miss the deleted ones."""
     with collected() as found:
-        yield
+        yield found
     note(gap=found.gap, deleted=found.deleted * with_deleted)
