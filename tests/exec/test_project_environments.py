@@ -27,6 +27,7 @@ from titan.exec.python.node_installs import files_read
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 from titan.spec.manifest import FileEntry, manifest_of
+from titan.spec.model import Call
 from titan.wire.log_streams import STDOUT, Splitter
 from titan.wire.messages import KillAttempt
 
@@ -345,7 +346,17 @@ async def test_in_edition_2_only_titan_imports_what_it_borrows(project):
     project.write({"requirements.txt": ""})
     await project.run("python -c 'import yaml'", environment=AUTO)
     await project.fail("python -c 'import yaml'", environment=AUTO, edition=2)
-    await project.run("python -c 'from titan.sdk import TitanClient'", environment=AUTO, edition=2)
+    await project.run("python -c 'from titan.sdk import AsyncClient'", environment=AUTO, edition=2)
+    await project.fail("python -c 'import titan.spec.model, msgspec'", environment=AUTO, edition=2)
+    project.write({"flows.py": "def plain(): return 1\ndef uses(): import msgspec"})
+    for isolated in (False, True):
+        plain, uses = (
+            Call(module="flows", name=one, isolated=isolated) for one in ("plain", "uses")
+        )
+        await project.run(call=uses, environment=AUTO)
+        await project.run(call=plain, environment=AUTO, edition=2)
+        ended = await project.fail("", call=uses, environment=AUTO, edition=2)
+        assert b"No module named 'msgspec'" in ended.log
 
 
 SETUP = SetupSpec(

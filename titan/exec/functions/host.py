@@ -22,6 +22,7 @@ from typing import Final, NoReturn
 from titan.calls.exceptions import dump_error
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
+from titan.exec.functions.import_path import keep_from_job
 from titan.exec.functions.left_processes import LeftProcesses
 from titan.exec.functions.left_threads import left_thread
 from titan.exec.functions.libraries import Imports
@@ -324,6 +325,7 @@ def main() -> NoReturn:
     link.set_inheritable(False)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     sys.argv = [""]
+    keep_from_job()
     try:
         Host(link, logs=os.environ.pop("TITAN_CALL_LOGS")).serve()
     except ConnectionError:

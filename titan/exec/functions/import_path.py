@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
     from importlib.machinery import ModuleSpec
     from types import FrameType, ModuleType
+    from typing import Any
 
 ONLY_DECLARED = "TITAN_ONLY_DECLARED"  # if it is set, only Titan can import these:
 _PACKAGES = (
@@ -28,6 +29,9 @@ _PACKAGES = (
     "_yaml",
     "typing_extensions",
 )
+_BORROWERS = ("titan", "titan_sdk", *_PACKAGES)
+# Beside an environment's copy of this file: the packages that it cannot use the worker's build of.
+OWN_BUILDS = "titan-borrowed"
 
 
 class Lender:
@@ -35,7 +39,10 @@ class Lender:
 
     def __init__(self, root: str, library: str, pip_folder: str) -> None:
         self._places = {"titan": [root], "titan_sdk": [root]}
-        self._places.update({name: [library] for name in _PACKAGES})  # Python 3.8 runs this too
+        builds = os.path.join(os.path.dirname(__file__), OWN_BUILDS)  # noqa: PTH118, PTH120
+        self._places.update({name: [builds, library] for name in _PACKAGES})  # also in Python 3.8
+        self._lent: set[str] = set()
+        self._import: Any = None
         if pip_folder:
             self._places["pip"] = [pip_folder]
 
@@ -60,7 +67,33 @@ class Lender:
                 "worker's 'msgspec'; install 'msgspec' and 'pathspec' in it",
                 name=name,
             )
+        if found is not None and name in _PACKAGES:
+            self._lent.add(name)
+            self.keep_from_job()
         return found
+
+    def keep_from_job(self) -> None:
+        """No finder is asked for a module that Titan has loaded, so the `import` statement must refuse."""
+        if self._lent and self._import is None and ONLY_DECLARED in os.environ:
+            import builtins
+
+            self._import, builtins.__import__ = builtins.__import__, self._checked_import
+
+    def _checked_import(
+        self,
+        name: str,
+        globals: Any = None,  # noqa: A002 - as in `__import__`
+        locals: Any = None,  # noqa: A002
+        fromlist: Any = (),
+        level: int = 0,
+    ) -> Any:
+        package = name.partition(".")[0]
+        # Compiled code passes a list, with the globals of whoever has called it.
+        if package in self._lent and not level and globals and type(fromlist) is not list:
+            importer = str(globals.get("__name__")).partition(".")[0]
+            if importer not in _BORROWERS:
+                raise ModuleNotFoundError(f"No module named {package!r}", name=package)
+        return self._import(name, globals, locals, fromlist, level)
 
 
 def _is_imported_by_titan() -> bool:
@@ -68,8 +101,9 @@ def _is_imported_by_titan() -> bool:
     frame: FrameType | None = sys._getframe(2)
     while frame is not None:
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package not in ("importlib", "_frozen_importlib", "_frozen_importlib_external"):
-            return package in ("titan", "titan_sdk", *_PACKAGES)
+        is_between = package in ("importlib", "_frozen_importlib", "_frozen_importlib_external")
+        if not is_between and frame.f_code.co_name != "_checked_import":
+            return package in _BORROWERS
         frame = frame.f_back
     return False
 
@@ -85,6 +119,13 @@ def _is_for_this_python(found: ModuleSpec | None) -> bool:
 def lend(root: str, library: str, pip_folder: str = "") -> None:
     """Let this Python find Titan, which lies in `root`, and what it needs, which lies in `library`."""
     sys.meta_path.append(Lender(root, library, pip_folder))
+
+
+def keep_from_job() -> None:
+    """For the fork of a warm interpreter, which has borrowed before it had the job's variables."""
+    for one in sys.meta_path:
+        if type(one).__name__ == "Lender" and hasattr(one, "keep_from_job"):  # also of a copy
+            one.keep_from_job()
 
 
 def borrow(root: str, library: str) -> None:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from titan.exec.functions.import_path import ONLY_DECLARED
 from titan.exec.functions.protocol import CallOrder
 from titan.ids import Digest
-from titan.spec import fast_paths, traceparent
+from titan.spec import editions, environments, fast_paths, traceparent
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
@@ -21,10 +22,17 @@ def is_warm(spec: JobSpec) -> bool:
     return spec.call is not None and spec.call.keep_warm_ms > 0
 
 
+def has_only_declared(spec: JobSpec) -> bool:
+    """Whether the job's own code cannot import what Titan borrows from the worker."""
+    return spec.edition >= editions.STRICT and environments.wanted(spec.environment)
+
+
 def process_env(order: RunAttempt) -> dict[str, str]:
     """The variables that calls must agree on to share a process, because modules read them on import."""
     env = {**order.env, **order.spec.env}
     env.pop(traceparent.VARIABLE, None)  # differs for every attempt
+    if has_only_declared(order.spec):
+        env[ONLY_DECLARED] = "1"
     return env
 
 

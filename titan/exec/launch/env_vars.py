@@ -17,11 +17,11 @@ from typing import Final
 
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.functions.import_path import ONLY_DECLARED
+from titan.exec.functions.orders import has_only_declared
 from titan.exec.host import gpus, site
 from titan.exec.host.job_user import JobUser
 from titan.exec.launch import secret_env
 from titan.files.data_folders import CREDENTIALS
-from titan.spec import editions, environments
 from titan.wire.messages import RunAttempt
 
 _INHERITED: Final = (
@@ -173,7 +173,7 @@ def of_attempt(
     if order.port and order.spec.listens:
         own[b"TITAN_PORT"] = b"%d" % order.port
     given = {**base.encoded, b"TMPDIR": os.fsencode(tmp), **devices}
-    if order.spec.edition >= editions.STRICT and environments.wanted(order.spec.environment):
+    if has_only_declared(order.spec):
         given[ONLY_DECLARED.encode()] = b"1"
     if order.token:
         given.pop(os.fsencode(_CREDENTIALS), None)
