@@ -410,7 +410,10 @@ class AttemptFiles:
             left = None
         given = workspace.project.items if workspace.project else {}
         if left_out := [one for one in left_out if _is_news(workspace.cwd, one, given=given)]:
-            say(f"symlinks and top-level hidden names are kept only with --out: {named(left_out)}")
+            say(
+                f"symlinks and top-level hidden names are not kept: {named(left_out)}; --out gets "
+                "them, or a copy of a link's target, if that is in the job's directory"
+            )
         if large and order.rank:  # clients fetch such files from the worker of rank 0 only
             return Ending(
                 left, detail=f"too large to keep without --out: {named(_top_names(large))}"
