@@ -12,16 +12,19 @@ import sys
 import tarfile
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from titan.errors import LimitExceeded
 from titan.files import inotify
+from titan.files.folder_changes import Entry, FolderChanges
 from titan.limits import PROJECT_CHANGES_QUIET_MAX
 from titan.project import bundle
 from titan.sdk.graph import live_project
 from titan.sdk.graph.live_project import LiveProject
 from titan.sdk.graph.project_layout import ProjectLayout
+from titan.sdk.task.folder import _Folder
 
 
 @pytest.fixture
@@ -169,20 +172,69 @@ def test_an_imported_module_stays_as_imported_until_it_is_reloaded(
         del sys.modules["helper"]
 
 
-@pytest.mark.parametrize("name", ["edited", "untouched"])
-def test_a_module_edited_before_the_first_submission_is_named(
+@pytest.mark.parametrize("name", ["edited", "reloaded", "untouched"])
+def test_a_module_edited_before_the_first_submission_stays_as_imported_or_is_named(
     root: Path, name: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     source = "class A:\n    def rate(self): return 1\ndef f(x):\n    assert x\n    return lambda: x"
     (root / f"{name}.py").write_text(source)
     monkeypatch.syspath_prepend(root)
-    importlib.import_module(name)
+    module = importlib.import_module(name)
     try:
-        (root / f"{name}.py").write_text(source.replace("1", "22") if name == "edited" else source)
-        LiveProject(ProjectLayout(root), split=False).now()
+        if name == "reloaded":
+            importlib.reload(module)
+        if name != "untouched":
+            (root / f"{name}.py").write_text(source.replace("1", "22"))
+        sent = files(LiveProject(ProjectLayout(root), split=False))[f"{name}.py"]
     finally:
         del sys.modules[name]
-    assert (f"{name}.py" in caplog.text) == (name == "edited")
+    assert (f"{name}.py" in caplog.text) == (sent != source.encode()) == (name == "reloaded")
+
+
+def test_under_autoreload_an_edit_is_sent_once_it_is_loaded(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reloader = SimpleNamespace(modules_mtimes={}, failed={})
+    magics = SimpleNamespace(registry={"AutoreloadMagics": SimpleNamespace(_reloader=reloader)})
+    shell = SimpleNamespace(magics_manager=magics)
+    monkeypatch.setitem(sys.modules, "IPython", SimpleNamespace(get_ipython=lambda: shell))
+    monkeypatch.setitem(sys.modules, "IPython.extensions.autoreload", SimpleNamespace())
+    (file := root / "patched.py").write_text("def rate(): return 1")
+    monkeypatch.syspath_prepend(root)
+    module, project = (
+        importlib.import_module("patched"),
+        LiveProject(ProjectLayout(root), split=False),
+    )
+    try:
+        project.now()
+        for step, is_loaded in enumerate((False, True), 2):
+            file.write_text(f"def rate(): return {step}")
+            os.utime(file, (step, step))
+            assert files(project)["patched.py"] == b"def rate(): return 1"
+            if is_loaded:  # otherwise it is only seen, as by `%load_ext`
+                module.rate.__code__ = compile(file.read_text(), file, "exec").co_consts[0]
+            reloader.modules_mtimes["patched"] = step
+            assert files(project)["patched.py"] == b"def rate(): return %d" % module.rate()
+    finally:
+        del sys.modules["patched"]
+
+
+def test_a_task_sends_each_version_of_a_file_that_it_rewrites_within_one_tick(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    exact, tick_ns = FolderChanges._entry, 16_000_000
+
+    def coarse(self: FolderChanges, name: str) -> Entry | None:
+        one = exact(self, name)
+        ticks_ns = one.ctime_ns // tick_ns * tick_ns if one else 0
+        return one and one._replace(mtime_ns=ticks_ns, ctime_ns=ticks_ns)
+
+    monkeypatch.setattr(FolderChanges, "_entry", coarse)
+    folder, digests = _Folder(str(tmp_path), since_ns=0), set()
+    for value in range(6):
+        (tmp_path / "config").write_text(str(value))
+        digests.add(folder.bundle().digest)
+    assert len(digests) == 6
 
 
 def test_a_new_link_out_of_the_project_is_named_once(

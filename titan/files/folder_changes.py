@@ -47,6 +47,11 @@ class FolderChanges:
         self.entries = dict(self._walk(""))  # as of the last `take`
 
     @property
+    def is_watched(self) -> bool:
+        """Otherwise only the status of a file tells of a write."""
+        return self._events is not None
+
+    @property
     def has_writes(self) -> bool:
         """Whether the events delivered so far tell of a change. Memory maps send none."""
         inbox = self._inbox

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import sys
 import time
 from collections.abc import Hashable, Iterator, Sequence
@@ -25,6 +26,31 @@ MISSING: Final = object()
 _DEFAULTS: Final = ("__defaults__", "__kwdefaults__")
 
 
+class Loaded:
+    """The source of a module as this process runs it. Raises `OSError`."""
+
+    def __init__(self, path: str) -> None:
+        with open(path, "rb") as file:
+            self.source, self.changed_s = file.read(), os.fstat(file.fileno()).st_mtime
+        self._state: object = None
+
+    def settle(self, module: ModuleType) -> None:
+        """The module is now as this source makes it."""
+        self._state = _state_of(module)
+
+    def is_untouched(self, module: ModuleType) -> bool:
+        """Whether no global, and no function's code, has been replaced since `settle`."""
+        return self._state == _state_of(module)
+
+
+def _state_of(module: ModuleType) -> object:
+    from titan.sdk.graph.sources import functions_of
+
+    own = {name: one for name, one in vars(module).copy().items() if not name.startswith("__")}
+    codes = [it.__code__ for one in own.values() if callable(one) for it in functions_of(one)]
+    return {place: id(value) for place, value in places_in(module)}, codes
+
+
 class Imported:
     """One import of a module."""
 
@@ -37,6 +63,7 @@ class Imported:
         self.data: list[Place] = []  # those that can change in place
         self.names: frozenset[str] = frozenset()  # that its top-level code uses
         self.found: dict[tuple[str, Place], Hashable] = {}  # in those modules, when it began
+        self.loaded: Loaded | None = None
         self.nested: list[str] = []  # the modules that were first imported meanwhile
         self.lines: dict[Place, int] = {}  # of a script: where each mark was taken
 
@@ -131,6 +158,7 @@ def _begin(spec: Any) -> None:
             outer.nested.append(spec.name)
     one = modules[spec.name] = Imported(spec)
     with contextlib.suppress(Exception):  # the import itself reports it
+        one.loaded = Loaded(spec.origin)
         names = spec.loader.get_code(spec.name).co_names
         one.names = frozenset(part for name in names for part in name.split("."))
     one.found = {(name, place): mark for name, place, mark in _others(one)}
@@ -144,6 +172,8 @@ def _end(module: ModuleType, one: Imported) -> None:
         if mark != marks[-1] and one.found.get((name, place), marks[0]) in marks:
             history.append((module.__name__, mark))
     _note(module, one)
+    if one.loaded is not None:
+        one.loaded.settle(module)
 
 
 def _note(module: ModuleType, one: Imported, *, line: int = 0) -> None:
@@ -225,9 +255,13 @@ def watch() -> None:
             early[name] = len(cells) if name in SCRIPTS and type(cells) is list else frame.f_lineno
         if type(spec) is ModuleSpec and name == spec.name and name not in SCRIPTS:
             one = modules[name] = Imported(spec, is_late=frame is None)
+            with contextlib.suppress(OSError, TypeError):
+                one.loaded = Loaded(vars(module)["__spec__"].origin)
             if frame is None:
                 with contextlib.suppress(Exception):
                     _note(module, one)
+                    if one.loaded is not None:
+                        one.loaded.settle(module)
             elif getattr(spec, "_initializing", False):
                 one.names = frozenset(".".join(frame.f_code.co_names).split("."))
                 spec.__class__ = _Spec

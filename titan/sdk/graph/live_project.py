@@ -1,17 +1,19 @@
 """The project as it is now, for each submission of functions. It is packed again only after a change.
 
-One thing does not follow the folder: a module that this process has imported is sent as it was when a
-submission first saw it, until it is imported again. Editing source files during a long loop therefore
-changes the calls no more than it changes the loop.
+One thing does not follow the folder: a module that this process has imported is sent as it was then,
+until it is imported again. Editing source files during a long loop therefore changes the calls no more than
+it changes the loop.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import math
 import os
 import sys
 import threading
+from collections.abc import Iterable
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from typing import Any, Final
@@ -23,13 +25,14 @@ from titan.project.bundle import Bundle, bundle_files
 from titan.project.ignore_rules import IGNORE_FILES
 from titan.project.layout import is_no_project
 from titan.project.watch import ProjectWatch
+from titan.sdk.graph import imports
 from titan.sdk.graph.early_edits import differs_from_import
+from titan.sdk.graph.imports import Loaded
 from titan.sdk.graph.project_layout import ProjectLayout, packed, start_of
 from titan.user_log import UserLog
 
 log = UserLog(__name__)
 
-# IPython's %autoreload patches functions in place, and leaves no trace on their module.
 _AUTORELOAD: Final = "IPython.extensions.autoreload"
 
 
@@ -40,47 +43,89 @@ class Imports:
         self._root = root
         self._count = -1
         self._marks: dict[str, object] = {}  # by module
-        self._sources: dict[str, tuple[str, bytes]] = {}  # by module: its file's name and content
+        self._sources: dict[str, tuple[str, Loaded]] = {}  # by module, with its file's name
+        self._reloads: dict[str, float] = {}
 
     def have_moved(self) -> bool:
         """Whether a module may have been imported since `note`."""
         modules = sys.modules
-        return len(modules) != self._count or any(
-            _mark(modules.get(name)) is not mark for name, mark in self._marks.items()
-        )
+        if len(modules) != self._count:
+            return True
+        if _AUTORELOAD in modules and _autoreloaded(self._marks) != self._reloads:
+            return True
+        return any(_mark(modules.get(name)) is not mark for name, mark in self._marks.items())
 
     def note(self, names: frozenset[str]) -> None:
         """Keep the source of newly imported modules, if their files are among `names`."""
         modules = sys.modules.copy()
-        marks, sources = {}, {}
+        marks, sources, reloads = {}, {}, {}
         prefix = f"{self._root}{os.sep}"
-        for name, module in () if _AUTORELOAD in modules else modules.items():
+        for name, module in modules.items():
             mark = _mark(module)
             path = getattr(mark, "origin", None) or getattr(mark, "path", None)
             if not isinstance(path, str) or not path.endswith(".py") or not path.startswith(prefix):
                 continue
             file = path.removeprefix(prefix)
-            if self._marks.get(name) is mark:
-                marks[name], sources[name] = mark, self._sources[name]
-            elif file in names and not Path(path).is_symlink():
+            known = self._sources[name][1] if self._marks.get(name) is mark else None
+            if known is not None or (file in names and not Path(path).is_symlink()):
+                reloads |= _autoreloaded([name])
                 with contextlib.suppress(OSError):
-                    marks[name], sources[name] = mark, (file, Path(path).read_bytes())
-                    if differs_from_import(module, path, sources[name][1]):
-                        warn_once(
-                            f"{file} was edited after this process imported it, and calls that "
-                            "import it run the edited code; reload it, or restart"
-                        )
+                    loaded = _loaded(module, path, file, known, reloaded_s=reloads.get(name))
+                    marks[name], sources[name] = mark, (file, loaded)
         self._count, self._marks, self._sources = len(modules), marks, sources
+        self._reloads = reloads
 
     def edited(self) -> dict[str, bytes]:
         """The source as it was imported, by file name, of those whose files are different now."""
         found = {}
-        for file, source in dict(self._sources.values()).items():
+        for file, loaded in dict(self._sources.values()).items():
             with contextlib.suppress(OSError):
-                if (self._root / file).read_bytes() == source:
+                if (self._root / file).read_bytes() == loaded.source:
                     continue
-            found[file] = source
+            found[file] = loaded.source
         return found
+
+
+def _loaded(
+    module: Any, path: str, file: str, known: Loaded | None, *, reloaded_s: float | None
+) -> Loaded:
+    """Warns if the source that runs here is lost. Raises `OSError`."""
+    imported = imports.of(module)
+    found = known or (imported.loaded if imported else None)
+    if found is None or (
+        reloaded_s not in (None, found.changed_s) and not found.is_untouched(module)
+    ):
+        is_patched, found = found is not None, Loaded(path)
+        found.settle(module)
+        if imported is not None:
+            imported.loaded = found
+        is_lost = reloaded_s not in (None, found.changed_s)
+        if not is_patched and not is_lost:
+            is_newer = found.changed_s > imports.times_s.get(module.__name__, math.inf)
+            is_lost = is_newer or differs_from_import(module, path, found.source)
+    else:
+        is_new = known is None and reloaded_s is None
+        is_lost = is_new and differs_from_import(module, path, found.source)
+    if is_lost:
+        warn_once(
+            f"{file} was edited after this process imported it, and calls that import it run the "
+            "edited code; reload it, or restart"
+        )
+    return found
+
+
+def _autoreloaded(names: Iterable[str]) -> dict[str, float]:
+    """The time of each module's file when IPython's %autoreload last took it for loaded. That can patch
+    a module in place, without a new `_mark`."""
+    if _AUTORELOAD not in sys.modules:
+        return {}
+    try:
+        magics = sys.modules["IPython"].get_ipython().magics_manager.registry
+        reloader = magics["AutoreloadMagics"]._reloader
+        times_s, failed = reloader.modules_mtimes, reloader.failed.values()
+    except (AttributeError, KeyError):
+        return {}
+    return {one: times_s[one] for one in names if one in times_s and times_s[one] not in failed}
 
 
 def _mark(module: Any) -> object:
@@ -161,6 +206,9 @@ class LiveProject:
             self._count_log_change(change)
         try:
             bundle = self._pack()
+            self._imports.note(bundle.names)
+            if self._imports.edited() != self._pinned:  # before a submission first saw it
+                bundle = self._pack()
         except LimitExceeded as error:  # kept, so that each queued call does not pack it in vain
             grown = f"the project has grown since the last submission ({change} changed): "
             self._refusal = LimitExceeded(
@@ -168,7 +216,6 @@ class LiveProject:
             )
             self._is_stale = False
             return
-        self._imports.note(bundle.names)
         self._is_stale = self._watch.is_first = False
         before, files = self._bundle, self._watch.files
         bundle.statuses = {name: one for name, one in files.items() if name not in self._pinned}
@@ -221,11 +268,11 @@ class LiveProject:
                 if error.reason != "file_changed" or not tries_left:
                     raise
             except (LimitExceeded, InvalidSpec) as error:
-                root, imports, fallback, is_optional, _ = self._layout
+                root, folders, fallback, is_optional, _ = self._layout
                 if is_optional:
                     return self._without_files("\n".join(filter(None, (str(error), error.hint))))
                 # Not after a first success: calls would lose files that earlier ones had.
-                if not imports or fallback is None or fallback == root or not self._watch.is_first:
+                if not folders or fallback is None or fallback == root or not self._watch.is_first:
                     raise
                 log.warning("uploading only %s, not the whole project: %s", fallback, error)
                 self._follow(ProjectLayout(fallback))

@@ -12,6 +12,7 @@ import mmap
 import os
 import stat
 import threading
+import time
 from pathlib import Path
 from typing import Final
 
@@ -27,6 +28,7 @@ from titan.project import import_roots
 from titan.project.bundle import Bundle, bundle_entries
 from titan.project.bundle_entry import Entry, changed
 from titan.project.ignore import walk
+from titan.project.stat_index import TICK_S
 from titan.spec.call_marks import FOLDER_VARIABLE, GIVEN_VARIABLE, LOADED_VARIABLE, STARTED_VARIABLE
 from titan.spec.file_names import readable
 from titan.spec.secret_forms import forms_of
@@ -123,6 +125,8 @@ class _Folder:
             self._is_stale = True
         if not self._is_stale:
             return
+        if not self._changes.is_watched:
+            time.sleep(TICK_S)  # then the next write changes a file's status, even at the same size
         entries, (given, _) = self._changes.entries, self._given
         wanted = given.union(name for name, _ in walk(Path(self._root)))
         gone = given.difference(entries, import_roots.aliases(self._root))
