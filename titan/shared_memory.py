@@ -1,8 +1,9 @@
-"""Arrays whose writes are meant to reach other processes. A call gets a copy of them."""
+"""Objects whose writes are meant to reach other processes. A call could get only a copy of them."""
 
 from __future__ import annotations
 
 import functools
+import sys
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -24,15 +25,38 @@ def _warn(name: str) -> None:
     )
 
 
+def is_local_handle(value: Any) -> bool:
+    """Whether it is a pipe of `multiprocessing`, or the proxy of a manager that only this program can
+    reach. Both pickle, and lead nowhere in a call."""
+    kind = type(value)
+    if kind.__name__ == "Connection":
+        return kind.__module__ == "multiprocessing.connection"
+    managers = sys.modules.get("multiprocessing.managers")
+    if managers is None or not issubclass(kind, managers.BaseProxy):
+        return False
+    # A proxy is rebuilt with the key of the process, which a program may set on both sides.
+    key = sys.modules["multiprocessing"].current_process().authkey
+    return not (isinstance(value._token.address, tuple) and value._authkey == key)
+
+
+def maps_for_writing(array: Any) -> bool:
+    """Whether it is a `numpy.memmap` whose writes reach its file, or a view of one."""
+    while (base := getattr(array, "base", None)) is not None:
+        if getattr(array, "mode", "") in ("r+", "w+"):
+            return True
+        array = base
+    return False
+
+
 def _is_shared(array: Any) -> bool:
     """Whether others are meant to see its writes: as after `share_memory_()`, or over a `RawArray` or
     `SharedMemory`."""
     if hasattr(array, "is_shared"):
         return getattr(array, "is_cpu", False) is True and bool(array.is_shared())
+    if maps_for_writing(array):
+        return True
     is_writable = type(array).__name__ == "ndarray" and array.flags.writeable
     while (base := getattr(array, "base", None)) is not None:
-        if getattr(array, "mode", "") in ("r+", "w+"):  # a memory map
-            return True
         array = base
     owner = array.obj if isinstance(array, memoryview) else array
     return hasattr(owner, "_wrapper") or (is_writable and _is_shared_mapping(owner))

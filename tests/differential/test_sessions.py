@@ -523,3 +523,53 @@ async def test_calls_import_in_the_order_of_the_callers_path(
     (tmp_path / "vendor/helper.py").write_text("V = 2")
     (tmp_path / "main.py").write_text(HEAD + IMPORT_ORDER)
     assert (await python(shared, tmp_path, "main.py"))[0] == [1, 2, 2, 2]
+
+
+INITIALIZED = """
+import multiprocessing
+import numpy as np
+import settings
+
+RATE, max = 3, 4
+
+def start(*_):
+    global scale
+    scale = settings.SCALE, os.getenv("MODE")
+
+def made():
+    class Options:
+        RATE = RATE
+        limit = max
+        lock = 1
+        locks = lock + 1
+    return Options.RATE, Options.limit, Options.locks
+
+def count(seen):
+    seen["n"] = 1
+
+def refusal(send):
+    try:
+        send()
+    except TypeError as error:
+        return str(error).partition(":")[0]
+
+settings.SCALE, os.environ["MODE"], lock, whole = 2, "a", threading.Lock(), np.zeros(4)
+with TitanExecutor(initializer=start, initargs=(whole, whole[1:])) as pool:
+    found = [pool.submit(made).result()]
+with multiprocessing.Manager() as manager:
+    found.append(refusal(lambda: task(count).submit([manager.dict()]).result()))
+    found.append(refusal(lambda: TitanExecutor(initializer=start, initargs=(1, manager.list()))))
+print(json.dumps(found))
+"""
+
+
+async def test_initargs_are_checked_as_arguments_and_a_class_body_gets_its_globals(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "settings.py").write_text("SCALE = 1")
+    (tmp_path / "main.py").write_text(HEAD + INITIALIZED)
+    found, said = await python(shared, tmp_path, "main.py")
+    assert found == [[3, 4, 2], "argument 'seen' of count", "initargs[1]"]
+    causes = ("initargs[0] and initargs[1] share memory", "settings.SCALE", "variable MODE")
+    assert [one for one in causes if one not in said] == []
+    assert "copy of scale" not in said

@@ -1,7 +1,8 @@
-"""Calls get copies of arrays, so one that is meant to be written to a file is refused."""
+"""Calls get copies of arrays, so a write that is meant to reach a file fails."""
 
 from __future__ import annotations
 
+import operator
 from pathlib import Path
 
 import joblib
@@ -9,15 +10,26 @@ import numpy as np
 import pytest
 
 import titan.integrations.joblib  # noqa: F401 - registers the back end
-from titan.integrations.futures import TitanExecutor, refuse_writable_memmaps
+from tests.cluster.cluster import Cluster
+from titan.integrations.futures import TitanExecutor
+
+pytestmark = pytest.mark.cluster
 
 
-def test_only_a_writable_memmap_is_refused(tmp_path: Path) -> None:
-    out = np.memmap(tmp_path / "out", mode="w+", shape=4)
-    with TitanExecutor() as executor:
-        for value in (out, out[1:], np.asarray(out), {"parts": [out]}):
-            assert isinstance(executor.submit(len, value).exception(), TypeError)
-    with joblib.parallel_config("titan"), pytest.raises(TypeError, match="memmap"):
-        joblib.Parallel(n_jobs=2)(joblib.delayed(len)(out) for _ in range(3))
-    readers = [np.memmap(tmp_path / "out", mode=mode) for mode in ("r", "c")]
-    refuse_writable_memmaps([*readers, out.copy(), out + 1, np.zeros(2)])
+def test_a_writable_memmap_can_be_read_and_not_written(
+    shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
+    (project := tmp_path / "project").mkdir()
+    out = np.memmap(tmp_path / "out", mode="w+", shape=100_000)
+    out[1] = 7
+    with TitanExecutor(project=project, initializer=np.sum, initargs=[out]) as executor:
+        for value in (out, out[1:], np.asarray(out)):
+            assert executor.submit(np.sum, value).result() == 7
+            assert type(executor.submit(operator.setitem, value, 0, 1).exception()) is ValueError
+        for value in (np.memmap(tmp_path / "out", mode="c"), out.copy(), out + 1):
+            executor.submit(operator.setitem, value, 0, 1).result()
+    with TitanExecutor(project=project, initializer=np.copyto, initargs=[out, 1]) as executor:
+        assert type(executor.submit(int).exception()) is ValueError
+    with joblib.parallel_config("titan", project=project), pytest.raises(ValueError, match="read-"):
+        joblib.Parallel(n_jobs=2)(joblib.delayed(out.fill)(1) for _ in range(3))

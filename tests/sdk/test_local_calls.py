@@ -58,9 +58,10 @@ def test_maps_add_up_to_a_list_of_their_futures():
 def test_shared_initargs_are_named_on_stderr_unless_titan_s_log_is_silenced(setup, times):
     code = (
         "import logging.config, multiprocessing, numpy, os\n"
-        "from titan.integrations.initializer import Initializer\n"
+        "from titan.integrations.futures import TitanExecutor\n"
         f"{setup}\n"
-        "Initializer(print, [numpy.frombuffer(multiprocessing.RawArray('d', 4))])"
+        "shared = numpy.frombuffer(multiprocessing.RawArray('d', 4))\n"
+        "TitanExecutor(initializer=print, initargs=[shared])"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert len(done.stderr.splitlines()) == times

@@ -98,7 +98,7 @@ def globals_named_by(code: CodeType) -> frozenset[str]:
 
 
 class LookedUp(NamedTuple):
-    """What code asks `globals()` for."""
+    """What code asks `globals()` for, and the globals that its class bodies read."""
 
     names: tuple[str, ...] = ()
     is_open: bool = False  # also for others, in a way that does not fail if one is missing
@@ -108,8 +108,11 @@ class LookedUp(NamedTuple):
 def looked_up_by(code: CodeType) -> LookedUp:
     """Also in the functions inside of it."""
     import dis
+    import inspect
 
     found = [looked_up_by(one) for one in code.co_consts if isinstance(one, CodeType)]
+    if not code.co_flags & inspect.CO_OPTIMIZED:
+        found.append(LookedUp(_read_by_class(code)))
     steps = dis.get_instructions(code) if "globals" in code.co_names else ()
     words = [
         (one.opname, one.argval)
@@ -130,6 +133,19 @@ def looked_up_by(code: CodeType) -> LookedUp:
                 found.append(LookedUp(is_open=not is_key))
     names = dict.fromkeys(name for one in found for name in one.names)
     return LookedUp(tuple(names), any(one.is_open for one in found))
+
+
+def _read_by_class(body: CodeType) -> tuple[str, ...]:
+    """The names that it reads before it has assigned them."""
+    import dis
+
+    names, own = [], {"__name__", "__annotations__"}
+    for one in dis.get_instructions(body):
+        if one.opname == "STORE_NAME":
+            own.add(one.argval)
+        elif one.opname in ("LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS") and one.argval not in own:
+            names.append(one.argval)
+    return tuple(names)
 
 
 def _is_computed(words: list[tuple[str, Any]]) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from pathlib import PurePath
 from typing import Any
 
@@ -24,3 +25,14 @@ class Contents:
         self.code[id(code)] = code
         if issubclass(type(value), PurePath) and (path := os.fspath(value)).startswith("/"):  # type: ignore[call-overload]
             self.paths.append(path)
+
+    def warn_of_copies(self, parts: Iterable[tuple[str, Any]], *, name: str) -> None:
+        """Of arrays that share memory here, and do not in the calls of `name`. `parts`: what was
+        serialized, by name."""
+        from titan.calls.arrival import warn_once
+        from titan.calls.views import warning_for
+        from titan.shared_memory import warn_if_shared
+
+        warn_if_shared(self.arrays, name=name)
+        if text := warning_for(self.arrays, parts):
+            warn_once(f"{name}: {text}")

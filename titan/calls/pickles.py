@@ -32,7 +32,7 @@ from titan.calls.arrival import received
 from titan.calls.by_value import looked_up_by
 from titan.calls.contents import Contents
 from titan.calls.values import MARK, PICKLED
-from titan.shared_memory import KINDS
+from titan.shared_memory import KINDS, is_local_handle, maps_for_writing
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
 
@@ -131,6 +131,7 @@ class _Pickler(pickle.Pickler):
         super().__init__(out, protocol=5)
         self._large = large
         self.contents = Contents()
+        self.is_result = False
 
     def persistent_id(self, value: Any) -> int | None:
         kind = type(value)  # this runs for every object
@@ -149,6 +150,13 @@ class _Pickler(pickle.Pickler):
         self.contents.meet(value)
         if type(value).__name__ in KINDS:
             self.contents.arrays.append(value)
+            if not self.is_result and maps_for_writing(value) and value.flags.writeable:
+                return _read_only(value)
+        if is_local_handle(value):
+            raise TypeError(
+                f"this {type(value).__name__} of multiprocessing works only in processes that its "
+                "program starts; pass plain values, and return what changes"
+            )
         if type(value) is memoryview and (value.format, value.ndim) != ("B", 1):
             raise TypeError("the items of a memoryview would become bytes; pass an array instead")
         if type(value).__name__ == "MaskedArray" and getattr(value, "hardmask", False):
@@ -162,6 +170,13 @@ class _Pickler(pickle.Pickler):
         if isinstance(value, type) and issubclass(value, BaseException):
             _keep_qualified_name(value, reduced)
         return reduced
+
+
+def _read_only(array: Any) -> Any:
+    """A write to a copy of a memory map must fail, since it would not reach the file."""
+    view = array.view()
+    view.setflags(write=False)
+    return operator.getitem, ((view,), 0), False, None, None, sys.modules["numpy"].ndarray.setflags
 
 
 def _keep_qualified_name(kind: type, reduced: Any) -> None:
@@ -205,7 +220,7 @@ def _code_pickler() -> type[_Pickler]:
 
 
 def _add_looked_up(function: types.FunctionType, reduced: Any) -> None:
-    """cloudpickle takes along only the globals that are written as names."""
+    """cloudpickle takes along only the globals that functions write as names."""
     match reduced:
         case (_, _, (_, {"__globals__": dict() as sent}), *_):
             names, scope = looked_up_by(function.__code__).names, function.__globals__
@@ -279,6 +294,7 @@ class Pickled:
     ) -> None:
         out = _Output(prefix)
         self._pickler = (_code_pickler() if with_code else _Pickler)(out, large)
+        self._pickler.is_result = prefix == PICKLED
         if borrowed:
             # Both memos start with these objects. That takes only standard opcodes and the references
             # that every release reads.

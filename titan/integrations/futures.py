@@ -6,7 +6,6 @@ import functools
 import operator
 import os
 import re
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
 from itertools import chain, islice, repeat
@@ -18,8 +17,6 @@ from titan.errors import LimitExceeded
 from titan.integrations.initializer import Initializer, call_initialized
 from titan.sdk import OpenRun, Task, TitanClient
 
-_DEPTH_MAX = 6  # of containers that are searched; they may also contain themselves
-_SCALARS = (int, float, str, bytes)
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -52,14 +49,13 @@ class TitanExecutor(Executor):
         options = {"retries": 0, **options, "serializer": "cloudpickle"}
         if callable(options.get("setup")):
             raise TypeError("an executor takes initializer= instead of a setup function")
-        initargs = tuple(initargs)
-        refuse_writable_memmaps((initializer, initargs))
-        self._initializer = None if initializer is None else Initializer(initializer, initargs)
-        if self._initializer is not None:
+        call = Task[..., Any](operator.call, {}).options(**options)
+        self._initializer = None
+        if initializer is not None:
             if "setup" in options:
                 raise TypeError("initializer cannot be combined with a setup command")
-            options["setup"] = self._initializer.setup
-        call = Task[..., Any](operator.call, {}).options(**options)
+            self._initializer = Initializer(initializer, initargs, task=call)
+            call = call.options(setup=self._initializer.setup)
         self._task_named = functools.lru_cache(maxsize=256)(functools.partial(_named, call))
         self._run = OpenRun(
             name,
@@ -83,7 +79,6 @@ class TitanExecutor(Executor):
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         """Serializes the call now and returns its future. Raises `RuntimeError` after `shutdown`."""
         try:
-            refuse_writable_memmaps((fn, *args, *kwargs.values()))
             if _is_task(fn):
                 if self._initializer is not None:
                     raise TypeError("a task would not get the initializer; use @task(setup=...)")
@@ -168,33 +163,6 @@ def cluster_slots(client: TitanClient | None = None) -> int:
         with TitanClient() as own:
             return cluster_slots(own)
     return sum(one.slots for one in client.list_workers() if one.state == "online")
-
-
-def refuse_writable_memmaps(values: Iterable[Any], *, depth: int = _DEPTH_MAX) -> None:
-    """Raises `TypeError` for an array whose writes are meant to reach a file: a call gets a copy."""
-    if (array := getattr(sys.modules.get("numpy"), "ndarray", None)) is None or not depth:
-        return
-    for value in values:
-        if isinstance(value, array):
-            base = value
-            while isinstance(base.base, array):
-                base = base.base
-            is_memmap = isinstance(base, sys.modules["numpy"].memmap)
-            if is_memmap and base.mode in ("r+", "w+") and value.flags.writeable:
-                raise TypeError(
-                    f"an argument is a writable numpy.memmap of {base.filename}, and the call would "
-                    "write to a copy: return the values instead, or open it with mode='r'"
-                )
-        elif isinstance(value, functools.partial):
-            refuse_writable_memmaps((value.args, value.keywords), depth=depth - 1)
-        elif isinstance(value, dict):
-            refuse_writable_memmaps(value.values(), depth=depth - 1)
-        elif isinstance(value, list | tuple) and value:
-            is_data = isinstance(value, list) and all(
-                isinstance(one, _SCALARS) for one in value[:100]
-            )
-            if not is_data:  # searching a long list of numbers would slow the call down
-                refuse_writable_memmaps(value, depth=depth - 1)
 
 
 def _is_task(fn: object) -> bool:

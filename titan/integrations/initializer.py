@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import functools
 import inspect
-import io
 import sys
 import uuid
 from collections.abc import Callable, Iterable
@@ -17,15 +16,9 @@ from typing import Any, Final, TypeVar
 
 import cloudpickle
 
-from titan.shared_memory import warn_if_shared
+from titan.sdk import Task
 
 T = TypeVar("T")
-
-
-class _Pickler(cloudpickle.Pickler):  # type: ignore[misc]
-    def reducer_override(self, value: Any) -> Any:
-        warn_if_shared([value], name="initializer")
-        return super().reducer_override(value)
 
 
 class Initializer:
@@ -35,19 +28,18 @@ class Initializer:
     its globals with that module's other functions in the call.
     """
 
-    def __init__(self, function: Callable[..., object], args: Iterable[Any]) -> None:
+    def __init__(
+        self, function: Callable[..., object], args: Iterable[Any], *, task: Task[..., Any]
+    ) -> None:
         if not callable(function):
             raise TypeError("initializer must be a callable")
         modules = {id(one): one for one in (vars(sys.modules["__main__"]), _globals_of(function))}
         self.anchors = tuple(FunctionType(_anchor.__code__, one) for one in modules.values())
         for anchor in self.anchors:  # as an argument, it brings the initializer's project along
             anchor.__module__ = getattr(_plain(function), "__module__", None) or "builtins"
-        try:
-            _Pickler(out := io.BytesIO()).dump((function, tuple(args), self.anchors))
-        except Exception as error:
-            raise TypeError(f"initializer or initargs cannot be pickled: {error}") from None
+        data = task.encode_initializer(function, tuple(args), self.anchors)
         # Workers reuse a process for an equal setup, but a new executor must initialize anew.
-        self.setup = functools.partial(_initialize, uuid.uuid4().hex, out.getvalue())
+        self.setup = functools.partial(_initialize, uuid.uuid4().hex, data)
 
 
 def _anchor() -> None:

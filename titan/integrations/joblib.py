@@ -9,7 +9,7 @@ from typing import Any
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
-from titan.integrations.futures import TitanExecutor, cluster_slots, refuse_writable_memmaps
+from titan.integrations.futures import TitanExecutor, cluster_slots
 
 
 class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
@@ -53,15 +53,9 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         self, func: Callable[[], Any], callback: Callable[[Future[Any]], object] | None = None
     ) -> Future[Any]:
         """Runs a batch as one job."""
-        future: Future[Any] = Future()
-        try:
-            refuse_writable_memmaps(getattr(func, "items", ()))
-        except TypeError as error:  # joblib also submits from callbacks, where it would be lost
-            future.set_exception(error)
-        else:
-            with self._lock:
-                self._executor = self._executor or TitanExecutor(self._limit, **self._options)
-                future = self._executor.submit(batch, func)
+        with self._lock:
+            self._executor = self._executor or TitanExecutor(self._limit, **self._options)
+            future = self._executor.submit(batch, func)
         if callback is not None:
             future.add_done_callback(callback)
         return future

@@ -29,6 +29,7 @@ from titan.sdk.graph import sources
 from titan.sdk.graph.changed_globals import say
 from titan.sdk.graph.projects import main_name
 from titan.sdk.graph.task import by_its_name
+from titan.shared_memory import is_local_handle
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, int, float, str, bytes)
@@ -82,7 +83,7 @@ class Imported:
         made = {one: scope[one] for one in names if one not in sent}
         if unbound := sorted(made.keys() - study.bound):
             raise CannotImport(f"importing the script does not make {unbound[0]!r}")
-        if any(map(is_graph_with_memory, made.values())):
+        if any(is_graph_with_memory(one) or is_local_handle(one) for one in made.values()):
             raise CannotImport("")  # each process would have its own memory
         _check_caller(tree, made, study, scope)
         self.expected = {

@@ -96,6 +96,17 @@ def warn(
             _warn_of_rest(one, is_by_value=is_by_value, is_called=one is called, env=env)
 
 
+def warn_of_initializer(task: Task[..., Any], initializer: object, contents: Contents) -> None:
+    """As `warn`. What an initializer writes to its globals lasts, and generators are as in a pool."""
+    if contents.paths and _is_outside_of_calls():
+        _warn_of_paths(contents)
+    if type(function := plain(initializer)) is FunctionType:
+        _warn_of_globals(function, list(contents.code.values()), is_by_value=True)
+        if _is_outside_of_calls():
+            watched = _read_source(function, is_by_value=True, is_called=False)
+            _warn_of_watched(watched, env=task.task_options.get("env") or ())
+
+
 def _warn_of_paths(contents: Contents) -> None:
     if folder := script_paths.folder_named_by(contents):
         say(
@@ -119,9 +130,15 @@ def _warn_of_rest(
     if (watched := _watched.get(key)) is None:
         if len(_watched) >= _FUNCTIONS_MAX:
             _watched.clear()
+        if is_by_value and function.__module__ == "__main__":
+            _warn_of_copies(function)
         watched = _watched[key] = _read_source(
             function, is_by_value=is_by_value, is_called=is_called
         )
+    _warn_of_watched(watched, env=env)
+
+
+def _warn_of_watched(watched: _Watched, *, env: Collection[str]) -> None:
     if watched.numpy:
         _warn_of_numpy(watched.numpy)
     for name in watched.variables:
@@ -133,8 +150,6 @@ def _read_source(function: FunctionType, *, is_by_value: bool, is_called: bool) 
     """Warns of what the source alone shows. A function of a library may call any of the user's."""
     main, found = sys.modules["__main__"], _Watched([], set())
     is_session = bool(cells_so_far()) and not is_in_script()
-    if is_by_value and function.__module__ == "__main__":
-        _warn_of_copies(function)
     if not is_session and not is_in_script():
         if function.__module__ == "__main__":
             found.numpy.update(_numpy_settings(reach(function)[0]))

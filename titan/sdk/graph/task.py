@@ -6,6 +6,7 @@ static type is that of its value: so type checkers check every edge, as if the f
 
 from __future__ import annotations
 
+import contextlib
 import contextvars
 import functools
 import inspect
@@ -371,27 +372,42 @@ class Task(Submits[P, R]):
         else:
             found = self._encode_values(self._signature.bind(*args, **kwargs), where, stored)
         if found.contents is not None and found.contents.arrays:
-            self._warn_of_views(self._signature.bind(*args, **kwargs), found.contents.arrays)
+            bound = self._signature.bind(*args, **kwargs)
+            given = (*zip(_names(bound), bound.args, strict=False), *bound.kwargs.items())
+            parts = ((f"argument {name!r}", one) for name, one in given)
+            found.contents.warn_of_copies(parts, name=self.job_name)
         total = sum(map(len, found.blobs))
         check_size(total, f"the arguments of {self.__qualname__}", CALL_BLOBS_BYTES_MAX)
         return found
 
-    def _warn_of_views(self, bound: inspect.BoundArguments, arrays: list[Any]) -> None:
-        from titan.calls.arrival import warn_once
-        from titan.calls.views import warning_for
-        from titan.shared_memory import warn_if_shared
+    def encode_initializer(
+        self, function: Callable[..., object], args: tuple[Any, ...], beside: object
+    ) -> bytes:
+        """Pickles the three together, with the checks of a call. Raises `TypeError`."""
+        from titan.calls.pickles import Pickled, serialize
+        from titan.sdk.graph.lost_state import warn_of_initializer
 
-        warn_if_shared(arrays, name=self.job_name)
-        given = (*zip(_names(bound), bound.args, strict=False), *bound.kwargs.items())
-        if text := warning_for(arrays, ((f"argument {name!r}", one) for name, one in given)):
-            warn_once(f"{self.job_name}: {text}")
+        parts = [(f"initargs[{place}]", one) for place, one in enumerate(args)]
+        try:
+            made = Pickled((function, args, beside), "initializer", with_code=True)
+        except CannotTravel:
+            for name, one in parts:
+                serialize(one, name, with_code=True)
+            raise
+        made.contents.warn_of_copies(parts, name="initializer")
+        warn_of_initializer(self, function, made.contents)
+        return bytes(made.data)
 
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
         """Raises `CannotTravel` for the first argument that cannot be pickled."""
         from titan.calls.by_value import unsendable_variable
         from titan.calls.pickles import serialize
 
-        for name, value in (*zip(_names(bound), bound.args, strict=False), *bound.kwargs.items()):
+        names = _names(bound)
+        if self.__wrapped__ is operator.call:  # those of the function that it calls
+            with contextlib.suppress(TypeError, ValueError):
+                names[1:] = _names(inspect.signature(bound.args[0]).bind_partial(*bound.args[1:]))
+        for name, value in (*zip(names, bound.args, strict=False), *bound.kwargs.items()):
             text = f"argument {name!r} of {self.__qualname__}"
             if name == "obj" and self.__wrapped__ is operator.call:
                 text = (
