@@ -24,7 +24,7 @@ def is_warm(spec: JobSpec) -> bool:
 
 def has_only_declared(spec: JobSpec) -> bool:
     """Whether the job's own code cannot import what Titan borrows from the worker."""
-    return spec.edition >= editions.STRICT and environments.wanted(spec.environment)
+    return spec.edition >= editions.STRICT and bool(environments.wanted(spec.environment))
 
 
 def process_env(order: RunAttempt) -> dict[str, str]:

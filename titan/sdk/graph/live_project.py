@@ -58,7 +58,7 @@ class Imports:
     def note(self, names: frozenset[str]) -> None:
         """Keep the source of newly imported modules, if their files are among `names`."""
         modules = sys.modules.copy()
-        marks, sources, reloads = {}, {}, {}
+        marks, sources, reloads = {}, {}, dict[str, float]()
         prefix = f"{self._root}{os.sep}"
         for name, module in modules.items():
             mark = _mark(module)
