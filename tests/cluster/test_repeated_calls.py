@@ -13,7 +13,7 @@ from titan.sdk import AsyncClient
 pytestmark = pytest.mark.cluster
 
 FLOWS = """
-import asyncio, click, concurrent.futures, logging, os, subprocess, time
+import asyncio, concurrent.futures, logging, os, time
 from pathlib import Path
 from titan.integrations.futures import TitanExecutor
 from titan.sdk import TitanClient, current, pipeline, step, task
@@ -116,6 +116,7 @@ def others(way: str):
 
 @task
 def teardown(way: str = ""):
+    step("replays", int)
     staged = write.submit("rows")
     try:
         if way == "own":
@@ -138,6 +139,7 @@ def chain():
 
 @task(retries=1)
 def killed():
+    step("replays", int)
     count.submit("first").result()
     has_failed = count.submit("second", fails=True).exception() is not None
     count.submit("third").result()
@@ -147,84 +149,71 @@ def killed():
 
 @task
 def insert(row, waits=False):
-    if waits and once("started"):  # until the parent has been retried, and a little longer
-        while not place("retried").exists():
-            time.sleep(0.05)
-        time.sleep(1)
+    if waits and once("started"):  # until the next attempt of its parent says that it waits
+        client, run = TitanClient(), current().run
+        while "waiting for" not in client.fetch_logs("loads", run):
+            time.sleep(0.1)
     with place("table").open("a") as file:
         file.write(row)
 
 EMPTIES = {
-    "direct": lambda: write(""),
     "step": lambda: step("empty", write.__wrapped__, ""),
     "step-and-direct": lambda: (step("replays", int), write("")),
-    "unlink": lambda: place("table").unlink(missing_ok=True),
-    "process": lambda: subprocess.run(["rm", "-f", place("table")]),
-    "thread": lambda: concurrent.futures.ThreadPoolExecutor().submit(write, "").result(),
-    "library": lambda: click.style("") and None,
-    "scratch": lambda: (Path(os.environ["TMPDIR"], "x").write_text(""), logging.error("x")),
-    "pure": lambda: read(["before"]) and asyncio.run(asyncio.sleep(0)),
+    "own": lambda: place("table").write_text(""),
+    "submit": lambda: write.submit("").result(),
+    "suspends": lambda: write(""),
 }
 
 @task(retries=1)
 def loads(way: str):
-    "Empties the table by itself."
     number = current().number
     if way == "suspends":
         current().suspend_after(0)
-    if way == "killed" and number > 1:
-        place("retried").mkdir(exist_ok=True)
     count.submit("before").result()
-    EMPTIES.get(way, EMPTIES["direct"])()
+    count.options(after=[]).submit("independent").result()
+    EMPTIES.get(way, EMPTIES["own"])()
     insert.submit("1").result()
     second = insert.submit("2", waits=way == "killed")
+    third = insert.options(after=[second]).submit("3")
     if way == "killed" and number == 1:
+        count.options(after=[second]).submit("before")
+        count.options(after=[]).submit("sent").result()
         while not place("started").exists():
             time.sleep(0.05)
         os.kill(os.getpid(), 9)
-    second.result()
+    third.result()
     if way == "suspends":
         current().sleep(3)
     assert number > 1 or way == "suspends"
-    return [place("table").read_text(), len(place("before").read_text()), number]
+    return [place("table").read_text(), len(read(["before"])), len(read(["independent"])), number]
+
+@task(retries=0)
+def fails_once(row):
+    assert not once("down")
+    return row
 
 @task
-def stamped(row, _at):
-    insert(row)
-
-@task
-def stamps(way: str):
-    "The repair loads the same rows with other arguments."
-    emptied = write.submit("")
-    emptied.result() if way == "ordered" else concurrent.futures.wait([emptied])
-    if way == "own":
-        place("table").write_text(place("table").read_text() + "1")
+def undoes(way: str):
+    "Its own code takes part in the work, where Titan cannot see it."
+    place("table").write_text("")
+    client = TitanClient()
+    if way == "graph":
+        with pipeline("inner") as graph:
+            last = insert(fails_once("1"))
+        graph.submit().result(last)
+    elif way == "client":
+        client.submit(insert, client.submit(fails_once, "1").result()).result()
+    elif way == "independent":
+        insert.submit(fails_once.options(after=[]).submit("1")).result()
     else:
-        stamped.submit("1", time.time()).result()
-    return read.submit(fails="down").result()
-
-@task
-def rolls_back(way: str):
-    write.submit("rows").result()
-    if way == "except":
-        try:
-            [one.result() for one in [read.submit(fails="down")]]
-        except AssertionError:
+        insert.submit("1").result()
+        before = place("table").read_text()
+        insert.submit("2").result()
+        if fails_once.submit("").exception():
             place("table").write_text("")
-            raise
-    elif once("down"):
-        clear(["table"]) if way == "direct" else clear.submit(["table"]).result()
-        raise ConnectionError
-    return read.submit(names.submit()).result()
-
-@task
-def reports():
-    "Its own write comes after the failure, so the repair repeats nothing."
-    place("report").touch()
-    count.submit("first").result()
-    count.submit("second", fails=True).result()
-    place("report").write_text("done")
-    return [len(read(["first"])), current().number]
+            raise ConnectionError
+        return before + place("table").read_text()
+    return place("table").read_text()
 """
 WAYS = ("map", "later-map", "part", "wait", "as_completed", "done", "await", "handle")
 
@@ -236,17 +225,17 @@ async def start(shared, monkeypatch, tmp_path):
     flows.parent.mkdir()
     flows.write_text(f"FOLDER = {str(tmp_path)!r}{FLOWS}")
 
-    async def outputs(name: str, *ways: str, repairs: bool = False) -> list[object]:
+    async def outputs(name: str, *ways: str, repairs: dict | None = None) -> list[object]:
         code, _, said = await titan("deploy", f"flows.py:{name}", cwd=flows.parent)
         assert code == 0, said
         given = [{"way": way} for way in ways] or [{}]
         return await asyncio.gather(*(output(name, one, repairs) for one in given))
 
-    async def output(name: str, parameters: dict[str, str], repairs: bool) -> object:
+    async def output(name: str, parameters: dict[str, str], repairs: dict | None) -> object:
         run = await client.pipelines.run(name, parameters=parameters)
-        if repairs:
+        if repairs is not None:
             assert await run.wait() == "FAILED"
-            await client.runs.repair(runs=[run.id])
+            await client.runs.repair(runs=[run.id], **repairs)
         state = await run.wait()
         return await client.get_output(name, run.id) if state == "COMPLETED" else state
 
@@ -277,31 +266,29 @@ async def test_a_program_without_futures_repeats_no_call_but_warns_of_an_outdate
     assert (await made.communicate())[0] == b"[[1, 0]] [1, 1] [1, 1]\n"
 
 
-async def test_a_task_that_cleaned_up_after_a_failure_starts_over(start):
-    assert await start("teardown", "call", "own", repairs=True) == ["rows", "rows"]
+async def test_a_task_with_steps_that_cleaned_up_after_a_failure_starts_over(start):
+    assert await start("teardown", "call", repairs={}) == ["rows"]
     assert await start("retried") == ["rows"]
-    assert await start("rolls_back", "except", "direct", "submit", repairs=True) == ["rows"] * 3
 
 
-async def test_a_task_that_stopped_at_a_failure_continues_there(start):
-    assert await start("chain", repairs=True) == [[1, 2, 1]]
+async def test_a_repair_continues_at_the_failure_on_request(start):
+    assert await start("chain", repairs={"keep_completed": True}) == [[1, 2, 1]]
+    assert await start("chain", repairs={}) == [[2, 2, 1]]
 
 
 async def test_a_killed_task_finds_the_failure_that_it_had_handled(start):
     assert await start("killed") == [[True, 1, 1, 1]]
 
 
-@pytest.mark.timeout(300)
-async def test_a_task_whose_own_code_writes_reuses_no_call_behind_that(start):
-    expected = {  # the table, how often the first call ran, and the last attempt
-        **dict.fromkeys(("direct", "unlink", "process", "thread", "killed"), ["12", 2, 3]),  # noqa: RUF024
-        **dict.fromkeys(("step", "scratch", "pure", "step-and-direct"), ["12", 1, 2]),  # noqa: RUF024
-        "library": ["1212", 2, 3],
-        "suspends": ["12", 1, 1],
+async def test_a_retried_task_makes_its_calls_anew_unless_it_has_steps(start):
+    expected = {  # the table, how often a call and an independent one ran, and the last attempt
+        **dict.fromkeys(("own", "submit", "killed"), ["123", 2, 1, 2]),  # noqa: RUF024
+        **dict.fromkeys(("step", "step-and-direct"), ["123", 1, 1, 2]),  # noqa: RUF024
+        "suspends": ["123", 1, 1, 1],
     }
     assert dict(zip(expected, await start("loads", *expected), strict=True)) == expected
 
 
-async def test_a_task_starts_over_rather_than_repeat_calls_on_top_of_reused_ones(start):
-    assert await start("stamps", "ordered", "unordered", "own", repairs=True) == ["1"] * 3
-    assert await start("reports", repairs=True) == [[1, 2]]
+async def test_a_repaired_task_gives_what_an_undisturbed_one_gives(start):
+    ways = ("rollback", "graph", "client", "independent")
+    assert await start("undoes", *ways, repairs={}) == ["112", "1", "1", "1"]

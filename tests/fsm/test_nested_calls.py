@@ -11,6 +11,7 @@ from titan.api.jobs import FinishAttempt
 from titan.api.mutations import MutateRun, Rerun, RerunFailed
 from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
+from titan.api.steps import RecordStep
 from titan.fsm.views import read
 from titan.spec.model import Call, JobSpec
 from titan.spec.tolerance import ANY, CALLER
@@ -128,11 +129,15 @@ def earlier(machine: MachineDriver, run) -> EarlierCalls:
 
 
 @pytest.mark.parametrize(
-    ("follows_failure", "code", "first_attempt", "runs_again"),
-    [(False, 1, 1, True), (False, 137, 1, True), (True, 1, 2, True), (True, 137, 1, False)],
+    ("has_steps", "follows_failure", "code", "first_attempt", "runs_again"),
+    [
+        *((False, False, 1, 2, True), (False, True, 137, 2, True)),
+        *((True, False, 1, 1, True), (True, False, 137, 1, True)),
+        *((True, True, 1, 2, True), (True, True, 137, 1, False)),
+    ],
 )
-def test_a_task_that_went_on_after_a_failure_starts_over_unless_it_was_killed(
-    machine, follows_failure, code, first_attempt, runs_again
+def test_a_task_starts_over_unless_it_has_steps_and_has_undone_nothing(
+    machine, *, has_steps, follows_failure, code, first_attempt, runs_again
 ):
     run = machine.submit([job("top", retries=1)])
     end = adds(machine, run, "top", "leaf")
@@ -140,11 +145,29 @@ def test_a_task_that_went_on_after_a_failure_starts_over_unless_it_was_killed(
     cleanup = JobSpec(id="cleanup", call=Call("m", "f"), allow_failure=CALLER)
     attempt = machine.state.runs[run].jobs["top"].live
     machine.do(AddJobs(run=run, jobs=(cleanup,), follows_failure=follows_failure), attempt=attempt)
+    if has_steps:
+        machine.do(RecordStep(key="k", name="k", work="m.f", value=b"\x01"), attempt=attempt)
     end(code)
     machine.wait(60_000)
     machine.assign(run, "top")
     found = earlier(machine, run)
     assert (found.first_attempt, found.calls["leaf"].runs_again) == (first_attempt, runs_again)
+    machine.wait(5)
+    assert machine.states(run)["cleanup"] == ("CANCELLED" if first_attempt == 2 else "PENDING")
+
+
+@pytest.mark.parametrize("keeps", [False, True])
+def test_a_repair_says_whether_it_repeats_completed_calls(machine, keeps):
+    run = machine.submit([job("top", retries=0)])
+    end = adds(machine, run, "top", "leaf")
+    machine.run_job(run, "leaf")
+    end(1)
+    query = PlanRepair(repair=Repair(runs=(run,), keep_completed=keeps))
+    (plan,) = read(machine.state, query).runs
+    assert (plan.repeated_calls, plan.kept) == ((0, ["leaf"]) if keeps else (1, []))
+    machine.do(RepairRun(run=run, keep_completed=keeps))
+    machine.assign(run, "top")
+    assert earlier(machine, run).first_attempt == (1 if keeps else 2)
 
 
 def test_a_repair_leaves_failed_futures_to_their_task(machine):

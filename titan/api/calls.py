@@ -67,7 +67,7 @@ class EarlierCall(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     attempt: int
     runs_again: bool  # if the task adds it again
-    is_live: bool = False  # it has not ended, and is not detached
+    is_live: bool = False  # a function call that has not ended, and is not detached
 
 
 class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from titan.api.base import ClientCommand, Query
 from titan.api.origins import parameter_words
-from titan.api.rules import RUN, Audit, Can, Rules
+from titan.api.rules import RUN, Audit, Can, Rules, counted
 from titan.api.schedules import StopBackfill
 from titan.errors import AccessDenied, UserError
 from titan.ids import JobId, RunId
@@ -45,6 +45,7 @@ class Repaired(NamedTuple):
     kept_count: int
     new_run: RunId
     why: str
+    repeated_calls: int = 0
 
 
 def _describe(cmd: RepairRun, result: list[Any]) -> str:
@@ -66,7 +67,7 @@ class RepairRun(ClientCommand, frozen=True, kw_only=True, tag="run.repair"):
     action: Action = "rerun"
     jobs: tuple[JobId, ...] = ()
     version: int = 0  # of its saved pipeline, to rerun with; 0: what the run has
-    keep_completed: bool = False  # with `version`: see `Repair`
+    keep_completed: bool = False  # see `Repair`
     if_revision: int = 0
     by: str = ""
     note: str = ""
@@ -83,7 +84,7 @@ class Repair(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     and for `cancel` active ones; with no filter but `pipeline`, `dates` and `since_ms`, that also stops
     backfills. `jobs` and `items` default to the failed jobs. `latest` reruns with the
     saved pipeline's latest version, including completed jobs whose definition or code it changes;
-    `keep_completed` keeps those with an unchanged definition.
+    `keep_completed` keeps those with an unchanged definition, and the completed calls of failed tasks.
     """
 
     action: Action = "rerun"
@@ -113,6 +114,7 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     """What a repair does to one run. Lists of jobs are cut; their counts are complete.
 
     `jobs` get the action, `following` run again after them, and `kept` keep the results of older code.
+    `repeated_calls` counts the completed calls of tasks that start over.
     `new_run` replaces a run that cannot take the version, for the reason in `why`. If `refused` has a
     code, nothing was changed, and `why` says why. `parameters` has those that differ from the usual ones.
     """
@@ -133,6 +135,7 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     following_count: int = 0
     kept: list[JobId] = []
     kept_count: int = 0
+    repeated_calls: int = 0
     new_run: RunId = RunId("")
     refused: str = ""
     why: str = ""
@@ -264,6 +267,8 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
     if one.following_count:
         then = "then" if action == "rerun" else "then reopening"
         text += f", {then} {_some(one.following, one.following_count)}"
+    if one.repeated_calls:
+        text += f", repeating {counted(one.repeated_calls, 'completed call')}"
     if one.version != one.version_before:
         text += f"; version {one.version_before} → {one.version}"
     elif one.version and action == "rerun":

@@ -10,7 +10,7 @@ from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import ATTEMPT, LEADER_ONLY, Can, Growth, Rules, named
 from titan.ids import AttemptId, JobId, RunId
 from titan.spec.namespaces import plain
-from titan.spec.versions import Since7, Since8
+from titan.spec.versions import Since7
 
 
 class Wait(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -70,9 +70,6 @@ class SuspendAttempt(ClientCommand, frozen=True, kw_only=True, tag="attempt.susp
     since: ClassVar[int] = 6
     waits: tuple[Wait, ...]
     within_ms: int = 0
-    starts_over: Since8[bool] = (
-        False  # the next attempt reuses no futures; locks do not keep this one
-    )
 
 
 class ResumeJob(Command, frozen=True, kw_only=True, tag="job.resume"):

@@ -132,7 +132,7 @@ class ChangeTools(Tools):
         (FIRST..LAST), since (such as 2d) and labels (KEY=VALUE). The action applies to their failed
         jobs, or to jobs and items; succeed marks them as succeeded. latest reruns with the saved
         pipeline's latest version, and also reruns completed jobs whose code has changed unless you
-        set keep_completed.
+        set keep_completed. That also keeps the completed calls of a failed task.
         """
         if action in ("skip", "succeed") and not self.service.limits.may_approve:
             raise InvalidSpec(_NO_APPROVALS, hint="ask your user to make this change")

@@ -42,7 +42,8 @@ _EXIT_REFUSED: Final = 2
               help="This item of a fan-out; may be repeated.")  # fmt: skip
 @click.option("--latest", is_flag=True, help="Rerun with the saved pipeline's latest version.")
 @click.option("--keep-completed", is_flag=True,
-              help="With --latest: keep completed jobs unless their definition has changed.")  # fmt: skip
+              help="Keep the completed calls of tasks, and with --latest all completed jobs "
+                   "whose definition is unchanged.")  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
 @click.option("--wait", is_flag=True,
               help="Wait for the runs, and exit with 1 unless all of them complete.")  # fmt: skip
@@ -116,6 +117,8 @@ def _say(found: RepairView, *, is_latest: bool) -> None:
     elif len(found.runs) + len(found.refused) > 1:
         done = f"{output.counted(len(found.runs), 'run')} {'to change' if found.dry_run else 'changed'}"
         output.say(f"{done}, {len(found.refused)} refused" if found.refused else done)
+    if found.dry_run and any(one.repeated_calls for one in found.runs):
+        output.say("hint: --keep-completed reuses completed calls", err=True)
     newer = [one for one in found.runs if one.version < one.latest_version]
     if newer and found.action == "rerun" and not is_latest:
         one = newer[0]

@@ -116,20 +116,14 @@ class Functions:
         The calls that it has made with `task.submit` end before it does.
         """
         try:
-            if order.may_reuse_calls:
-                from titan.sdk.task.call_order import reusing_calls
+            if order.has_earlier_calls:
+                from titan.sdk.task.call_order import await_replaced_calls
 
-                with reusing_calls():
-                    result = self._call(target, order)
-            else:
-                result = self._call(target, order)
+                await_replaced_calls()
+            result = self._call(target, order)
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish_task()
             return result
-        except Exception as error:
-            if (session := sys.modules.get(_SESSION)) is not None:
-                session.note_raised(error)
-            raise
         finally:
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish()

@@ -69,7 +69,7 @@ def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
         retry_on=call.retry_on,
         takes_parameters=call.takes_parameters,
         returns_plain=call.returns_plain,
-        may_reuse_calls=order.may_reuse_calls,
+        has_earlier_calls=order.has_earlier_calls,
         has_key=bool(call.key),
         input_notes=order.result_notes,
         input_jobs=call.inputs if len(order.results) != len(call.inputs) else (),

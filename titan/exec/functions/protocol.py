@@ -55,7 +55,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     takes_parameters: bool = False  # `args` are those of the run
     returns_plain: bool = False  # as in `Call`
     has_key: bool = False  # its result may serve calls that are made in other ways
-    may_reuse_calls: bool = False  # as in `RunAttempt`
+    has_earlier_calls: bool = False  # as in `RunAttempt`
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""

@@ -8,7 +8,9 @@ from itertools import islice
 
 from titan.api.activity import PastJob
 from titan.api.fanouts import FAILED, fan_out_state, is_folded
+from titan.api.states import JobState
 from titan.fsm.activity.history import past_job
+from titan.fsm.jobs.callers import is_left_behind
 from titan.fsm.jobs.items import group_of, has_key
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
@@ -22,7 +24,8 @@ def fold(run: Run, cells: Cells) -> Iterator[None]:
     jobs = run.jobs.copy()  # the run may grow meanwhile
     groups: dict[str, list[Job]] = defaultdict(list)
     for at, job in enumerate(jobs.values(), start=1):
-        groups[group_of(job) or job.id].append(job)
+        if job.state is JobState.COMPLETED or not is_left_behind(run, job):
+            groups[group_of(job) or job.id].append(job)
         if not at % FOLDED_JOBS_PER_TURN:
             yield
     for at, (name, members) in enumerate(groups.items(), start=1):

@@ -18,18 +18,20 @@ from titan.api.mutations import MutateRun
 from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
-from titan.api.states import JobState
+from titan.api.states import SUSPENDED, JobState
 from titan.api.steps import RecordStep
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
 from titan.fsm.inputs.identity import input_identity
 from titan.fsm.jobs import steps
+from titan.fsm.jobs.callers import is_below_submit
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import Identity, Progress
 from titan.fsm.state.model import Attempt, Job, Run, State, inputs_of
 from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId
+from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
 
 _SIGNALLED: Final = 128  # exit codes from here on
@@ -47,13 +49,16 @@ _UNCACHEABLE: Final = (
 )
 
 
-def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> None:
-    """An attempt is assigned: discard the progress that was made from other inputs."""
+def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
+    """An attempt is assigned: discard the progress that was made from other inputs.
+
+    Returns whether it is a task that starts over, and so replaces the calls of its earlier attempts.
+    """
     if turn.state.version < Since.INPUT_IDENTITY:
-        return
+        return False
     before = progress_of(turn, run, job)
     if before is None and not job.features & Feature.CACHED:
-        return
+        return False
     now = Progress(input_identity(turn, run, job), attempt.id)
     if before is not None and _is_valid(run, job, before, now.identity):
         now.is_cacheable = before.is_cacheable and before.identity == now.identity
@@ -66,35 +71,36 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> None:
         now.reset_ms = before.reset_ms if keeps_calls else turn.at.now_ms
         now.is_cacheable = not keeps_calls
     if before is not None and turn.state.version >= Since.ORDERED_CALLS:
-        if now.reset_ms != before.reset_ms or _starts_over(run, job, before):
+        now.has_futures = before.has_futures
+        if now.reset_ms != before.reset_ms or _starts_over(turn.state, run, job, before):
             now.first_attempt = attempt.number
         else:
             now.first_attempt = before.first_attempt
             now.went_on_ms = now.replays_ms = before.went_on_ms
     inputs_of(run).progress[job.id] = now
+    return now.has_futures and now.first_attempt == attempt.number
 
 
-def keep_calls(run: Run, task: JobId) -> None:
-    """The task's next attempt has other code, and loses its progress except for its completed calls."""
+def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
+    """The task's next attempt reuses its completed calls. With new code, it loses its other progress."""
     known = inputs_of(run).progress
     if (before := known.get(task)) is not None:
-        known[task] = replace(before, identity=replace(before.identity, declared=_ANY_CODE))
+        identity = replace(before.identity, declared=_ANY_CODE) if has_new_code else before.identity
+        known[task] = replace(before, identity=identity, keeps_calls=True)
 
 
-def start_over(turn: Turn, attempt: Attempt) -> None:
-    """The task's next attempt reuses no futures."""
-    progress = _record(turn, attempt)
-    progress.first_attempt, progress.went_on_ms = attempt.number + 1, 0
+def _starts_over(state: State, run: Run, job: Job, before: Progress) -> bool:
+    """A task does, unless it is written to be replayed or was told to keep its calls.
 
-
-def _starts_over(run: Run, job: Job, before: Progress) -> bool:
-    """Whether the task has completed, or has failed after futures that may have undone earlier ones.
-
+    Even then it does if it has completed, or has failed after futures that may have undone earlier ones.
     After an interruption it goes on instead, and finds the failures that it had seen.
     """
     last = job.history[-1] if job.history else None
     if last is None or not (last.cause or last.exit_code):
         return last is not None
+    has_steps = job.id in state.steps.get(run.id, ())
+    if not (has_steps or before.keeps_calls or last.cause == SUSPENDED):
+        return True
     has_raised = not last.cause and 0 < last.exit_code < _SIGNALLED
     is_rerun = inputs_of(run).reruns.get(job.id, 0) > before.attempt
     return bool(before.went_on_ms) and (has_raised or is_rerun)
@@ -143,10 +149,19 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
     for effect in command.effects if isinstance(command, CommitEffects) else (command,):
         if isinstance(effect, _UNCACHEABLE):
             _record(turn, attempt).is_cacheable = False
-            if isinstance(effect, AddJobs) and effect.follows_failure:
-                _record(turn, attempt).went_on_ms = turn.at.now_ms
+            if isinstance(effect, AddJobs) and turn.state.version >= Since.ORDERED_CALLS:
+                _note_addition(turn, attempt, effect)
         elif isinstance(effect, RecordStep | PublishCheckpoint):
             _record(turn, attempt)
+
+
+def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:
+    progress, run = _record(turn, attempt), turn.state.runs[attempt.run]
+    if cmd.follows_failure:
+        progress.went_on_ms = turn.at.now_ms
+    if not progress.has_futures and cmd.run == run.id:
+        is_submitted = any(one.allow_failure == CALLER for one in cmd.jobs)
+        progress.has_futures = is_submitted or is_below_submit(run, run.jobs[attempt.job])
 
 
 def _record(turn: Turn, attempt: Attempt) -> Progress:

@@ -230,8 +230,10 @@ def _open(
     if not rank and run.replaced_code:
         code.note_attempt(run, job, attempt.id)
     if not rank and (job.attempts or job.features & Feature.CACHED):
-        progress.check(turn, run, job, attempt=attempt)
-        if run.is_grown and job.id in run.reopened:
+        if progress.check(turn, run, job, attempt=attempt):
+            added.abandon(turn, run, job)
+            tolerance.caller_starts_over(turn, run, job)
+        elif run.is_grown and job.id in run.reopened:
             tolerance.caller_reruns(turn, run, job)
     if job.features & Feature.VOLUME:
         volume_claims.take(turn, run, job, attempt=attempt, worker=worker)

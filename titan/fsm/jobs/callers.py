@@ -24,6 +24,33 @@ def is_future(job: Job) -> bool:
     return job.added is not None and decode_spec(job).allow_failure == CALLER
 
 
+def has_futures(run: Run, task: Job) -> bool:
+    """Whether it has made calls, in a program that does not rely on them never running twice."""
+    progress = None if run.inputs is None else run.inputs.progress.get(task.id)
+    return progress is not None and progress.has_futures
+
+
+def is_below_submit(run: Run, job: Job) -> bool:
+    """Whether it, or a task above it, is a call from `submit` or a saved task."""
+    while True:
+        call = decode_spec(job).call
+        if is_future(job) or (call is not None and (call.returns_plain or call.takes_parameters)):
+            return True
+        if job.added is None:
+            return False
+        job = read_only(run.jobs)[job.added.by]
+
+
+def is_left_behind(run: Run, job: Job) -> bool:
+    """Whether it is a call whose task has started over since."""
+    if job.added is None or run.inputs is None:
+        return False
+    progress = run.inputs.progress.get(job.added.by)
+    made_in = max(job.added.attempt, job.added.reopened_in)
+    is_earlier = progress is not None and progress.has_futures and made_in < progress.first_attempt
+    return is_earlier and decode_spec(job).call is not None
+
+
 def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) -> Rejected | None:
     """Why the job cannot run again. `rerun`: the jobs that would with it."""
     if state.version < Since.USED_CALLS:
@@ -45,7 +72,9 @@ def without_futures(state: State, run: Run, rerun: list[JobId]) -> list[JobId]:
     return [
         name
         for name in rerun
-        if (added := jobs[name].added) is None or added.by not in names or not is_future(jobs[name])
+        if (added := jobs[name].added) is None
+        or added.by not in names
+        or not (has_futures(run, jobs[added.by]) and decode_spec(jobs[name]).call is not None)
     ]
 
 

@@ -109,6 +109,19 @@ def caller_reruns(turn: Turn, run: Run, caller: Job) -> None:
             turn.events.append(JobChanged(run.id, job.id, job.state))
 
 
+def caller_starts_over(turn: Turn, run: Run, caller: Job) -> None:
+    """It makes its calls anew, so the failures of its earlier ones no longer fail the run."""
+    if sum(run.counts.get(state, 0) for state in FAILURES) <= len(run.tolerated):
+        return
+    callers = {caller.id: None}
+    for job in read_only(run.jobs).values():  # a call comes after its caller
+        if job.added is None or job.added.by not in callers or not has_failed(run, job):
+            continue
+        if decode_spec(job).call is not None:
+            callers[job.id], run.tolerated[job.id] = None, job.added.by
+            turn.events.append(JobChanged(run.id, job.id, job.state))
+
+
 def judge(turn: Turn, run: Run, spec: JobSpec, ended: Sequence[Job]) -> None:
     """All instances of a foreach job have ended: decide which of the failed ones are tolerated."""
     failed, is_own = (

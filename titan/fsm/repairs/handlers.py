@@ -6,7 +6,7 @@ says what that will do. The preview (`views.py`) and the handler share it, so th
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import NamedTuple
 
 from titan import limits
@@ -14,8 +14,9 @@ from titan.api.mutations import Cancel, Rerun, RerunFailed, Skip
 from titan.api.repairs import Repaired, RepairRun
 from titan.api.states import JobState
 from titan.fsm.gates import ways_around
+from titan.fsm.inputs import progress
 from titan.fsm.jobs import foreach, marks
-from titan.fsm.jobs.callers import is_future
+from titan.fsm.jobs.callers import has_futures, is_future, is_left_behind
 from titan.fsm.jobs.tolerance import has_failed
 from titan.fsm.jobs.triggers import assess
 from titan.fsm.kernel.handlers import Budget, Stamp, Turn, handles
@@ -42,6 +43,7 @@ class Checked(NamedTuple):
     draft: Draft
     upgrade: InPlace | Replacement | None
     result: Repaired  # with the revision from before
+    keeping: tuple[JobId, ...] = ()  # tasks that are to reuse their completed calls
 
 
 @handles(RepairRun)
@@ -71,6 +73,8 @@ def repair_run(state: State, cmd: RepairRun, at: Stamp) -> Outcome:
             return refusal
         if upgrade is not None:
             versions.take(run, upgrade)
+        for task in found.keeping:
+            progress.keep_calls(run, task, has_new_code=False)
         apply.commit(turn, found.draft, by=cmd.by, note=cmd.note)
     return turn.done(list(found.result._replace(revision=run.revision)))
 
@@ -135,7 +139,30 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     names, following = _affected(draft)
     again = dict.fromkeys((*names, *following))
     kept = [name for name in (run.kept if upgrade is None else upgrade.kept) if name not in again]
-    return Checked(draft, upgrade, _result(run, cmd, names, following, kept))
+    tasks, calls = _tasks_and_calls(state, run, again)
+    if keep:
+        kept = list(dict.fromkeys((*kept, *calls)))
+    result = _result(run, cmd, names, following, kept)
+    if keep:
+        return Checked(draft, upgrade, result, tasks)
+    return Checked(draft, upgrade, result._replace(repeated_calls=len(calls)))
+
+
+def _tasks_and_calls(
+    state: State, run: Run, rerun: Container[JobId]
+) -> tuple[tuple[JobId, ...], list[JobId]]:
+    """The unfinished tasks that would start over, also below others, and their completed calls."""
+    tasks: dict[JobId, None] = {}
+    calls: list[JobId] = []
+    for job in read_only(run.jobs).values() if run.is_grown else ():  # a task precedes its calls
+        is_call = job.added is not None and job.added.by in tasks and not is_left_behind(run, job)
+        if job.state is JobState.COMPLETED:
+            calls += [job.id] * (is_call and job.id not in rerun)
+        elif (is_call or job.id in rerun) and has_futures(run, job):
+            tasks[job.id] = None
+    with_steps = state.steps.get(run.id, ())
+    made = [name for name in calls if (it := run.jobs[name].added) and it.by not in with_steps]
+    return tuple(tasks), made
 
 
 def _why_not(run: Run, cmd: RepairRun) -> Rejected | None:

@@ -238,7 +238,7 @@ def take(run: Run, found: InPlace) -> None:
     for name in found.outdated if run.inputs is not None else ():
         inputs_of(run).adopting.pop(name, None)  # its repaired sub-run is outdated too
     for name in found.resumed:
-        progress.keep_calls(run, name)
+        progress.keep_calls(run, name, has_new_code=True)
     run.pipeline_version = version.number
     run.concurrency, run.notify = version.concurrency, version.notify
     run.description = version.description

@@ -47,8 +47,8 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
     repair = query.repair
     if repair.latest and repair.action != "rerun":
         raise UserError(f"only a rerun can take the latest version, not {repair.action}")
-    if repair.keep_completed and not repair.latest:
-        raise UserError("keeping completed jobs is a choice for the latest version only")
+    if repair.keep_completed and repair.action != "rerun":
+        raise UserError(f"only a rerun can keep completed jobs, not {repair.action}")
     _check_pipeline(state, repair.pipeline)
     matching = _matching(state, repair)
     is_filtered = not repair.runs and repair.action != "cancel"

@@ -15,7 +15,7 @@ from titan.api.calls import EarlierCall, EarlierCalls
 from titan.api.states import SUSPENDED, JobState
 from titan.fsm.inputs.code import follows_run
 from titan.fsm.inputs.progress import reset_ms
-from titan.fsm.jobs.callers import is_future
+from titan.fsm.jobs.callers import has_futures, is_below_submit, is_future, is_left_behind
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel import timers
@@ -84,6 +84,8 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
     """Answer `GetEarlierCalls`."""
 
     def runs_again(job: Job) -> bool:
+        if job.state.is_over and job.state is not JobState.COMPLETED and is_left_behind(run, job):
+            return True
         if job.state is JobState.SKIPPED:  # with the call whose result it takes
             return not (_is_resumed_for(job, task) or _is_replayed(run, job, task))
         return _is_stale(run, job, task.id) or _runs_again(run, job, task)
@@ -92,7 +94,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         job.id: EarlierCall(
             _attempt_of(job.added),
             runs_again(job),
-            not (job.state.is_over or job.added.is_detached),
+            not (job.state.is_over or job.added.is_detached or decode_spec(job).call is None),
         )
         for job in read_only(run.jobs).values()
         if job.added is not None and job.added.by == task.id
@@ -101,32 +103,9 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
     return EarlierCalls(
         first_attempt=(progress and progress.first_attempt) or 1,
         calls=calls,
-        has_futures=_is_below_submit(run, task)
-        or any(is_future(read_only(run.jobs)[name]) for name in calls),
+        has_futures=has_futures(run, task) or is_below_submit(run, task),
         has_steps=task.id in state.steps.get(run.id, ()),
     )
-
-
-def may_reuse_calls(state: State, run: Run, attempt: Attempt) -> bool:
-    """Whether the attempt may be that of a task with earlier calls and no steps. Takes constant time."""
-    progress = _progress(run, run.jobs[attempt.job])
-    return (
-        run.is_grown
-        and progress is not None
-        and (progress.first_attempt or 1) < attempt.number
-        and attempt.job not in state.steps.get(run.id, ())
-    )
-
-
-def _is_below_submit(run: Run, job: Job) -> bool:
-    """Whether it, or a task above it, is a call from `submit` or a saved task."""
-    while True:
-        call = decode_spec(job).call
-        if is_future(job) or (call is not None and (call.returns_plain or call.takes_parameters)):
-            return True
-        if job.added is None:
-            return False
-        job = read_only(run.jobs)[job.added.by]
 
 
 def sign(
@@ -147,8 +126,8 @@ def sign(
 
 
 def abandon(turn: Turn, run: Run, job: Job) -> None:
-    """The job was cancelled or is out of time. What it has added is cancelled in an entry of its own, at
-    a settled run."""
+    """The job was cancelled, is out of time or starts over. What it has added is cancelled in an entry of
+    its own, at a settled run."""
     if not run.is_grown:
         return
     run.orphaned[job.id] = None
@@ -158,7 +137,8 @@ def abandon(turn: Turn, run: Run, job: Job) -> None:
 
 
 def orphans(run: Run) -> list[JobId]:
-    """The live jobs that such tasks have added, unless they were told to go on or the task runs again."""
+    """The live jobs that such tasks have added, unless they were told to go on or the task runs again. Of
+    one that starts over, the futures that do not run: it waits for the others."""
     return [
         job.id
         for job in read_only(run.jobs).values()
@@ -166,7 +146,10 @@ def orphans(run: Run) -> list[JobId]:
         and not job.state.is_over
         and not job.added.is_detached
         and job.added.by in run.orphaned
-        and run.jobs[job.added.by].state.is_over
+        and (
+            run.jobs[job.added.by].state.is_over
+            or (job.state is JobState.PENDING and is_left_behind(run, job) and is_future(job))
+        )
     ]
 
 

@@ -34,6 +34,8 @@ class Progress(msgspec.Struct, array_like=True):
     first_attempt: Since8[int] = 0  # the number of the one that last started its futures over
     went_on_ms: Since8[int] = 0  # since then: when it last submitted a future after a failure
     replays_ms: Since8[int] = 0  # `went_on_ms` when the attempt began: failures until then stay
+    has_futures: Since8[bool] = False  # it has made calls, in a program that uses `task.submit`
+    keeps_calls: Since8[bool] = False  # a repair has told its next attempt to reuse them
 
 
 class ReplacedCode(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from titan.api.states import SUSPENDED
 from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
-from titan.fsm.inputs.progress import start_over
 from titan.fsm.jobs import attempts, lifecycle, ranks
 from titan.fsm.jobs.outputs import asking
 from titan.fsm.jobs.retry_policy import policy_of
@@ -88,11 +87,9 @@ def suspend_attempt(state: State, cmd: SuspendAttempt, at: Stamp) -> Outcome:
     refusal = attempts.why_not_yet(state, run, job)
     if refusal is not None:
         return refusal
-    turn = Turn(state, at)
-    if cmd.starts_over:
-        start_over(turn, attempt)
-    elif attempt.claims or any(one.lock or has_happened(state, run, job, one) for one in cmd.waits):
+    if attempt.claims or any(one.lock or has_happened(state, run, job, one) for one in cmd.waits):
         return Applied(False)
+    turn = Turn(state, at)
     has_deadline = 0 < cmd.within_ms <= SUSPENDED_MS_MAX
     attempts.revoke(turn, attempt, cause=SUSPENDED)
     lifecycle.give_back(

@@ -17,10 +17,10 @@ from titan.errors import Conflict, NotFound
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.inputs.code import code_of
 from titan.fsm.inputs.scans import date_variables, parameters_for
+from titan.fsm.jobs.callers import has_futures
 from titan.fsm.jobs.filling import filled_spec, source_of
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.namespaces.generations import generation_of
-from titan.fsm.runs.added import may_reuse_calls
 from titan.fsm.runs.debugging import check_stored_inputs, original_of
 from titan.fsm.services.routes import port_use
 from titan.fsm.state.model import Attempt, Job, Run, State
@@ -190,7 +190,7 @@ def _order(
         warnings=warnings,
         version=state.version,
         generation=generation_of(state, run.namespace),
-        may_reuse_calls=attempt.number > 1 and may_reuse_calls(state, run, attempt),
+        has_earlier_calls=attempt.number > 1 and has_futures(run, run.jobs[attempt.job]),
         borrows_cards=attempt.borrows_cards,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),
         inputs=_inputs(state, run, spec) if spec.artifacts_in else {},

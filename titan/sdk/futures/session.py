@@ -18,7 +18,6 @@ from titan.sdk.futures import temporary_cluster
 from titan.sdk.futures.future import JobFuture, TaskFuture, unseen_failures
 from titan.sdk.graph import main_guard
 from titan.sdk.open_runs.run import OpenRun
-from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
 from titan.spec.namespaces import VARIABLE
 from titan.user_log import UserLog
@@ -150,12 +149,6 @@ def finish_task() -> None:
     if (unseen := finish()) and (error := unseen[0]._failure()) is not None:
         error.add_note(f"raised by {unseen[0].job_id}; nothing asked for the result of that call")
         raise error
-
-
-def note_raised(error: Exception) -> None:
-    """The task's function has failed."""
-    if (order := current_order()) is not None:
-        order.note_raised(error)
 
 
 def _take_unseen() -> list[JobFuture[Any]]:

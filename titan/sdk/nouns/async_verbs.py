@@ -384,6 +384,7 @@ class AsyncRuns:
 
         `latest` reruns with the saved pipeline's latest version. That includes the completed jobs whose
         definition or code has changed; `keep_completed` keeps those whose definition has not.
+        A failed task makes all of its calls again, unless `keep_completed` is set.
 
         The result's `runs` says what happened to each run, or would with `dry_run`. A run that cannot
         be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over

@@ -135,9 +135,10 @@ class OpenRun:
         if "idempotency_key" in known.task_options:
             raise UserError("an idempotency key names a whole run", hint="use client.submit")
         edges, namer = Edges(self._sender), None
-        if known.task_options.get("after") != [] and (order := current_order()) is not None:
-            future.follows_failure = order.follows_failure
-            namer = order.namer(is_future=self._is_implicit)
+        if (order := current_order()) is not None:
+            is_independent = known.task_options.get("after") == []
+            future.follows_failure = order.follows_failure and not is_independent
+            namer = order.namer(is_future=self._is_implicit, is_independent=is_independent)
         with self._serializing:
             self._count += 1
             homes = self._project.homes_of(given) if known.is_pickled else ()

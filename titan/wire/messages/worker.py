@@ -201,7 +201,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     port_use: PortUse | None = None  # for `Register.port_uses`
     generation: int = 0  # tells its namespace from deleted ones of the same name
     may_carry: bool = False  # small files may come with its result: `AttemptEnded.carried`
-    may_reuse_calls: bool = False  # of its earlier attempts: see `titan/sdk/task/own_effects.py`
+    has_earlier_calls: bool = False  # futures, which may still run: `titan/sdk/task/call_order.py`
 
     @property
     def tenant(self) -> str:

@@ -67,7 +67,7 @@ function RepairDialog({ selection, action: first = "rerun", onClose, onDone }: P
   const [found, setFound] = useState<{ readonly asked: string; readonly view: RepairView; readonly key: string } | null>(null);
   const [problem, setProblem] = useState("");
   const latest = action === "rerun" && (wantsLatest ?? newest > 0);
-  const request = { ...selection, action, latest, keep_completed: latest && keeps };
+  const request = { ...selection, action, latest, keep_completed: action === "rerun" && keeps };
   const asked = JSON.stringify(request);
   useEffect(() => {
     let isHere = true;
@@ -117,9 +117,9 @@ function RepairDialog({ selection, action: first = "rerun", onClose, onDone }: P
                 <input type="checkbox" checked={latest} onChange={(event) => setLatest(event.target.checked)} /> Use the latest version ({newest})
               </label>
             )}
-            {latest && (
+            {action === "rerun" && (latest || keeps || found?.view.runs.some((run) => run.repeated_calls)) && (
               <label className="check">
-                <input type="checkbox" checked={keeps} onChange={(event) => setKeeps(event.target.checked)} /> Keep completed jobs whose definition is unchanged, even if their code has changed
+                <input type="checkbox" checked={keeps} onChange={(event) => setKeeps(event.target.checked)} /> {latest ? "Keep completed jobs whose definition is unchanged, even if their code has changed" : "Keep the completed calls of tasks"}
               </label>
             )}
             <label>
@@ -177,6 +177,7 @@ function effect(run: RunRepair, action: Action): string {
   const parts = [`${VERBS[action]}: ${some(run.jobs, run.job_count)}`];
   if (run.following_count) parts.push(`Then run: ${some(run.following, run.following_count)}`);
   if (run.version && action === "rerun") parts.push(run.version === run.version_before ? `Version ${run.version}` : `Version ${run.version_before} → ${run.version}`);
+  if (run.repeated_calls) parts.push(`Repeat completed calls: ${run.repeated_calls}`);
   if (run.kept_count) parts.push(`Keep older results: ${some(run.kept, run.kept_count)}`);
   return `${parts.join(". ")}.`;
 }
