@@ -45,7 +45,6 @@ def packed(value: object) -> bytes:
 
 VALUES = {
     "date": (packed(date(2026, 12, 1)), "2026-12-01"),
-    "decimal": (packed(Decimal("12.50")), "12.50"),
     "tuple": (packed((3, 6.5)), [3, 6.5]),
     "dataclass": (packed(Row(date(2026, 1, 2))), {"day": "2026-01-02"}),
     "nested": (packed({1: [{"a"}], date(2026, 1, 2): None}), {"1": [["a"]], "2026-01-02": None}),
@@ -149,7 +148,6 @@ def test_a_reader_gets_the_json_value_or_fails(
     ("version", "name", "when", "state"),
     [
         (8, "date", "outputs.made == '2026-12-01'", "COMPLETED"),
-        (8, "decimal", "outputs.made == 12.5 and outputs.made == '12.50'", "COMPLETED"),
         (8, "tuple", "outputs.made[0] == '3' and outputs.made[1] > 6", "COMPLETED"),
         (8, "pickle", "outputs.made == 1", "FAILED"),
         (7, "date", "outputs.made == '2026-12-01'", "SKIPPED"),
@@ -163,6 +161,42 @@ def test_a_condition_is_not_silently_false(version: int, name: str, when: str, s
     if state == "COMPLETED":
         machine.run_job(run, "gated")
     assert machine.states(run)["gated"] == state
+
+
+@pytest.mark.parametrize("reader", [command, http, mcp])
+def test_a_decimal_is_shown_as_its_text(machine: MachineDriver, reader: Any) -> None:
+    assert reader(machine, packed(Decimal("12.50"))) == "12.50"
+
+
+@pytest.mark.parametrize(
+    ("condition", "wanted"),
+    [
+        ("@.a < @.b and @.a + @.b == 19 and max(@.a, @.b) == 10", True),
+        ("@.c == 12.5 and @.c == '12.50' and str(@.c) == '12.50' and @.c > @.a", True),
+        ("@.c > '9'", REFUSED),
+        ("@.nan > @.a", REFUSED),
+    ],
+)
+def test_a_decimal_is_a_number_wherever_it_is_read(
+    machine: MachineDriver, condition: str, wanted: Any
+) -> None:
+    result = {"a": Decimal(9), "b": Decimal(10), "c": Decimal("12.50"), "nan": Decimal("NaN")}
+    jobs = job("made"), job("each", foreach="[1]")
+    machine.do(SavePipeline(name="up", jobs=jobs))
+    machine.do(SavePipeline(name="down", jobs=chain("a")))
+    triggers = {
+        name: TriggerSpec(on="pipeline", what="up", when=condition.replace("@", f"event.{path}"))
+        for name, path in (("own", "outputs.made"), ("collected", "outputs.each[0]"))
+    }
+    machine.do(SetTriggers(pipeline="down", triggers=triggers))
+    machine.do(SubmitSaved(run=(run := RunId("r-" + "1" * 20)), name="up"))
+    machine.wait(0)
+    for name in ("made", "each.0"):
+        machine.run_job(run, name, output=packed(result))
+    machine.wait(0)
+    for name in triggers:
+        taken = command_for(machine.state, machine.state.triggers[f"down.{name}"], run)
+        assert (taken.outcome == "started", "is false" in taken.why) == (wanted is True, False)
 
 
 def test_a_tuple_can_be_the_list_of_a_foreach_job(machine: MachineDriver) -> None:

@@ -6,6 +6,7 @@ and all failures are one: which comes first may differ between masters.
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import math
 from collections.abc import Iterator
@@ -16,7 +17,15 @@ import msgspec
 from titan.calls import values
 from titan.spec.call_marks import PICKLED
 from titan.spec.json_text import NESTING_MAX
-from titan.spec.typed_values import TypedText, output_json, to_json, typed_json, typed_output
+from titan.spec.typed_values import (
+    Typed,
+    TypedFloat,
+    TypedText,
+    output_json,
+    to_json,
+    typed_json,
+    typed_output,
+)
 from titan.spec.version_gates import Since
 
 OPAQUE: Final = "$opaque"  # the only key of what stands for a result without a JSON value
@@ -58,7 +67,7 @@ def expression_value(output: bytes, *, job: str) -> Any:
     if not is_encoded(output):
         return typed_output(output)
     try:
-        return _typed(plain_of(output))
+        return _typed(plain_of(output), job)
     except NoJson:
         return {OPAQUE: job}
 
@@ -87,13 +96,24 @@ def _opaque(value: Any, keys: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...]
             yield from _opaque(one, (*keys, key))
 
 
-def _typed(value: Any) -> Any:
+def _typed(value: Any, job: str) -> Any:
+    if isinstance(value, TypedText):
+        return _decimal(value, job)
     if isinstance(value, list):
-        return [_typed(one) for one in value]
+        return [_typed(one, job) for one in value]
     if isinstance(value, dict):
-        return {key: _typed(one) for key, one in value.items()}
+        return {key: _typed(one, job) for key, one in value.items()}
     is_number = type(value) is int or (type(value) is float and math.isfinite(value))
     return typed_json(msgspec.json.encode(value)) if is_number else value
+
+
+def _decimal(text: str, job: str) -> Any:
+    """A number, so that it stays one in what is collected. As text, 9 would be greater than 10."""
+    with contextlib.suppress(ValueError):
+        number = TypedFloat(text) if text == "-0" else typed_json(text.encode())
+        if isinstance(number, Typed):
+            return number
+    return {OPAQUE: job}
 
 
 def _unpacked(data: bytes) -> Any:
@@ -137,7 +157,7 @@ def _extension(code: int, body: bytes, depth: int) -> Any:
     if code in _TEXTS:
         return body.decode()
     if code == values._DECIMAL:
-        return TypedText(body.decode())  # it compares as a number
+        return TypedText(body.decode())  # see `_decimal`
     if code == values._INT and len(body) <= _DIGITS_MAX:
         return int(body)
     if code == values._CONTAINER and not depth:  # for notes; arrays fail where they are used

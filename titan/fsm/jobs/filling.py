@@ -109,7 +109,7 @@ def _as_at_source(state: State, run: Run, job: Job | None, value: Any) -> Any:
     """
     if job is None:
         return value
-    if _is_result(state, job):  # its decimals are numbers again, unless it has run again since
+    if _is_result(state, job):  # with its `NaN` again, unless it has run again since
         own = expression_value(job.output, job=job.id)
         return own if to_json(own) == to_json(value) else value
     if type(value) is str:
