@@ -308,6 +308,17 @@ async def test_a_deploy_neither_breaks_a_schedule_nor_replaces_another_task(clie
     assert (await client.pipelines.get("main")).version == 1
     assert (await deploy("sales.py", "who: str", *cron, "--param", "who=me"))[0] == 0
     assert (await deploy("sales.py", ""))[0] != 0
+    both, paris = "who: str, n: int = 1", "Europe/Paris"
+    for parameters, words, wanted in (
+        (both, ("--param", "n=2", "--timezone", paris), {"who": "me", "n": "2"}),
+        (both, (), {"who": "me", "n": "2"}),
+        ("who: str", ("--param", "who=you"), {"who": "you"}),
+    ):
+        code, said = await deploy("sales.py", parameters, "--cron", "0 0 2 1 *", *words)
+        (kept,) = await client.schedules.list()
+        assert (code, kept.spec.cron, kept.spec.timezone) == (0, "0 0 2 1 *", paris), said
+        assert {name: str(one) for name, one in kept.parameters.items()} == wanted
+    assert "n=2" in said
 
 
 @pytest.mark.parametrize("marker", ["README", "pyproject.toml"])

@@ -8,10 +8,11 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 import msgspec
+from msgspec.structs import replace
 
 from titan.api.pipeline_commands import save_command
 from titan.api.pipelines import PipelineView
-from titan.api.schedules import DeleteSchedule
+from titan.api.schedules import DeleteSchedule, ScheduleView
 from titan.cli import ask, output
 from titan.cli.paths import is_task
 from titan.cli.saved import pipeline_changes
@@ -133,17 +134,46 @@ async def remove_old_starts(
 
 
 def keep_file(
-    loaded: LoadedPipeline, parameters: dict[str, Scalar], labels: dict[str, str]
+    loaded: LoadedPipeline,
+    parameters: dict[str, Scalar],
+    labels: dict[str, str],
+    *,
+    has_timezone: bool,
 ) -> None:
     """Deploy a file with a schedule or triggers, and print when it will start."""
+    from titan.cli.saved.schedules import lost_settings, readable
 
-    async def work(client: AsyncClient) -> int:
+    async def work(client: AsyncClient) -> tuple[PipelineSpec, int, ScheduleView | None]:
+        before = await pipeline_changes.deployed(client)
+        spec, given, earlier = loaded.spec, parameters, before.schedules.get(loaded.spec.name)
         if is_task(loaded.path):
             await refuse_other_task(client, loaded)
-        before = await pipeline_changes.deployed(client)
-        return await _deploy(client, loaded, before, parameters=parameters, labels=labels)
+            if earlier and earlier.pipeline == spec.name and spec.schedule:
+                # A task's code says nothing about its schedule, so only the options change that.
+                zone = (spec.schedule if has_timezone else earlier.spec).timezone
+                when = replace(
+                    earlier.spec,
+                    cron=spec.schedule.cron,
+                    timezone=zone,
+                    paused=False,
+                    parameters={},
+                )
+                kept = earlier.spec.parameters | earlier.parameters
+                given = {
+                    name: one for name, one in kept.items() if name in spec.inputs
+                } | parameters
+                spec = replace(spec, schedule=when)
+        changed = loaded._replace(spec=spec)
+        return (
+            spec,
+            await _deploy(client, changed, before, parameters=given, labels=labels),
+            earlier,
+        )
 
-    print_kept(loaded.spec, ask.run(work))
+    spec, version, earlier = ask.run(work)
+    print_kept(spec, version)
+    if earlier and (now := readable(spec.name)) and (lost := lost_settings(earlier, now)):
+        output.say(f"note: the schedule no longer has {lost}", err=True)
 
 
 def _paused_triggers(spec: PipelineSpec) -> set[str]:

@@ -333,7 +333,7 @@ def set_schedule(
     after = readable(name)
     pinned = f" version {version}" if version else ""
     output.say(f"{name}: pipeline {pipeline or name}{pinned}, {explained(spec)}")
-    if before and after and (lost := _lost(before, after)):
+    if before and after and (lost := lost_settings(before, after)):
         output.say(f"was   {lost}")
     if say_state(after):
         return
@@ -359,7 +359,7 @@ def _settings(one: ScheduleView) -> list[tuple[str, str]]:
     ]
 
 
-def _lost(before: ScheduleView, after: ScheduleView) -> str:
+def lost_settings(before: ScheduleView, after: ScheduleView) -> str:
     """The settings that a replaced schedule had, and no longer has."""
     kept = _settings(after)
     return _as_options([one for one in _settings(before) if one not in kept])

@@ -164,7 +164,7 @@ def deploy(
 
     Prints the run ID. A pipeline with a schedule or triggers is saved under its name instead of
     started. Redeploying it without them removes them. A Python task is always saved, and keeps its
-    schedule.
+    schedule, apart from what the options change.
 
     \b
     Examples:
@@ -229,6 +229,7 @@ def deploy(
             loaded,
             read_parameters(pipeline, pairs),
             labels,
+            has_timezone=bool(timezone),
         )
         return
 
