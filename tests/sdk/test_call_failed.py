@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 import io
 import json
 import pickle
 import subprocess
 import threading
+import traceback
 import urllib.error
 from typing import Any
 
@@ -59,6 +61,46 @@ def test_an_exception_keeps_its_type_message_and_fields(error, attribute, pickle
 @pytest.mark.parametrize("argument", [threading.Lock(), "x" * 100_000, "\udc80"], ids=type)
 def test_the_type_survives_an_argument_that_cannot_travel(argument, pickles) -> None:
     assert isinstance(travelled(ValueError(argument), pickles=pickles), ValueError)
+
+
+class Odd(Exception):
+    def __init__(self, *, code: int) -> None:
+        self.code, self.reply = code, {"lock": threading.Lock()}
+
+
+class Forwarding(Odd):
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.reply, name)
+
+
+class Unprintable(Odd):
+    def __str__(self) -> str:
+        return self.reply["text"]
+
+
+class Empty(Odd):
+    def __len__(self) -> int:
+        return 0
+
+
+@dataclasses.dataclass(frozen=True)
+class Frozen(Exception):
+    code: int
+
+
+@pytest.mark.parametrize("pickles", [False, True])
+@pytest.mark.parametrize("kind", [urllib.error.HTTPError, Forwarding, Unprintable, Empty, Frozen])
+def test_an_odd_exception_arrives_usable_also_through_a_parent(kind, pickles) -> None:
+    with open(__file__, "rb") as file:
+        is_http = kind is urllib.error.HTTPError
+        error = kind("http://a", 404, "Not Found", {}, file) if is_http else kind(code=404)
+        for _ in range(2):
+            failed = travelled(error, pickles=pickles)
+            for one in (failed, error := failed.exception):
+                assert (isinstance(one, kind), one.code, bool(one)) == (True, 404, True)
+                assert not hasattr(one, "missing")
+                one.add_note(f"{one} {one!r}")
+                assert "there" in "".join(traceback.format_exception(one))
 
 
 def test_an_unknown_class_arrives_as_its_nearest_base() -> None:

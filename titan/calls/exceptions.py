@@ -8,8 +8,10 @@ Tasks that chose pickle also send a pickle, which only readers of such tasks loa
 from __future__ import annotations
 
 import contextlib
+import functools
 import sys
 from collections.abc import Callable, Container, Iterator, Mapping
+from io import IOBase
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -21,6 +23,7 @@ from titan.limits import CALL_ERROR_BYTES_MAX, CALL_TRACEBACK_CHARS_MAX, OUTPUT_
 from titan.spec.call_marks import RAISED
 
 ORIGINAL: Final = "__titan_original__"  # of a `CallFailed`: the remote exception that it stands for
+_MESSAGE: Final = "__titan_message__"  # of a `_Guarded` exception
 _MESSAGE_CHARS_MAX: Final = 2000
 
 
@@ -50,17 +53,17 @@ def dump_error(
 
     `store` keeps one that is too large for that as a blob, and returns its digest, or "" if it cannot.
     """
-    error = vars(error).get(ORIGINAL) or error
+    error = error if (original := vars(error).get(ORIGINAL)) is None else original
     if len(traceback) > CALL_TRACEBACK_CHARS_MAX:
         half = CALL_TRACEBACK_CHARS_MAX // 2
         traceback = f"{traceback[:half]}\n[...]\n{traceback[-half:]}"
-    with contextlib.suppress(Exception):  # `__str__` is the user's code
-        kinds = [one for one in type(error).__mro__ if issubclass(one, BaseException)]
+    with contextlib.suppress(Exception):  # its class is the user's code
+        kinds = [one for one in _class_of(error).__mro__ if issubclass(one, BaseException)]
         given = {"": _arguments(error)} | {name: [one] for name, one in _state(error).items()}
         parts = {name: _as_data(one) for name, one in given.items()}
         described = Raised(
             classes=tuple((one.__module__, one.__qualname__) for one in kinds),
-            message=_valid(str(error)[:_MESSAGE_CHARS_MAX]),
+            message=_valid(_text_of(error)[:_MESSAGE_CHARS_MAX]),
             traceback=_valid(traceback),
             pickle=_as_pickle(error, with_code=with_code) if pickles else b"",
         )
@@ -105,7 +108,8 @@ def restore(raised: Raised, *, unpickles: bool, modules: Mapping[str, str]) -> B
 
         with contextlib.suppress(Exception):  # such as a class that is not installed here
             found = loads(raised.pickle, modules=modules)
-            return found if isinstance(found, BaseException) else _build(*found)
+            error = found if isinstance(found, BaseException) else _build(*found)
+            return _usable(error, raised.message)
     for kind in _loaded(raised.classes, modules):
         with contextlib.suppress(Exception):  # such as an extension type
             args = _loaded_part(raised, "", raised.args) if raised.args else (raised.message,)
@@ -114,7 +118,7 @@ def restore(raised: Raised, *, unpickles: bool, modules: Mapping[str, str]) -> B
                 for name, data in raised.attributes.items()
             }
             error = _build(kind, args, state)
-            if str(error)[:_MESSAGE_CHARS_MAX] != raised.message and not _is_own(kind, raised):
+            if _text_of(error)[:_MESSAGE_CHARS_MAX] != raised.message and not _is_own(kind, raised):
                 error = _build(kind, (raised.message,), state)  # a subclass made the message
             if raised.changed:
                 advice = "give the task serializer='pickle'"
@@ -124,13 +128,89 @@ def restore(raised: Raised, *, unpickles: bool, modules: Mapping[str, str]) -> B
                     f"{raised.classes[0][1]} arrives without the original "
                     f"{', '.join(raised.changed)}; {advice}"
                 )
-            return error
+            return _usable(error, raised.message)
     return None
+
+
+def make_printable(error: BaseException) -> None:
+    """`traceback` asks each exception of a chain for its notes, and a `__getattr__` may raise anything."""
+    seen, left = set[int](), [error]
+    while left:
+        if id(one := left.pop()) not in seen:
+            seen.add(id(one))
+            try:
+                getattr(one, "__notes__", None)
+            except Exception:
+                vars(one)["__notes__"] = []
+            left += [other for other in (one.__cause__, one.__context__) if other is not None]
+
+
+def _text_of(error: BaseException) -> str:
+    try:
+        return str(error)
+    except Exception:
+        return BaseException.__str__(error)
+
+
+def _usable(error: BaseException, message: str) -> BaseException:
+    """The error, or a guarded copy if its class would break the code that raises, tests or prints it."""
+    if any(one.__name__ == "_TemporaryFileWrapper" for one in type(error).__mro__):
+        vars(error).setdefault("file", None)  # to which an `HTTPError` forwards unknown attributes
+    with contextlib.suppress(Exception):
+        str(error), repr(error), getattr(error, _MESSAGE, None)
+        error.__cause__ = error.__cause__
+        if error:  # `concurrent.futures` takes a false one for success
+            return error
+    return _guarded_error(type(error), _arguments(error), _state(error), message)
+
+
+def _guarded_error(
+    kind: type[BaseException], args: Any, state: Mapping[str, Any], message: str
+) -> BaseException:
+    return _build(_guarded(kind), args, {**state, _MESSAGE: message})
+
+
+@functools.lru_cache(maxsize=256)
+def _guarded(kind: Any) -> type[BaseException]:
+    names = {"__module__": kind.__module__, "__qualname__": kind.__qualname__}
+    return type(kind.__name__, (_Guarded, kind), names | {"__setattr__": BaseException.__setattr__})
+
+
+class _Guarded:
+    """Precedes a class whose methods may need attributes that have not arrived."""
+
+    def __getattr__(self, name: str) -> Any:
+        with contextlib.suppress(Exception):
+            return super().__getattr__(name)  # type: ignore[misc]
+        raise AttributeError(
+            f"this {type(self).__name__} of a remote call has no attribute {name!r}"
+        )
+
+    def __bool__(self) -> bool:
+        return True
+
+    def __str__(self) -> str:
+        with contextlib.suppress(Exception):
+            return super().__str__()
+        return str(vars(self)[_MESSAGE])
+
+    def __repr__(self) -> str:
+        with contextlib.suppress(Exception):
+            return super().__repr__()
+        return f"{type(self).__name__}({vars(self)[_MESSAGE]!r})"
+
+    def __reduce__(self: Any) -> Any:
+        return _guarded_error, (_class_of(self), _arguments(self), _state(self), str(self))
+
+
+def _class_of(error: BaseException) -> type[BaseException]:
+    kind = type(error)
+    return kind.__bases__[1] if kind.__bases__[0] is _Guarded else kind
 
 
 def copy_as(kind: type[BaseException], error: BaseException) -> BaseException:
     """An instance of `kind`, a subclass of the error's class, with the error's arguments and attributes."""
-    return _build(kind, _arguments(error), _state(error))
+    return _build(kind, _arguments(error), _state(error) | vars(error))
 
 
 def _loaded_part(raised: Raised, name: str, data: bytes) -> Any:
@@ -178,7 +258,7 @@ def _arguments(error: BaseException) -> tuple[Any, ...]:
 
 
 def _state(error: BaseException) -> dict[str, Any]:
-    state = dict(vars(error))
+    state = {name: one for name, one in vars(error).items() if name != _MESSAGE}
     if isinstance(error, ImportError):
         state |= {name: getattr(error, name) for name in _C_FIELDS}
     return state
@@ -208,21 +288,20 @@ def _as_data(value: Any) -> _Part:
 def _as_pickle(error: BaseException, *, with_code: bool) -> bytes:
     from titan.calls.pickles import serialize
 
-    kind = type(error)
-    is_custom = kind.__reduce__ is not _builtin_base(kind).__reduce__
-    state = _state(error)
-    for value in (
-        error if is_custom else (kind, _arguments(error), state),
-        (
-            kind,
-            _arguments(error),
-            {name: one for name, one in state.items() if _as_data([one]).data},
-        ),
-        (kind, (str(error),), {}),
-    ):
-        with contextlib.suppress(TypeError):
+    def pickled(value: object) -> bytes:
+        with contextlib.suppress(Exception):
             return bytes(serialize(value, "the exception", with_code=with_code))
-    return b""
+        return b""
+
+    kind, args, state = _class_of(error), _arguments(error), _state(error)
+    is_custom = kind is type(error) and kind.__reduce__ is not _builtin_base(kind).__reduce__
+    if whole := pickled(error if is_custom else (kind, args, state)):
+        return whole
+    # cloudpickle would send a copy of what an open file holds.
+    state = {
+        name: one for name, one in state.items() if not isinstance(one, IOBase) and pickled(one)
+    }
+    return pickled((kind, args, state)) or pickled((kind, (_text_of(error),), state))
 
 
 def _valid(text: str) -> str:

@@ -19,7 +19,7 @@ import time
 import traceback
 from typing import Final, NoReturn
 
-from titan.calls.exceptions import dump_error
+from titan.calls.exceptions import dump_error, make_printable
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
 from titan.exec.functions.import_path import keep_from_job
@@ -266,6 +266,7 @@ def _report(
         code = error.code or 0
         # Only returning is success: whoever leaves with 0 in the middle has no result.
         return (code & 255) or 1, f"the function called sys.exit({code})", b""
+    make_printable(error)
     shown = traceback.TracebackException.from_exception(error)
     _hide_our_frames(shown)
     text = "".join(shown.format())
