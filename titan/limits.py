@@ -495,6 +495,7 @@ PORT_PATIENCE_S: Final = 10.0  # an attempt that is being killed still holds its
 # --- adapters ------------------------------------------------------------------------------
 RECORDS_AT_ONCE: Final = 32  # threads that store steps or checkpoints; as many as asyncio's at most
 SAVER_REQUESTS_AT_ONCE: Final = 16  # of the LangGraph checkpointer: they share log entries
+SAVER_WRITES_WAIT_S: Final = 900.0  # by a stream for its checkpoints: far longer than a failover
 SAVER_CACHED_THREADS_MAX: Final = 64  # whose newest checkpoint it keeps, to send only what is new
 PIPES_LINE_CHARS_MAX: Final = 16 * MIB  # of a Dagster Pipes message in a job's log
 

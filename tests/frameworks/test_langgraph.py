@@ -5,9 +5,11 @@ from __future__ import annotations
 import operator
 import uuid
 from collections import Counter
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
 
+import pytest
 from langgraph.channels import DeltaChannel
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, interrupt
@@ -15,7 +17,8 @@ from langgraph.types import Command, interrupt
 from tests.cluster.cluster import Cluster
 from tests.frameworks.agents import job, log_after_a_crash
 from tests.sizes import LONG
-from titan.integrations.langgraph import TitanSaver
+from titan.errors import TimedOut
+from titan.integrations.langgraph import TitanSaver, executors
 from titan.sdk import TitanClient
 
 CONVERSATION = """
@@ -87,3 +90,11 @@ def test_large_values_subgraphs_and_deltas_survive_pruning(client: TitanClient) 
     assert builder.compile(checkpointer=saver).get_state(config).values == done
     saver.delete_thread("a/é")
     assert client.store_list() == []
+
+
+def test_a_stream_fails_if_a_checkpoint_is_never_stored(monkeypatch) -> None:
+    monkeypatch.setattr(executors, "SAVER_WRITES_WAIT_S", 0.01)
+    writes = executors.Writes("token")
+    writes.add(Future())
+    with pytest.raises(TimedOut):
+        writes.wait()

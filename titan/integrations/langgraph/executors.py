@@ -13,6 +13,7 @@ import contextlib
 import functools
 import os
 import threading
+import time
 from collections.abc import Callable
 from typing import Any
 from weakref import WeakValueDictionary
@@ -23,8 +24,9 @@ from langgraph.pregel import _loop
 from langgraph.pregel._executor import AsyncBackgroundExecutor, BackgroundExecutor
 from langgraph.types import PregelExecutableTask
 
+from titan.errors import TimedOut
 from titan.integrations.langgraph.saver import CALL_MARK
-from titan.limits import RECORDS_AT_ONCE
+from titan.limits import RECORDS_AT_ONCE, SAVER_WRITES_WAIT_S
 
 
 @functools.cache
@@ -62,11 +64,15 @@ class Writes:
         future.add_done_callback(end)
 
     def wait(self) -> None:
-        """Blocks until those begun so far are stored. Raises the error of one that has failed."""
+        """Blocks until those begun so far are stored. Raises the error of one that has failed.
+
+        An event loop may have to finish them, so it must call this in another thread.
+        """
         with self._lock:
             earlier = list(self._unstored)
-        for ended in earlier:
-            ended.wait()
+        deadline = time.monotonic() + SAVER_WRITES_WAIT_S
+        if not all(ended.wait(deadline - time.monotonic()) for ended in earlier):
+            raise TimedOut(f"a checkpoint was not stored within {SAVER_WRITES_WAIT_S:g} seconds")
         if self._error is not None:
             raise self._error
 
