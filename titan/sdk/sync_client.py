@@ -1615,10 +1615,11 @@ class TitanClient(ClientBase):
     def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.
 
-        Later changes to the object do not affect the stored value. It is kept while a retained run
-        uses it, and by default for at least half an hour after it was stored or submitted. `serializer`
-        is as in `task`. Raises `TypeError` if the value cannot be serialized, and `LimitExceeded` if it
-        is too large.
+        Later changes to the object do not affect the stored value. It is kept while a retained run uses
+        it, and by default for at least half an hour after it was stored or submitted. `serializer` is
+        as in `task`. By default, only a value that has no other form is pickled, which `task.submit`
+        and tasks with a serializer can take. Raises `TypeError` if the value cannot be serialized, and
+        `LimitExceeded` if it is too large.
         """
         return self._call(self._there().put(value, serializer=serializer))
 

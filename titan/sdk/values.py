@@ -36,10 +36,11 @@ class ValuesApi(BlobsApi):
     async def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.
 
-        Later changes to the object do not affect the stored value. It is kept while a retained run
-        uses it, and by default for at least half an hour after it was stored or submitted. `serializer`
-        is as in `task`. Raises `TypeError` if the value cannot be serialized, and `LimitExceeded` if it
-        is too large.
+        Later changes to the object do not affect the stored value. It is kept while a retained run uses
+        it, and by default for at least half an hour after it was stored or submitted. `serializer` is
+        as in `task`. By default, only a value that has no other form is pickled, which `task.submit`
+        and tasks with a serializer can take. Raises `TypeError` if the value cannot be serialized, and
+        `LimitExceeded` if it is too large.
         """
         if serializer not in ("", "pickle", "cloudpickle"):
             raise UserError(f"unknown serializer {serializer!r}", hint='"pickle" or "cloudpickle"')
@@ -134,9 +135,8 @@ def _serialized(value: T, serializer: str) -> tuple[Buffers, ValueRef[T]]:
     else:
         try:
             content, survey = values.encode_stored(value)
-        except CannotTravel as error:
-            error.advise(f"{error.advice('use client.put(value,')})")
-            raise
+        except CannotTravel:  # such as a model, or a table without pyarrow
+            return _serialized(value, "cloudpickle")
         is_exact = survey.is_exact
         has_notes = not is_exact or bool(survey.shared) or survey.has_new_format
     check_size(len(content), "the value")
