@@ -14,6 +14,7 @@ from titan.calls.exceptions import read_error
 from titan.errors import TitanError
 from titan.ids import AttemptId, RunId
 from titan.sdk.logs import numbered_attempt
+from titan.sdk.source_lines import with_source
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -97,4 +98,6 @@ class Echo:
     def _write(self, texts: Iterable[bytes]) -> None:
         if text := b"".join(texts).decode(errors="replace"):
             with contextlib.suppress(OSError, ValueError, AttributeError):  # closed or replaced
-                self.context.copy().run(print, text, end="", file=sys.stdout, flush=True)
+                self.context.copy().run(
+                    print, with_source(text), end="", file=sys.stdout, flush=True
+                )
