@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import concurrent.futures
 import dataclasses
 import functools
@@ -11,11 +12,16 @@ import os
 import random
 import subprocess
 import sys
+import threading
 import time
+import traceback
+import types
+import urllib.error
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pandas as pd
 import pytest
 
 from tests.cluster.cluster import titan
@@ -187,6 +193,28 @@ def test_an_exception_is_raised_once_and_output_is_shown(cluster, tmp_path, caps
         assert file.read_text() == "x" * count
     said = capsys.readouterr().out.splitlines()
     assert said == ["trying"] * 3
+
+
+def test_the_traceback_of_a_retried_attempt_shows_its_source(cluster, monkeypatch, capsys):
+    def once():
+        assert os.environ["TITAN_ATTEMPT_NUMBER"] == "2", "not yet"
+
+    monkeypatch.setattr(sys.modules["__main__"], "once", once, raising=False)
+    task(once, retries=1, retry_backoff="1ms").submit().result()
+    assert f'File "{__file__}", line {once.__code__.co_firstlineno + 1}' in capsys.readouterr().out
+
+
+def test_a_parent_can_handle_or_pass_on_an_error_with_an_open_file(cluster):
+    @task
+    def fetch(has_body):
+        body = Path(os.devnull).open("r+b") if has_body else None  # noqa: SIM115
+        raise urllib.error.HTTPError("http://a", 404, "Not Found", {}, body)
+
+    parent = task(lambda has_body: fetch.submit(has_body).result())
+    for one in parent.map([True, False]):
+        error = one.exception(60)
+        assert (isinstance(error, urllib.error.HTTPError), error.code) == (True, 404)
+        assert "in fetch" in "".join(traceback.format_exception(error))
 
 
 def test_a_running_call_is_cancelled_with_those_that_take_it(cluster, capsys):
@@ -484,6 +512,20 @@ def test_each_item_of_a_map_over_a_future_has_its_own_outcome(cluster):
     with pytest.raises(ZeroDivisionError):
         invert.submit(invert.map(task(lambda: [0]).submit())).result(60)
 
+    @task
+    def chained(items):
+        first = invert.map(task(lambda: list(items)).submit())
+        last = invert.map(task(lambda x: x - 1).map(first))
+        return [type(one.exception()).__name__ if one.exception() else one.result() for one in last]
+
+    wanted = ["ZeroDivisionError", -2, "TypeError"]
+    nested = chained.submit([1, 2, ""])
+    assert chained([1, 2, ""]) == nested.result(60) == wanted
+    assert chained([2]) == [-2]
+    with pytest.raises(TypeError, match="not iterable"):
+        chained(None)
+    assert not session.finish()
+
 
 CACHED = """
 import dataclasses, json, os, sys
@@ -753,6 +795,9 @@ def test_the_spellings_of_other_libraries_get_a_hint(cluster):
         for items in ([1], future):
             with pytest.raises(TypeError, match=r"options\(after="):
                 call(items, wait_for=[future])
+    for args, kwargs in (([[1]], {"value": 1}), ([1, [2]], {}), ([], {"value": 1, "salt": [2]})):
+        with pytest.raises(TypeError, match=r"itertools\.repeat"):
+            mix.map(*args, **kwargs)
 
 
 def test_a_method_keeps_its_object(cluster):
@@ -909,10 +954,15 @@ def test_habits_from_other_libraries_work_or_are_named(cluster, caplog):
     assert asyncio.run(waited()) == [3, 4]
     assert add([add.submit(1, 2)], b=add.submit([4], [5])) == [3, 4, 5]
     assert add([0, {"a": add.submit(1, 2)}], []) == [0, {"a": 3}]
+    for table in pd.DataFrame({"a": [1, 2]}), pd.DataFrame({"a": [[1], "b"]}):
+        assert add.submit(*[cluster.put(table)] * 2).result().equals(table + table)
     first = add.submit(1, 2)
     assert task(after=[first])(first.done)()
     assert add.map([[1], [2]], b=[3, 4]).result() == [[1, 3, 4], [2, 3, 4]]
     assert "`b`" in caplog.text
+    pair = task(lambda a, other: (a, other))
+    assert pair.map([1, 2], other=add.map([1, 2], b=1)).result()[0] == (1, [2, 3])
+    assert "`other`" in caplog.text
 
     class Counter:
         @task
@@ -921,6 +971,42 @@ def test_habits_from_other_libraries_work_or_are_named(cluster, caplog):
 
     assert Counter().total(1) == 1
     assert "Counter.total" in caplog.text
+
+
+def test_a_direct_call_gets_the_values_that_a_submitted_one_gets(cluster):
+    box, pair = tasks()[0], collections.namedtuple("pair", "a b")
+    shown, future = (
+        task(lambda it: repr(it).removeprefix("tasks.<locals>.")),
+        task(lambda: 3).submit(),
+    )
+
+    def holders(one):
+        return [
+            collections.defaultdict(list, a=[one]),
+            collections.OrderedDict(a=one),
+            collections.deque([one], 2),
+            pair(1, one),
+            box({one}),
+            {one: 1}.keys(),
+            [[[[[[one]]]]]],
+            [0] * 300 + [one],
+            pd.Series([one], dtype=object),
+        ]
+
+    wanted = list(map(shown.__wrapped__, holders(3)))
+    assert shown.map(holders(future)).result() == list(map(shown, holders(future))) == wanted
+    take, pairs = task(next), enumerate([future, future])
+    assert (take(pairs), take(pairs)) == ((0, 3), (1, 3))
+
+    @task
+    def change(it, same):
+        it.count += it.parts[0]
+        it.parts.append(4)
+        return it.lock, it.parts is same
+
+    mine = types.SimpleNamespace(count=0, parts=[future], lock=threading.Lock())
+    assert change(mine, mine.parts) == (mine.lock, True)
+    assert (mine.count, mine.parts) == (3, [future, 4])
 
 
 EDITABLE = """

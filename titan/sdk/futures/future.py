@@ -8,6 +8,7 @@ import contextlib
 import operator
 import os
 import threading
+import weakref
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
@@ -35,6 +36,9 @@ _ELSEWHERE: Final = {
     "ready": ".done()",
 }
 
+live_futures: weakref.WeakSet[TaskFuture[Any]] = (
+    weakref.WeakSet()
+)  # without any, none is looked for
 unseen_failures: dict[JobFuture[Any], None] = {}  # calls whose error nothing has asked for
 
 
@@ -50,6 +54,7 @@ class TaskFuture(AskedFuture[R]):
         super().__init__()
         self._loading = threading.RLock()
         self._given: tuple[R] | None = None  # to the caller, who may change it
+        live_futures.add(self)
 
     def result(self, timeout: float | None = None) -> R:
         """Waits for the result, and downloads it if it is large.
@@ -439,9 +444,10 @@ class MapFuture(JobFuture[list[T]]):
         *,
         cancel: Callable[..., bool],
         of: Task[..., T],
+        follows: MapFuture[Any] | None = None,
     ) -> None:
         super().__init__(task, client, cancel=cancel)
-        self._mapped = of
+        self._mapped, self._follows = of, follows
         self._items: ListFuture[T] | None = None
 
     def __getitem__(self, key: Any) -> TaskFuture[Any]:
@@ -457,8 +463,14 @@ class MapFuture(JobFuture[list[T]]):
         return super().__iter__() if self._items is None else iter(self._items)
 
     async def _explain(self, error: BaseException, client: AsyncClient) -> BaseException:
+        earlier = self._follows
         if not isinstance(error, ItemsFailed) or len(error.args) != 2:
-            return error
+            if earlier is None or self.wants_cancel or (before := earlier._failure()) is None:
+                return error
+            self._needed = [earlier]
+            return before
+        if earlier is not None:  # its failed calls are among these items
+            _note_seen([earlier])
         views = await client._all_results(self._run, error.args[1])
         items = [await self._item(view, client) for view in views]
         self._needed = failed = [one for one in items if one._failure() is not None]

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import functools
-import itertools
-import operator
 import os
 import re
 import sys
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import TYPE_CHECKING, Any
 
 from titan.sdk.futures import temporary_cluster
-from titan.sdk.futures.future import JobFuture, TaskFuture, unseen_failures
+from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen_failures
+from titan.sdk.futures.holders import Resolved
 from titan.sdk.graph import main_guard
 from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.context import attempt_id
@@ -28,8 +29,6 @@ if TYPE_CHECKING:
     from titan.sdk.sync_client import TitanClient
 
 _log = UserLog(__name__)
-_CONTAINERS: Final = (list, tuple, dict)
-_DEPTH_MAX, _SEARCHED_MAX = 4, 256
 NewFuture = Callable[..., JobFuture[Any]]
 
 
@@ -96,39 +95,52 @@ def _name() -> str:
 
 def resolved(value: Any) -> Any:
     """A task's result with the values of its futures, for serializers other than pickle."""
-    if not _runs or isinstance(value, TaskFuture):
-        return value._unchanged_result() if isinstance(value, TaskFuture) else value
-    if type(value) in (list, tuple):
-        items = [resolved(one) for one in value]
-        return value if all(map(operator.is_, items, value)) else type(value)(items)
-    if type(value) is dict:
-        entries = {key: resolved(one) for key, one in value.items()}
-        return value if all(map(operator.is_, entries.values(), value.values())) else entries
-    return value
+    return Resolved(value, TaskFuture._unchanged_result).value
 
 
-def wait_for(after: Any) -> None:
-    """For a direct call of a task with this option. Raises the error of a future that fails."""
+def call_directly(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+    """Calls the function in this process, with results in place of futures. Raises the error of one."""
+    after: Any = task.task_options.get("after")
     for one in after if type(after) in (list, tuple, set) else [after]:
         if isinstance(one, TaskFuture):
             one._await_success()
+    if not live_futures:
+        return task.__wrapped__(*args, **kwargs)
+    given = Resolved((args, kwargs), TaskFuture.result)
+    try:
+        result = task.__wrapped__(*given.value[0], **given.value[1])
+    finally:
+        given.write_back()
+    if not given.has_copies:
+        return result
+    if isinstance(result, CoroutineType):
+        return _awaiting(result, given)
+    if isinstance(result, AsyncGeneratorType):
+        return _streaming(result, given)
+    return _iterating(result, given) if isinstance(result, GeneratorType) else result
 
 
-def as_value(argument: Any, *, depth: int = 0) -> Any:
-    """For a direct call of a task: with results in place of its futures, in the usual containers."""
-    if (kind := type(argument)) not in _CONTAINERS or depth == _DEPTH_MAX:
-        return argument.result() if isinstance(argument, TaskFuture) else argument
-    items = argument.values() if kind is dict else argument
-    # A large one is all data or all futures, and a direct call must stay cheap.
-    is_large = len(items) > _SEARCHED_MAX >> 2 * depth
-    kinds = set(map(type, itertools.islice(items, 1) if is_large else items))
-    is_nested = not is_large and not kinds.isdisjoint(_CONTAINERS)
-    if not is_nested and not any(issubclass(one, TaskFuture) for one in kinds):
-        return argument
-    values = [as_value(one, depth=depth + 1) for one in items]
-    if all(map(operator.is_, values, items)):
-        return argument
-    return dict(zip(argument, values, strict=True)) if kind is dict else kind(values)
+async def _awaiting(work: Awaitable[Any], given: Resolved) -> Any:
+    try:
+        return await work
+    finally:
+        given.write_back()
+
+
+async def _streaming(work: AsyncGenerator[Any], given: Resolved) -> AsyncGenerator[Any]:
+    try:
+        async with contextlib.aclosing(work):
+            async for item in work:
+                yield item
+    finally:
+        given.write_back()
+
+
+def _iterating(work: Generator[Any, Any, Any], given: Resolved) -> Generator[Any, Any, Any]:
+    try:
+        return (yield from work)
+    finally:
+        given.write_back()
 
 
 def finish(*, cancels: bool = False) -> list[JobFuture[Any]]:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from titan.sdk.futures import session
 from titan.sdk.futures.cache_key import as_one_call, key_of
+from titan.sdk.futures.chained_maps import EarlierMap, Failed
 from titan.sdk.futures.fixed_code import FixedCode, unpickled
 from titan.sdk.futures.future import (
     ItemsFailed,
@@ -26,6 +27,7 @@ from titan.sdk.futures.future import (
     PartFuture,
     TaskFuture,
 )
+from titan.sdk.futures.holders import has_futures
 from titan.sdk.futures.imported_script import CannotImport, Imported, can_pickle
 from titan.sdk.futures.module_state import (
     Values,
@@ -54,6 +56,10 @@ _OF_A_CALL: Final = (
     "depends_on",
     "return_exceptions",
 )  # what other libraries take beside its arguments
+_SHARED: Final = (
+    "pass what all calls share as a keyword argument, or as itertools.repeat(value) if it precedes "
+    "the items"
+)
 
 
 class Sent(NamedTuple):
@@ -301,8 +307,12 @@ def submit_beside(
     future: session.NewFuture = JobFuture,
     cache: Any = None,
     revise: Revise | None = None,
+    follows: JobFuture[Any] | None = None,
 ) -> JobFuture[Any]:
-    """Call one of Titan's functions where the task's values can be read, without its resources."""
+    """Call one of Titan's functions where the task's values can be read, without its resources.
+
+    `follows`: a call that must end first, in any way.
+    """
     given: Mapping[str, Any] = task.task_options
     options = {key: given[key] for key in _OF_THE_ENVIRONMENT if key in given}
     if "setup" in given and not callable(given["setup"]):
@@ -310,6 +320,8 @@ def submit_beside(
     options |= {"id": f"{task.job_name}.{name}", "retries": 0}
     if function is not map_on_worker or task._sent_form.task.task_options.get("after") == []:
         options["after"] = []  # it reads nothing but its arguments
+    if follows is not None:
+        options |= {"after": [follows], "trigger_rule": "all_done"}
     sent = _invoking(task.__qualname__, options | ({"cache": cache} if cache else {}))
     sent._key_of = _key_of_invoked if cache else None
     return session.submit(sent, (function, *args), {}, future=future, revise=revise)
@@ -324,7 +336,14 @@ def map_over(
 ) -> TaskFuture[list[Any]]:
     """See `Task.map`. `first`: arguments that precede the items."""
     if not iterables:
-        raise TypeError(f"{task.__qualname__}.map needs at least one positional iterable")
+        raise TypeError(
+            f"{task.__qualname__}.map needs at least one positional iterable; {_SHARED}"
+        )
+    if taken := [one for one in _filled(task, len(first) + len(iterables)) if one in kwargs]:
+        raise TypeError(
+            f"{task.__qualname__}.map: the items go to {taken[0]!r}, which is also a keyword "
+            f"argument; {_SHARED}"
+        )
     if len(iterables) > 1 and any(isinstance(one, str | bytes) for one in iterables):
         raise TypeError(
             f"{task.__qualname__}.map: pass text that all calls share as a keyword argument, or "
@@ -335,8 +354,10 @@ def map_over(
         check_lookups(task.__wrapped__)
         options = {key: one for key, one in task.task_options.items() if key != "after"}
         after = task._sent_form.task.task_options.get("after", ())
-        future = functools.partial(MapFuture, of=task._sent_form.task)
-        rest = (options, _bounded(iterables), kwargs, first, after)
+        follows = _chained(task, iterables, (kwargs, first))
+        future = functools.partial(MapFuture, of=task._sent_form.task, follows=follows)
+        items = _bounded(iterables) if follows is None else EarlierMap(follows.job_id)
+        rest = (options, items, kwargs, first, after)
 
         def send(function: Callable[..., Any]) -> JobFuture[Any]:
             def with_globals(beside: Sequence[object]) -> Sequence[Any] | None:
@@ -348,7 +369,13 @@ def map_over(
             script = (function,) if isinstance(function, Imported) else ()  # for the job's project
             given = ((function, {}), *rest, *script)
             return submit_beside(
-                task, "map", map_on_worker, *given, future=future, revise=with_globals
+                task,
+                "map",
+                map_on_worker,
+                *given,
+                future=future,
+                revise=with_globals,
+                follows=follows,
             )
 
         return _sent_or_imported(task, send, lambda: _portable(task))
@@ -356,19 +383,36 @@ def map_over(
         one for one in iterables if not hasattr(one, "__iter__") and not hasattr(one, "__getitem__")
     ]:
         raise TypeError(
-            f"{task.__qualname__}.map: {type(odd[0]).__name__!r} object is not iterable; pass what all"
-            " calls share as a keyword argument"
+            f"{task.__qualname__}.map: {type(odd[0]).__name__!r} object is not iterable; {_SHARED}"
         )
     sizes = sorted({len(one) for one in iterables if isinstance(one, Sized)})
     if len(sizes) > 1:
         raise ValueError(
             f"{task.__qualname__}.map: the iterables have different lengths, {sizes[0]} and "
-            f"{sizes[-1]}; pass what all calls share as a keyword argument"
+            f"{sizes[-1]}; {_SHARED}"
         )
     if sizes and sizes[0] > 1 and not any(type(one) is range for one in iterables):
-        _warn_of_shared(task, kwargs, count=sizes[0], kinds={type(one) for one in iterables})
+        _warn_of_shared(task, kwargs, count=sizes[0], kinds=set(map(_kind_of, iterables)))
     rows = zip(*iterables, strict=False)
     return ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
+
+
+def _chained(task: Task[..., Any], iterables: Sequence[Any], shared: Any) -> MapFuture[Any] | None:
+    """The map over a future whose results are the items, if the calls wait for nothing else."""
+    is_alone = len(iterables) == 1 and isinstance(iterables[0], MapFuture)
+    if not is_alone or "after" in task._sent_form.task.task_options or has_futures(shared):
+        return None
+    return cast("MapFuture[Any]", iterables[0])
+
+
+def _filled(task: Task[..., Any], count: int) -> list[str]:
+    """The parameters that so many positional arguments fill, and that a keyword could fill too."""
+    leading = list(task._signature.parameters.values())[:count]
+    return [one.name for one in leading if one.kind is one.POSITIONAL_OR_KEYWORD]
+
+
+def _kind_of(items: Any) -> type:
+    return list if isinstance(items, ListFuture) else type(items)
 
 
 def _warn_of_shared(
@@ -376,7 +420,7 @@ def _warn_of_shared(
 ) -> None:
     """Prefect maps over keyword arguments too."""
     for name, one in kwargs.items():
-        is_alike = type(one) in kinds and not isinstance(one, str | Mapping)
+        is_alike = _kind_of(one) in kinds and not isinstance(one, str | Mapping)
         if (
             is_alike
             and isinstance(one, Sized)
@@ -397,19 +441,27 @@ def _bounded(iterables: Sequence[Any]) -> list[Any]:
 def map_on_worker(
     code: tuple[Callable[..., Any], Values],
     options: TaskOptions,
-    iterables: Sequence[Any],
+    iterables: Sequence[Any] | EarlierMap,
     kwargs: Mapping[str, Any],
     first: Sequence[Any],
     *_after: object,
 ) -> list[Any]:
     """Runs as a job once the items are known, so that they do not pass through the caller."""
+    earlier: dict[int, Failed] = {}
+    if isinstance(iterables, EarlierMap):
+        items = iterables.outcomes(_invoking("map", {}))
+        earlier = {at: one for at, one in enumerate(items) if type(one) is Failed}
+        iterables = [[one for one in items if type(one) is not Failed]]
     with applied(code[1]):
         calls = list(map_over(Task(code[0], options), iterables, kwargs, first=first)._calls())
-    if failed := [one for one in calls if one.exception() is not None]:
-        error = failed[0].exception()
-        if not all(one.run_id for one in calls):  # it could not be sent
-            raise cast("BaseException", error)
-        raise ItemsFailed(f"{failed[0].job_id}: {error!r}", [one.job_id for one in calls])
+    failed = [Failed(one.job_id, error) for one in calls if (error := one.exception()) is not None]
+    if failed and not all(one.run_id for one in calls):  # it could not be sent
+        raise failed[0].error
+    if failed := [*earlier.values(), *failed]:
+        jobs = [one.job_id for one in calls]
+        for at, one in earlier.items():
+            jobs.insert(at, one.job)
+        raise ItemsFailed(f"{failed[0].job}: {failed[0].error!r}", jobs)
     return [one.result() for one in calls]
 
 

@@ -207,9 +207,7 @@ class Task(Submits[P, R]):
             elif "env" in self.task_options:
                 self._warn_of_ignored(["env"])
             if (session := sys.modules.get("titan.sdk.futures.session")) is not None:
-                session.wait_for(self.task_options.get("after"))
-                given = {name: session.as_value(one) for name, one in kwargs.items()}
-                return self.__wrapped__(*map(session.as_value, args), **given)
+                return cast("R", session.call_directly(self, args, kwargs))
             return self.__wrapped__(*args, **kwargs)
         return cast("R", graph.add(self, args, kwargs))
 
