@@ -12,7 +12,7 @@ import functools
 import sys
 from collections.abc import Callable, Container, Iterator, Mapping
 from io import IOBase
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
@@ -167,7 +167,7 @@ def _usable(error: BaseException, message: str) -> BaseException:
 def _guarded_error(
     kind: type[BaseException], args: Any, state: Mapping[str, Any], message: str
 ) -> BaseException:
-    return _build(_guarded(kind), args, {**state, _MESSAGE: message})
+    return _build(_guarded(cast("Any", kind)), args, {**state, _MESSAGE: message})
 
 
 @functools.lru_cache(maxsize=256)

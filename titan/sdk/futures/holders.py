@@ -18,7 +18,7 @@ import sys
 import types
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from titan.sdk.futures.future import TaskFuture, live_futures
 
@@ -107,7 +107,9 @@ class Resolved:
                 if id(one) in holders and _is_iterator(one):  # a copy would not advance it
                     one = (Resolved(item, read).value for item in one)
                     iterators.append(one)
-                elif id(one) in holders or (id(one) not in objects and _is_open(type(one))):
+                elif id(one) in holders or (
+                    id(one) not in objects and _is_open(cast("Any", type(one)))
+                ):
                     return None
                 kept.append(one)
                 return len(kept) - 1
