@@ -556,6 +556,9 @@ def refusal(send):
 settings.SCALE, os.environ["MODE"], lock, whole = 2, "a", threading.Lock(), np.zeros(4)
 with TitanExecutor(initializer=start, initargs=(whole, whole[1:])) as pool:
     found = [pool.submit(made).result()]
+    head, tail = whole[:2], whole[1:]
+    pool.submit(lambda: np.copyto(head, 1) or tail[0]).result()
+    TitanClient().submit(task(serializer="cloudpickle")(lambda: whole[1] + tail[0])).result()
 with multiprocessing.Manager() as manager:
     found.append(refusal(lambda: task(count).submit([manager.dict()]).result()))
     found.append(refusal(lambda: TitanExecutor(initializer=start, initargs=(1, manager.list()))))
@@ -571,5 +574,6 @@ async def test_initargs_are_checked_as_arguments_and_a_class_body_gets_its_globa
     found, said = await python(shared, tmp_path, "main.py")
     assert found == [[3, 4, 2], "argument 'seen' of count", "initargs[1]"]
     causes = ("initargs[0] and initargs[1] share memory", "settings.SCALE", "variable MODE")
+    causes += ("head and tail share memory", "whole and tail share memory")
     assert [one for one in causes if one not in said] == []
     assert "copy of scale" not in said

@@ -34,18 +34,19 @@ def dump_function(function: Callable[..., Any], *, setup: Callable[[], Any] | No
 
     With `setup`, it is the pair of both, which share their globals.
     """
-    from titan.calls.pickles import serialize
+    from titan.calls.pickles import Pickled, serialize
     from titan.spec.call_values import CannotTravel
 
     code = function if setup is None else (function, setup)
     try:
-        return bytes(
-            serialize(code, function.__qualname__, with_code=True, prefix=_PYTHON.encode() + b"\n")
-        )
+        made = Pickled(code, function.__qualname__, with_code=True, prefix=f"{_PYTHON}\n".encode())
     except CannotTravel:
         for name, value in variables_of(function).items():  # to name the one that is at fault
             serialize(value, f"{function.__qualname__} uses the variable {name!r}", with_code=True)
         raise
+    if made.contents.arrays:
+        made.contents.warn_of_copies([("", code)], name=function.__qualname__)
+    return bytes(made.data)
 
 
 def unsendable_variable(function: Any) -> str:

@@ -6,8 +6,10 @@ import contextlib
 import itertools
 import sys
 from collections.abc import Collection, Iterable, Iterator
+from types import FunctionType
 from typing import Any, Final
 
+from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
 from titan.shared_memory import KINDS
 
@@ -41,6 +43,9 @@ def _named(parts: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
         elif isinstance(value, dict | list | tuple):
             items = value.items() if isinstance(value, dict) else enumerate(value)
             left += ((f"{name}[{key!r}]", one) for key, one in items if type(one) not in _SINGLE)
+        elif kind is FunctionType:  # its variables travel with it, unless it can be imported
+            is_copied = value.__module__ == "__main__" or "<locals>" in value.__qualname__
+            left += variables_of(value).items() if is_copied else ()
         elif (fields := fields_of(kind)) is not None:
             left += ((f"{name}.{key}", getattr(value, key, None)) for key, _ in fields)
         elif not isinstance(value, type | type(sys)):

@@ -392,7 +392,7 @@ class Task(Submits[P, R]):
             for name, one in parts:
                 serialize(one, name, with_code=True)
             raise
-        made.contents.warn_of_copies(parts, name="initializer")
+        made.contents.warn_of_copies([*parts, ("initializer", function)], name="initializer")
         warn_of_initializer(self, function, made.contents)
         return bytes(made.data)
 
