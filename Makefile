@@ -186,6 +186,7 @@ release: $(DOCS)
 screenshots: $(STAMP)
 	$(BIN)/python -m tests.browser.screenshots build/screenshots
 	for used in docs/screenshots/*.png; do cp "build/screenshots/$${used##*/}" "$$used" || exit; done
+	$(BIN)/python -m tools.record_demo docs/screenshots/failover.svg
 
 bench: $(STAMP)
 	$(BIN)/python -m bench --only '$(ONLY)' --repeat $(REPEAT) $(BENCH_ARGS)
