@@ -959,6 +959,8 @@ def test_habits_from_other_libraries_work_or_are_named(cluster, caplog):
     first = add.submit(1, 2)
     assert task(after=[first])(first.done)()
     assert add.map([[1], [2]], b=[3, 4]).result() == [[1, 3, 4], [2, 3, 4]]
+    with pytest.raises(ValueError, match="lengths"):
+        add.map([1, 2], iter([3]))
     assert "`b`" in caplog.text
     pair = task(lambda a, other: (a, other))
     assert pair.map([1, 2], other=add.map([1, 2], b=1)).result()[0] == (1, [2, 3])

@@ -386,6 +386,10 @@ def map_over(
             f"{task.__qualname__}.map: {type(odd[0]).__name__!r} object is not iterable; {_SHARED}"
         )
     sizes = sorted({len(one) for one in iterables if isinstance(one, Sized)})
+    rows: Iterable[tuple[Any, ...]] = zip(*iterables, strict=False)
+    if len(sizes) == 1 and len(iterables) > 1:  # an iterator may be endless, but not too short
+        rows = list(rows)
+        sizes = sorted({*sizes, len(rows)})
     if len(sizes) > 1:
         raise ValueError(
             f"{task.__qualname__}.map: the iterables have different lengths, {sizes[0]} and "
@@ -393,7 +397,6 @@ def map_over(
         )
     if sizes and sizes[0] > 1 and not any(type(one) is range for one in iterables):
         _warn_of_shared(task, kwargs, count=sizes[0], kinds=set(map(_kind_of, iterables)))
-    rows = zip(*iterables, strict=False)
     return ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
 
 
