@@ -81,6 +81,7 @@ def foreach_output(machine: MachineDriver, output: bytes) -> Any:
     machine.wait(0)
     machine.run_job(run, "made.0", output=output)
     machine.wait(0)
+    assert evaluated(machine, run, "len(outputs.made) if outputs.made else 0") == 1
     return evaluated(machine, run, "outputs.made[0]")
 
 
@@ -150,6 +151,10 @@ def test_a_reader_gets_the_json_value_or_fails(
         (8, "date", "outputs.made == '2026-12-01'", "COMPLETED"),
         (8, "tuple", "outputs.made[0] == '3' and outputs.made[1] > 6", "COMPLETED"),
         (8, "pickle", "outputs.made == 1", "FAILED"),
+        (8, "pickle", "outputs.made is not None and None != outputs.made", "COMPLETED"),
+        (8, "pickle", "outputs.made is None", "SKIPPED"),
+        (8, "pickle", "get(outputs.made, 'day') is None", "FAILED"),
+        (8, "pickle", "len(outputs.made) > 0", "FAILED"),
         (7, "date", "outputs.made == '2026-12-01'", "SKIPPED"),
     ],
 )

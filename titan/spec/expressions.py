@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator, Mapping, Sequence
+from math import inf
 from typing import Any, Final
 
 from titan.limits import EXPRESSION_CHARS_MAX, EXPRESSION_DEPTH_MAX
@@ -96,11 +97,13 @@ class Expression:
 
     def reads(self, name: str, path: Sequence[str]) -> bool:
         """The same for any name."""
+        return any(_overlap(asked, path) for asked, _ in _paths_in(self._tree, name))
+
+    def needs_value(self, name: str, path: Sequence[str]) -> bool:
+        """`reads`, unless it only asks whether that part is None, or for the size of what holds it."""
         return any(
-            all(
-                not (one and other) or one == other for one, other in zip(asked, path, strict=False)
-            )
-            for asked in _paths_in(self._tree, name)
+            _overlap(asked, path) and len(path) < len(asked) + levels
+            for asked, levels in _paths_in(self._tree, name)
         )
 
     @property
@@ -275,22 +278,40 @@ def _named(node: ast.AST) -> tuple[str, str] | None:
     return None
 
 
-def _paths_in(tree: ast.AST, root: str) -> Iterator[tuple[str, ...]]:
-    """The keys of each longest lookup in the name `root`, with "" for one that may be any."""
-    left: list[tuple[ast.AST, tuple[str, ...]]] = [(tree, ())]
+def _overlap(asked: Sequence[str], path: Sequence[str]) -> bool:
+    return all(not (one and other) or one == other for one, other in zip(asked, path, strict=False))
+
+
+def _paths_in(tree: ast.AST, root: str) -> Iterator[tuple[tuple[str, ...], float]]:
+    """The keys of each longest lookup in the name `root`, with "" for one that may be any, and how many
+    levels of the value matter: 0 for a comparison with None, 1 for its size or truth."""
+    left: list[tuple[ast.AST, tuple[str, ...], float]] = [(tree, (), inf)]
     while left:
-        node, keys = left.pop()
+        node, keys, levels = left.pop()
         match node:
             case ast.Name(id=name) if name == root:
-                yield keys
+                yield keys, levels
             case ast.Attribute(value=owner, attr=name):
-                left.append((owner, (name, *keys)))
+                left.append((owner, (name, *keys), levels))
             case ast.Subscript(value=owner, slice=key) if not isinstance(key, ast.Slice):
-                left += [(owner, (_fixed_key(key), *keys)), (key, ())]
+                left += [(owner, (_fixed_key(key), *keys), levels), (key, (), inf)]
             case ast.Call(func=ast.Name(id="get"), args=[owner, key, *rest], keywords=[]):
-                left += [(owner, (_fixed_key(key), *keys)), *((one, ()) for one in (key, *rest))]
+                left.append((owner, (_fixed_key(key), *keys), levels))
+                left += [(one, (), inf) for one in (key, *rest)]
+            case (
+                ast.Compare(left=part, comparators=[ast.Constant(value=None)])
+                | ast.Compare(left=ast.Constant(value=None), comparators=[part])
+            ) if not isinstance(node.ops[0], ast.In | ast.NotIn):
+                left.append((part, (), 0))
+            case (
+                ast.Call(func=ast.Name(id="len"), args=[part])
+                | ast.UnaryOp(op=ast.Not(), operand=part)
+            ):
+                left.append((part, (), 1))
+            case ast.IfExp(test=part, body=body, orelse=otherwise):
+                left += [(part, (), 1), (body, (), inf), (otherwise, (), inf)]
             case _:
-                left += [(one, ()) for one in ast.iter_child_nodes(node)]
+                left += [(one, (), inf) for one in ast.iter_child_nodes(node)]
 
 
 def _fixed_key(node: ast.expr) -> str:

@@ -349,7 +349,9 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
     data = {"event": event.data, "kind": event.kind}
 
     def why_unreadable(expression: Expression) -> str:
-        return next((why for keys, why in event.unreadable if expression.reads("event", keys)), "")
+        return next(
+            (why for keys, why in event.unreadable if expression.needs_value("event", keys)), ""
+        )
 
     def value_of(expression: Expression) -> Any:
         if why := why_unreadable(expression):

@@ -75,7 +75,7 @@ def data_for(
     }
     for name, job in asked.items() if state.version >= Since.PLAIN_OUTPUTS else ():
         for keys, source in opaque_parts(job.output, names["outputs"][name]):
-            if expression.reads_output((name, *keys)):
+            if expression.needs_value("outputs", (name, *keys)):
                 raise ExpressionError(why_no_json(source))
     if rules_of(state, run) >= Since.TRIMMED_OUTPUTS:
         for name, job in asked.items():
