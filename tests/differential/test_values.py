@@ -248,7 +248,7 @@ DTYPES = st_np.boolean_dtypes() | st_np.integer_dtypes() | st_np.floating_dtypes
 NUMBERS = st_np.arrays(DTYPES, ()).map(lambda array: array[()])
 WORDS = st.text("ab", max_size=2)
 KEYS = WORDS | st.integers() | st.integers(0, 9).map(np.int16) | WORDS.map(Email)
-ENUMS = st.sampled_from((Mode.FAST, Word.YES))
+ENUMS = st.sampled_from((Level.LOW, Word.YES))
 ARRAYS = st_np.arrays(DTYPES, st_np.array_shapes(min_dims=0, max_dims=2, min_side=0, max_side=2))
 
 
@@ -259,7 +259,7 @@ def containers(parts: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:
         st.lists(parts, max_size=2).map(Tags),
         st.lists(KEYS, max_size=3).map(Counter),
         st.builds(deque, st.lists(parts, max_size=2), st.sampled_from((None, 3))),
-        st.builds(operator.call, st.sampled_from((Pair, Box, lambda it: Patch(content=it))), parts),
+        parts.map(Pair),
         st.dictionaries(ENUMS, parts, max_size=2),
         st.builds(operator.call, mappings, st.dictionaries(KEYS, parts, max_size=2)),
     )
@@ -372,7 +372,10 @@ ANNOTATED = st.recursive(
         st.tuples(st.sampled_from((float, float | None)), st.floats() | st.floats().map(np.float64)),
         st.tuples(st.sampled_from((float, complex)), st.sampled_from((1, 2**60 + 1, 2**70 + 1))),
         st.sampled_from(((str, Word.YES), (int, Level.LOW), (tuple, Pair(1)), (Point, Point(1, [])))),
-        st.tuples(st.just(Patch), st.sampled_from((Patch(), Patch(name=None), Patch(content=Box(1))))),
+        st.tuples(st.just(Patch), st.sampled_from((Patch(), Patch(name=None)))),
+        st.tuples(st.just(Patch), COMMON.map(lambda it: Patch(content=it))),
+        st.tuples(st.just(Box), COMMON.map(Box)),
+        st.just((Mode, Mode.FAST)),
         st.tuples(st.sampled_from((str, str | int)), WORDS | WORDS.map(Email)),
         st.tuples(st.just(Email), WORDS.map(Email)),
         st.tuples(st.sampled_from((range, Sequence[int])), st.just(range(3))),
@@ -480,6 +483,9 @@ def warned(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
         (tuple, time.gmtime(0), tuple(time.gmtime(0)), False),
         (Any, defaultdict(lambda: 1, a=2), {"a": 2}, True),
         (dict[str, Any], {"a": time.gmtime(0)}, {"a": tuple(time.gmtime(0))}, True),
+        (Any, Box(Pair(1)), {"content": (1, None)}, True),  # released tasks index these
+        (list, [Patch()], [{"name": None, "content": None}], True),
+        (Box, Box(Mode.FAST), Box(1), True),
     ],
 )
 def test_a_subclass_is_converted_as_annotated_or_with_a_warning(

@@ -150,7 +150,7 @@ def arrived(called: Task[..., Any], *args: Any) -> list[Any]:
         (chosen, [Size.BIG]),
         (named, [Circle("c")]),
         (unseen, [Circle("c")]),
-        (plain, [Circle("c", 2), {"a": Circle("c", 2)}, {"a": 1}, Level.LOW]),
+        (plain, [{"r": 2}, {"a": Level.LOW}, {"a": 1}, Level.LOW]),
         (grouped, [collections.defaultdict(int, a=1)]),
         (counted, [collections.Counter("abba"), Circle("c", 2), 1]),
         (mailed, [Email("a@b"), {Level.LOW: Square("s")}]),

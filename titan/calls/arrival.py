@@ -29,11 +29,13 @@ from titan.calls.conversion import (
     is_loose,
     may_have_widened,
     parts_of_hint,
+    takes_plain,
 )
 from titan.calls.data_classes import fields_of, is_model, is_named_data
 from titan.calls.noted_types import MAPPINGS, with_type
 from titan.calls.notes import SINGLE
 from titan.calls.values import decode_argument, decode_result, notes_in
+from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Readable
 from titan.spec.call_marks import NOT_NOTED
 
@@ -351,6 +353,7 @@ class _ClassCheck:
         self._hint = hint
         self._arrival = arrival
         self._restores = arrival.restores
+        self._lacks_hints = hint is Unknown  # the parts may be annotated, but it is unknown how
         self._path: list[Any] = []
         self.warnings: dict[str, str] = {}  # each with the path of the first part that it is about
 
@@ -363,6 +366,7 @@ class _ClassCheck:
             self._restore_rest(arrived, node)
             return arrived
         text, kind, restores = node if type(node) is str else node[1], None, self._restores
+        lacks_hints = self._lacks_hints
         if text is not None:
             self._own(text, sent, arrived, hint)
             if restores and text[0] == notes.NAMED and not is_named_data(type(arrived)):
@@ -370,13 +374,14 @@ class _ClassCheck:
                 self._restores = kind is not None  # what arrives as plain data is so throughout
                 # Annotations of fields apply to no object that is made by name.
                 arrived, hint = (arrived, hint) if kind is None else (sent, None)
+                self._lacks_hints |= kind is not None and type(sent) is dict
         try:
             if type(node) is not str:
                 arrived = self._keys(
                     node[3], sent, self._values(node[2], sent, arrived, hint), hint
                 )
         finally:
-            self._restores = restores
+            self._restores, self._lacks_hints = restores, lacks_hints
         if kind is not None:
             arrived = self._object(kind, text, sent, arrived)
         if text is not None and text[0] == notes.NAMED:
@@ -461,8 +466,13 @@ class _ClassCheck:
     def _class_to_make(self, text: str, arrived: Any, hint: Any) -> Any:
         """None also if the annotation asks for plain data."""
         kind = self._arrival.class_of(text)
-        if kind is not None:
-            return kind if accepts_class(kind, hint) else None
+        if kind is not None and not accepts_class(kind, hint):
+            return None
+        is_needed = (
+            self._lacks_hints or other_attributes.MARK in text
+        )  # plain data would lack those
+        if kind is not None and (is_needed or not takes_plain(arrived, kind, hint)):
+            return kind
         if not (type(arrived) is dict and is_asked_for(arrived, hint)):
             self._warn_of_plain(text, notes.name_of(type(arrived)))
         return None

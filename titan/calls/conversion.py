@@ -163,6 +163,17 @@ def accepts_class(kind: type, hint: Any) -> bool:
     return False
 
 
+def takes_plain(plain: Any, kind: type, hint: Any) -> bool:
+    """Whether an object of named data stays `plain`, which the annotation accepts without naming its class.
+
+    Released programs index a dataclass and compare an enum with its value there. A named tuple,
+    `StrEnum` or `IntEnum` acts like its plain value, so it keeps its class.
+    """
+    if issubclass(kind, tuple | enum.ReprEnum) or any(one is kind for one in _members(hint)):
+        return False
+    return hint is None or any(one is Any for one in _members(hint)) or is_accepted(plain, hint)
+
+
 def is_asked_for(value: Any, hint: Any) -> bool:
     """`is_accepted` for an annotation that says more than `object` does."""
     named = [getattr(one, "__supertype__", one) for one in _members(hint) if one is not object]

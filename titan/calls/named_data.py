@@ -1,4 +1,4 @@
-"""Enums, named tuples and classes of data, made again where no annotation names their class.
+"""Enums, named tuples and classes of data, made again where no annotation has made them.
 
 Their text in the tree of classes (`notes.py`) has words for that: the module, and which fields of a
 pydantic model were set. As in `subclasses.py`, only a function's process imports a module for it.
