@@ -207,13 +207,19 @@ def test_a_block_ends_as_with_bash_eo_pipefail(tmp_path: Path, text: str) -> Non
     "head",
     ["", "shopt -s extglob\n: @(a|b)\n", "#!/bin/bash\nshopt -s expand_aliases\nalias x=':'\nx\n"],
 )
-def test_an_arithmetic_error_fails_the_job_and_any_setup(
+def test_an_arithmetic_error_fails_a_job_and_its_setup_in_edition_2(
     tmp_path: Path, head: str, lines: str, month: str, expected
 ) -> None:
     text = f"{head}month={month}\n{lines}\ncat <<END\n$next\nEND"
-    for job in (job_of(text), setup_step(job_of("ls", edition=1), text.encode())):
+    for job in (job_of(text), setup_step(job_of("ls", fields="setup: ls"), text.encode())):
         argv = command(job, cwd=tmp_path, env={}, python="")
         assert ended(argv, path=os.environ["PATH"]) == expected
+
+
+def test_a_setup_of_edition_1_goes_on_after_an_arithmetic_error(tmp_path: Path) -> None:
+    step = setup_step(job_of("ls", edition=1), b"echo took $((08 - 1))\necho done")
+    argv = command(step, cwd=tmp_path, env={}, python="")
+    assert ended(argv, path=os.environ["PATH"]) == (0, b"done\n")
 
 
 @pytest.mark.parametrize(

@@ -129,8 +129,6 @@ def _script(spec: JobSpec) -> bytes:
 
 def setup_step(spec: JobSpec, script: bytes) -> JobSpec:
     """What runs the job's `setup`, which stops at a failure in every edition."""
-    if spec.edition < editions.STRICT and shebang_of(script).program in (b"", *SHELLS):
-        script = editions.as_block(script)
     return JobSpec(id=spec.id, shell=script, strict=True, edition=spec.edition)
 
 
