@@ -43,6 +43,7 @@ from titan.project.environment import find_declaration
 from titan.spec.environments import EnvironmentSpec
 from titan.spec.model import JobSpec
 from titan.spec.service import DEFAULT_DRAIN_MS, HealthSpec, ReplicasSpec, RestartSpec
+from titan.spec.version_gates import Since
 from titan.spec.volumes import VolumeSpec
 
 WAIT_MS = 10_000
@@ -76,6 +77,7 @@ class Fleet:
 
     def deploy(self, *jobs: JobSpec, seconds: int = 40, **fields: Any) -> RunId:
         prints = {one.id: {"env": one.env.get("V", "")} for one in jobs}
+        fields.setdefault("is_strict", self.machine.state.version >= Since.WHOLE_DEPLOYS)
         order = DeployServices(
             run=self.new_run(), name="shop", jobs=jobs, wait_ms=WAIT_MS, action="deploy",
             fingerprints=prints, **fields,

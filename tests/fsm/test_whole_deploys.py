@@ -94,6 +94,32 @@ def test_a_new_replica_that_exits_once_fails_the_deploy(fleet: Fleet, is_first: 
     assert fleet.serving() == old
 
 
+def test_in_edition_1_a_replica_that_has_not_served_may_start_again(fleet: Fleet) -> None:
+    fleet.deploy(service("web"), seconds=2)
+    new = fleet.deploy(service("web", v="2"), seconds=1, is_strict=False)
+    finish(fleet, new, "web", 1)
+    fleet.run(9)
+    assert (verdict(fleet, new).status, fleet.serving()) == ("succeeded", [new])
+
+
+@pytest.mark.parametrize("starts", [True, False])
+def test_in_edition_1_a_long_job_outlives_the_deploy(fleet: Fleet, starts: bool) -> None:
+    fleet.deploy(service("web"), seconds=2)
+    jobs = job("index", "web"), job("report", "index", "web")
+    new = fleet.deploy(service("web", v="2"), *jobs, seconds=5, is_strict=False)
+    if starts:
+        fleet.machine.assign(new, "index")
+    assert verdict(fleet, new).status == "rolling"
+    fleet.run(2 * WAIT_MS / 1000)
+    assert (verdict(fleet, new).status, verdict(fleet, new).waiting_for) == (
+        "succeeded",
+        ("index",),
+    )
+    assert fleet.serving() == [new]
+    finish(fleet, new, "index")
+    assert is_ready(fleet.machine.job(new, "report"))
+
+
 @pytest.mark.parametrize("exit_code", [0, 1])
 def test_a_migration_runs_between_the_versions_on_their_volume(
     fleet: Fleet, exit_code: int

@@ -48,6 +48,7 @@ class DeployServices(ClientCommand, frozen=True, kw_only=True, tag="service.depl
     awaited: Since8[tuple[JobId, ...]] = ()  # jobs that the kept services depend on
     removed: Since8[dict[JobId, RunId]] = {}  # services that end if it succeeds, and where
     awaits_scales: Since8[bool] = False  # `scales` share the verdict and the rollback
+    is_strict: Since8[bool] = False  # as in `Rollout`
 
 
 class RedeployService(ClientCommand, frozen=True, kw_only=True, tag="service.redeploy"):
@@ -255,7 +256,7 @@ class GetDeploy(Query, frozen=True, kw_only=True, tag="service.deploy_status"):
 
 class DeployView(msgspec.Struct, frozen=True, kw_only=True):
     """One deploy. Once it has succeeded or failed, none of its jobs is left to start, and only the
-    `unconfirmed` ones may be running."""
+    `unconfirmed` ones may be running. Only a success in edition 1 can leave jobs, in `waiting_for`."""
 
     run: RunId
     status: str  # rolling, rolling_back, succeeded or failed

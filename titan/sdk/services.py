@@ -361,7 +361,10 @@ class ServicesApi(RunsApi):
                 parameters=parameters,
                 owner=owner(),
             )
-        await self._write(command if plan is None else plan.applied_to(command))
+        if plan is not None:
+            is_strict = plan.is_whole and loaded.edition >= editions.STRICT
+            command = replace(plan.applied_to(command), is_strict=is_strict)
+        await self._write(command)
         if plan is None:
             await self._until_current(
                 run, [one.id for one in command.jobs if one.type == "service"]
@@ -440,6 +443,13 @@ class ServicesApi(RunsApi):
                 await poll.again()
             if view.status == "failed":
                 raise _failure(view)
+            if view.waiting_for:
+                _log.warning(
+                    "the services are deployed, but these jobs of run %s have not ended: %s; with "
+                    "`edition: 2`, a deploy waits for them and rolls back if one fails",
+                    run,
+                    ", ".join(view.waiting_for),
+                )
             return
         while found := await self._read(ListServiceRevisions(run=run), list[ServiceRevision]):
             if not any(one.status in ("rolling", "rolling_back") for one in found):

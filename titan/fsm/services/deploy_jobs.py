@@ -91,6 +91,20 @@ def progress_ms(run: Run, rollout: Rollout) -> int:
     return max(rollout.progress_ms, ended_ms(run))
 
 
+def _before_services(run: Run, rollout: Rollout) -> dict[JobId, None]:
+    return _reached(run, (*rollout.revisions, *rollout.awaited), lambda job: job.parents)
+
+
+def awaited_jobs(facts: Facts, run: Run, rollout: Rollout) -> list[Job]:
+    """The live jobs that delay the verdict. In edition 1, those that no service depends on do so only for
+    the time of one step: a file may start a long job beside its services."""
+    live = live_jobs(run)
+    if rollout.is_strict or facts.now_ms < progress_ms(run, rollout) + rollout.wait_ms:
+        return live
+    before = _before_services(run, rollout)
+    return [job for job in live if job.id in before or is_held(facts.state, job)]
+
+
 def late_job(facts: Facts, run: Run, rollout: Rollout) -> Step | None:
     """A job that cannot start, that keeps a service waiting for too long, or of which there is no news.
 
@@ -100,9 +114,9 @@ def late_job(facts: Facts, run: Run, rollout: Rollout) -> Step | None:
         is_late = facts.now_ms >= one.since_ms + one.stop_ms + rollout.wait_ms
         if is_late and one.job in run.jobs:
             return Step(Action.FAIL, run, one.job, unconfirmed.why_unknown(worker))
-    live, limit = live_jobs(run), in_words(rollout.wait_ms)
+    live, limit = awaited_jobs(facts, run, rollout), in_words(rollout.wait_ms)
     running = [job for job in live if job.state is JobState.RUNNING]
-    before = _reached(run, (*rollout.revisions, *rollout.awaited), lambda job: job.parents)
+    before = _before_services(run, rollout)
     for job in running:
         is_late = job.id in before and facts.now_ms >= job.started_ms + rollout.wait_ms
         is_late = is_late and decode_spec(job).timeout_ms == DEFAULT_TIMEOUT_MS

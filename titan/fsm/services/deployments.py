@@ -102,9 +102,12 @@ def is_own_job(run: Run, job: JobId) -> bool:
     return job not in run.services and job not in run.rollout.prepares
 
 
-def replica_exited(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
-    """Fail the deploy that has started the replica, if it has no verdict yet."""
-    if is_open(run) and is_candidate(turn.state, run, job):
+def replica_exited(turn: Turn, run: Run, job: Job, *, reason: str, was_healthy: bool) -> None:
+    """Fail the deploy that has started the replica, if it has no verdict yet. In edition 1, a replica
+    that has not served may start again, as one does that exits until its database is up."""
+    has_served = run.services[job.id].released
+    is_fatal = has_served or (run.rollout is not None and run.rollout.is_strict)
+    if is_fatal and is_open(run) and is_candidate(turn.state, run, job):
         fail_rollout(turn, run, job.id, reason=reason)
     name = name_of(run, job.id)
     deploy = scaling_deploy(turn.state, run.namespace, name)
@@ -112,7 +115,8 @@ def replica_exited(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
         return
     scaling = deploy.rollout.scalings[name]
     is_added = scaling.since_ms and job.id not in scaling.replicas
-    if is_added and current_run(turn.state, run.namespace, name) is run:
+    is_fatal = deploy.rollout.is_strict or was_healthy
+    if is_added and is_fatal and current_run(turn.state, run.namespace, name) is run:
         why = f"'{job.id}' of run {run.id}: {reason}"
         fail_rollout(turn, deploy, scaling.job, reason=why)
 

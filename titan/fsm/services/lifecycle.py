@@ -80,6 +80,7 @@ def restart_proofs(turn: Turn, worker: Worker) -> None:
 def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ran_ms: int) -> None:
     """Nobody ordered it: start again later, or give up."""
     service = run.services[job.id]
+    was_healthy = service.health == HEALTHY
     down(turn, service, detail=reason)
     if cause == MOVED:
         lifecycle.give_back(turn, run, job)
@@ -88,7 +89,7 @@ def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ra
         service.bound = 0  # a stranger has it: choose another one
     service.quick_failures = 1 + (0 if ran_ms >= SERVICE_STABLE_MS else service.quick_failures)
     if cause not in _NO_EXITS:
-        deployments.replica_exited(turn, run, job, reason=reason)
+        deployments.replica_exited(turn, run, job, reason=reason, was_healthy=was_healthy)
     why = _why_give_up(turn.state, run, job, service, cause=cause)
     if why is not None:
         reason += why + deployments.who_stays(turn.state, run, job)

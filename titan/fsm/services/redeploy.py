@@ -46,6 +46,7 @@ def redeploy_service(state: State, cmd: RedeployService, at: Stamp) -> Outcome:
         owner=cmd.owner,
         action=cmd.action,
         fingerprints={cmd.name: _fingerprint(source, cmd.name)},
+        is_strict=source.rollout is not None and source.rollout.is_strict,
     )
     outcome = deploy_services(state, deploy, at)
     if cmd.action == "rollback" and not isinstance(outcome, Rejected):

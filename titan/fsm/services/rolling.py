@@ -79,7 +79,9 @@ def rolling_steps(facts: Facts, run: Run) -> list[Step]:
         return [failure]
     if not all(job.state.is_over for job in _prepares(run, rollout)):
         return _timeout(facts, run, rollout, pairs)
-    has_jobs = is_open(run) and bool(deploy_jobs.live_jobs(run) or unconfirmed.jobs(state, run))
+    has_jobs = is_open(run) and bool(
+        deploy_jobs.awaited_jobs(facts, run, rollout) or unconfirmed.jobs(state, run)
+    )
     old = [one for pair in pairs for one in pair.old] + _removed(state, run, rollout)
     if not has_jobs and all(_is_done(facts, pair) for pair in pairs):
         if not scaling.is_scaled(facts, run, rollout):

@@ -180,6 +180,7 @@ def begin(
         state, run, [one for one in names if run.services[one].out_ms]
     )
     rollout.scalings, rollout.kept = scaling.planned(cmd), tuple(cmd.kept)
+    rollout.is_strict = cmd.is_strict
     for job in [run.jobs[name] for name in (*rollout.parked, *deployments.scale_jobs(run))]:
         if not job.waiting_for and not job.unpaid and not job.state.is_over:
             lifecycle.park(turn, run, job)

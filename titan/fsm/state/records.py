@@ -574,6 +574,8 @@ class Rollout(msgspec.Struct, kw_only=True):
     kept: Since8[
         tuple[JobId, ...]
     ] = ()  # the file's unchanged services, which must be up at the end
+    # Edition 2: it waits for all jobs however long they take, and any exit of a new replica fails it.
+    is_strict: Since8[bool] = False
 
 
 class Deployment(msgspec.Struct, kw_only=True):
