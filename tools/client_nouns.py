@@ -262,6 +262,8 @@ def _resolving(noun: str, verb: str, parameters: ast.arguments, *, is_awaited: b
         is_filter = noun == "dlq" and not job
         lookup = "_run_that_exists" if is_filter else "_run_named"
         lines.append(f"{run} = await self._client.{lookup}({run}, {_pick(verb)})")
+        if verb in ("approve", "reject"):
+            lines.append("await self._client._refuse_repeated(gate, run)")
     return lines
 
 

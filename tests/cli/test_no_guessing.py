@@ -13,14 +13,24 @@ from titan.sdk import TitanClient, TitanJob
 # ruff: noqa: F811  the fixtures
 
 
-def test_a_repeated_approval_reaches_no_other_pipeline(cluster, titan) -> None:
+def test_a_repeated_approval_reaches_no_other_pipeline(cluster, titan, monkeypatch) -> None:
     submit(cluster, OTHER, "staging")
     assert titan("approve", "g").code == 0
+    monkeypatch.setattr("sys.stdin.isatty", lambda: True)
     assert [titan(verb, "g").code for verb in ("approve", "reject")] == [5, 5]
     with TitanClient() as client:
         with pytest.raises(Conflict):
-            client.approve("g")
+            client.gates.approve("g")
         assert client.get_gate("g", RUN).state == "WAITING"
+
+
+@pytest.mark.parametrize("is_command", [True, False])
+def test_a_released_script_approves_one_run_after_the_other(cluster, titan, is_command) -> None:
+    submit(cluster, OTHER, "staging")
+    with TitanClient() as client:
+        for _ in range(2):
+            assert titan("approve", "g").code == 0 if is_command else client.approve("g")
+        assert client.get_gate("g", RUN).state == "COMPLETED"
 
 
 def test_a_new_default_keeps_the_choices(cluster, titan, tmp_path) -> None:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from titan.api.gates import DecideGate, GateView, GetGate, ListGates
 from titan.api.runs import GetRun, RunView
+from titan.calls.arrival import warn_once
 from titan.errors import Conflict, NotFound
 from titan.ids import JobId, RunId
 from titan.sdk.caller import owner, values
@@ -96,11 +97,25 @@ class GatesApi(ClientCore):
         return await self._read(query, GateView)
 
     async def _gate_to_decide(self, name: str, run: object | None) -> GateView:
-        """Refuses a bare name if a newer run of other work had that gate decided while this one
-        waited: the call may be a repetition, which must not decide a second gate."""
+        """Released programs decide the gates of several runs by one name, so they are only warned."""
         found = await self.get_gate(name, run)
-        if run or found.state != "WAITING":
-            return found
+        if not run and (doubt := await self._doubt_of(name, found)):
+            warn_once(f"{doubt}, which is decided now")
+        return found
+
+    async def _refuse_repeated(self, gate: object, run: object | None) -> None:
+        """Raises `Conflict` for a bare name that may be a repetition of another run's decision."""
+        if run or isinstance(gate, GateView):
+            return
+        found = await self.get_gate(str(gate))
+        if doubt := await self._doubt_of(str(gate), found):
+            hint = f"to decide that one, name its run: {found.run}/{found.id}"
+            raise Conflict(doubt, hint=hint, reason="ambiguous")
+
+    async def _doubt_of(self, name: str, found: GateView) -> str:
+        """Says if a newer run of other work had that gate decided while this one waited."""
+        if found.state != "WAITING":
+            return ""
         for job in dict.fromkeys((name, gate_id(name))):
             for one in await runs_with_job(self, job):
                 if one.run == found.run:
@@ -114,13 +129,11 @@ class GatesApi(ClientCore):
                     its = await self._read(GetRun(run=other.run), RunView)
                     is_other = (own.name, own.parameters) != (its.name, its.parameters)
                     if is_other and its.created_ms >= own.created_ms:
-                        raise Conflict(
+                        return (
                             f"gate {name!r} is {other.state} in run {its.id} ({its.name}), "
-                            f"and waits in the older run {own.id} ({own.name})",
-                            hint=f"to decide that one, name its run: {own.id}/{found.id}",
-                            reason="ambiguous",
+                            f"and waits in the older run {own.id} ({own.name})"
                         )
-        return found
+        return ""
 
     async def _decide(
         self,

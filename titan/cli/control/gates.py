@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from typing import TYPE_CHECKING, Any
 
@@ -152,7 +153,7 @@ def approve(
     target = target_named(gate, in_run=in_run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> tuple[Decided, bool]:
-        before = await client._gate_to_decide(target.job, target.run or None)
+        before = await _to_decide(client, target)
         done = await client.approve(
             before.id,
             before.run,
@@ -167,6 +168,13 @@ def approve(
         return done, client.is_safe
 
     _tell(*ask.run(about(target, work)))
+
+
+async def _to_decide(client: AsyncClient, target: Target) -> GateView:
+    """A person may have repeated a command by mistake. A released script means the next gate."""
+    if sys.stdin.isatty():
+        await client._refuse_repeated(target.job, target.run or None)
+    return await client._gate_to_decide(target.job, target.run or None)
 
 
 def _show_answers(before: GateView, after: GateView) -> None:
@@ -197,9 +205,8 @@ def reject(*, gate: tuple[str, ...], in_run: str, comment: str, by: str, role: s
     target = target_named(gate, in_run=in_run, pick=Pick.ACTIVE)
 
     async def work(client: AsyncClient) -> tuple[Decided, bool]:
-        done = await client.reject(
-            target.job, target.run or None, comment=comment, by=by or None, role=role
-        )
+        gate = await _to_decide(client, target)
+        done = await client.reject(gate.id, gate.run, comment=comment, by=by or None, role=role)
         return done, client.is_safe
 
     _tell(*ask.run(about(target, work)))

@@ -942,6 +942,7 @@ class AsyncGates:
         """
         gate, run = job_and_run(target, gate, run)
         run = await self._client._run_named(run, Pick.ACTIVE)
+        await self._client._refuse_repeated(gate, run)
         return await self._client.approve(
             gate=gate,
             run=run,
@@ -968,6 +969,7 @@ class AsyncGates:
         """
         gate, run = job_and_run(target, gate, run)
         run = await self._client._run_named(run, Pick.ACTIVE)
+        await self._client._refuse_repeated(gate, run)
         return await self._client.reject(
             gate=gate, run=run, comment=comment, by=by, role=approver_role
         )

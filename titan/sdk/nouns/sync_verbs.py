@@ -974,6 +974,7 @@ class Gates:
         """
         gate, run = job_and_run(target, gate, run)
         run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
+        self._client._call(self._client._there()._refuse_repeated(gate, run))
         return TitanClient.approve(
             self._client,
             gate=gate,
@@ -1001,6 +1002,7 @@ class Gates:
         """
         gate, run = job_and_run(target, gate, run)
         run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
+        self._client._call(self._client._there()._refuse_repeated(gate, run))
         return TitanClient.reject(
             self._client, gate=gate, run=run, comment=comment, by=by, role=approver_role
         )
