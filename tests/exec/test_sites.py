@@ -251,6 +251,8 @@ def test_the_check_fails_for_what_would_break_jobs(
     monkeypatch.setattr(LogOutput, "set_up", lambda _: None)
     words = ["--check", "--container-engine", "none", "--python", python]
     assert CliRunner().invoke(cli.at("worker"), words, catch_exceptions=False).exit_code == code
+    if code == 1:  # a released script
+        assert CliRunner().invoke(cli.at("worker"), [*words, "--data", "."]).exit_code == 0
 
 
 def test_the_check_fails_for_a_user_that_the_worker_refuses(

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, Final
 
 import click
+from click.core import ParameterSource
 
 from titan.api.shown import shown_feature
 from titan.cli import output
@@ -352,6 +353,11 @@ def _show_what_it_can(config: WorkerConfig) -> None:
     ]
     rows = [(shown_feature(feature), available, how) for feature, available, how in rows]
     output.print_table(("feature", "available", "details"), rows, empty="")
+    has_data = (
+        click.get_current_context().get_parameter_source("data") is ParameterSource.COMMANDLINE
+    )
+    if has_data and not sys.stdin.isatty():
+        return  # released scripts take this spelling for a report, not a verdict
     if user is not None:
         user.check_access(config.data_dir.resolve())
     if of_python or not is_usable:
