@@ -65,6 +65,12 @@ async def refused(client: Client, tool: str, /, **arguments: Any) -> str:
     return answer.content[0].text
 
 
+async def _check_unknown_arguments(client: Client, run: str) -> None:
+    found, warning = (await client.call_tool("find_runs", {"colour": "red"})).content
+    assert (run in found.text, "'colour'" in warning.text) == (True, True)
+    assert "'job'" in await refused(client, "cancel_run", run=run, job="load")
+
+
 async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
     single: Cluster,
 ) -> None:
@@ -88,7 +94,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         await single.wait_until(load, lambda state: state == "FAILED", timeout_s=20)
         run = await _run(client, state="FAILED")
         assert run not in await say(client, "find_runs", pipeline="day")
-        assert "'colour'" in await refused(client, "find_runs", colour="red")
+        await _check_unknown_arguments(client, run)
         why = await say(client, "why_did_it_fail", run=run)
         assert "job load FAILED; exit code 3" in why
         assert "  2: ValueError: no column rows" in why

@@ -36,6 +36,8 @@ INSTRUCTIONS: Final = (
 
 _LOOKS: Final = ToolAnnotations(read_only_hint=True)
 _STARTS: Final = ToolAnnotations(read_only_hint=False, destructive_hint=True)
+_STRICT_TOOLS: Final = ("plan_repair", "get_usage")
+_LIMITS: Final = frozenset(("dry_run", "namespace", "run", "run_id", "job", "job_id", "jobs"))
 
 
 class TitanServer(MCPServer[Any]):
@@ -68,18 +70,29 @@ class TitanServer(MCPServer[Any]):
             listed += await saved.tools(self._service)
         return listed
 
+    async def _check_arguments(self, name: str, arguments: dict[str, Any]) -> str:
+        """The library ignores unknown arguments, and some clients add their own. So they get a warning,
+        unless they seem to limit a change, or the tool is one that never accepted them."""
+        tools = {one.name: one for one in await super().list_tools()}
+        known = tools[name].input_schema.get("properties", {}) if name in tools else arguments
+        if not (unknown := sorted(arguments.keys() - known.keys())):
+            return ""
+        text = f"unknown argument {', '.join(map(repr, unknown))}; use {', '.join(known) or 'none'}"
+        is_limited = tools[name].annotations != _LOOKS and not _LIMITS.isdisjoint(unknown)
+        if is_limited or name in _STRICT_TOOLS:
+            raise ToolError(text)
+        return f"warning: ignored {text}"
+
     async def call_tool(
         self, name: str, arguments: dict[str, Any], context: Context[Any, Any] | None = None
     ) -> CallToolResult | InputRequiredResult:
         """Call one by its name."""
-        for one in await super().list_tools():  # the library would ignore an unknown argument
-            known = one.input_schema.get("properties", {})
-            if one.name == name and (unknown := sorted(arguments.keys() - known.keys())):
-                raise ToolError(
-                    f"unknown argument {unknown[0]!r}; use {', '.join(known) or 'none'}"
-                )
         if not name.startswith(saved.PREFIX) or self._service.limits.is_read_only:
-            return await super().call_tool(name, arguments, context)
+            warning = await self._check_arguments(name, arguments)
+            answer = await super().call_tool(name, arguments, context)
+            if warning and isinstance(answer, CallToolResult):
+                answer.content.append(TextContent(type="text", text=warning))
+            return answer
         try:
             text = await saved.run(self._service, name, arguments)
         except KeyError:
