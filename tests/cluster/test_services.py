@@ -245,7 +245,7 @@ async def test_python_stops_and_deploys_too(shared: Cluster, tmp_path: Path) -> 
             bad = tmp_path / "bad.yaml"
             write_pipeline(bad, [{"id": "idle", "type": "service", "port": 0, "command": "exit 7",
                                   "restart": {"backoff": 0.01, "backoff_cap": 0.02}}])  # fmt: skip
-            with pytest.raises(DeployFailed, match="failed: exit code 7\nrolled back: idle"):
+            with pytest.raises(DeployFailed, match=r"exit code 7; it ended 5.*\nrolled back: idle"):
                 client.deploy_services(bad)
             assert client.get_service("idle").run == handle.id
             return client.stop_service("idle")
