@@ -272,11 +272,16 @@ async def test_the_parts_of_a_large_project_are_linked_in_commands_that_fit(sect
         async def missing(self, digests):
             return () if len(digests) != sections + 1 else digests
 
+        async def put(self, blobs):
+            pass
+
         async def link(self, batch):
             assert len(encode_command(LinkBlobs(indexes=batch))) <= ENTRY_BYTES_MAX
             assert sum(len(one.parts) for one in batch) <= INDEX_PARTS_MAX
             linked.extend(batch)
             return ()
 
-    await store_parts(SimpleNamespace(sections=indexes, roots=[root], sizes={}), Accepting())
+    sizes = {one.digest: 0 for one in (*indexes, root)}
+    parts = SimpleNamespace(sections=indexes, roots=[root], sizes=sizes, probably_new=[], read=str)
+    await store_parts(parts, Accepting())
     assert linked == [*indexes, root]

@@ -57,6 +57,7 @@ class Parts:
         self.sizes: dict[Digest, int] = {}  # of all blobs
         self.sections: list[BlobIndex] = []
         self.roots: list[BlobIndex] = []  # the bundle, then its times if it has any
+        self.probably_new: list[BlobIndex] = []  # sections with files that the stat index lacked
         self._spool = tempfile.SpooledTemporaryFile(PIECE_BYTES, prefix="titan-bundle-")  # noqa: SIM115
         self._offsets: dict[Digest, int] = {}
         self._unread: dict[Digest, list[Entry]] = {}  # known from the stat index
@@ -70,6 +71,8 @@ class Parts:
             listing = zlib.compress(msgspec.msgpack.encode([one.row for one in section]), _LEVEL)
             pieces = [digest for one in section for digest, _ in one.pieces]
             self.sections.append(self._add_index([self._add(listing), *pieces]))
+            if any(one not in self._unread for one in pieces):
+                self.probably_new.append(self.sections[-1])
         self.roots.append(self._add_index([one.digest for one in self.sections], is_nested=True))
         if index is not None:
             index.save()

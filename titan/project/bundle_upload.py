@@ -41,12 +41,16 @@ class Cluster(Protocol):
 async def store_parts(parts: Parts, cluster: Cluster) -> None:
     """Afterwards the cluster holds every part for as long as it holds the bundle or its times."""
     indexes = (*parts.sections, *parts.roots)
-    absent = set(await _missing([one.digest for one in indexes], cluster))
+    guessed = _blobs_of([*parts.probably_new, *parts.roots] if parts.probably_new else [])
+    asked = dict.fromkeys([*(one.digest for one in indexes), *guessed])
+    absent = set(await _missing(list(asked), cluster))
     new = [one for one in indexes if one.digest in absent]
-    await _send(parts, new, cluster)
+    wanted = _blobs_of(new)
+    absent.update(await _missing([one for one in wanted if one not in asked], cluster))
+    await _send(parts, [one for one in wanted if one in absent], cluster)
     if not await _link([*new, *(one for one in parts.roots if one not in new)], cluster):
         # An interrupted upload has left an index without its parts.
-        await _send(parts, indexes, cluster)
+        await _send(parts, await _missing(_blobs_of(indexes), cluster), cluster)
         if not await _link(indexes, cluster):
             raise Unavailable("parts of the project expired during the upload", hint="try again")
 
@@ -58,10 +62,11 @@ async def _missing(digests: list[Digest], cluster: Cluster) -> list[Digest]:
     return missing
 
 
-async def _send(parts: Parts, indexes: Sequence[BlobIndex], cluster: Cluster) -> None:
-    wanted = dict.fromkeys(digest for one in indexes for digest in (*one.parts, one.digest))
-    missing = await _missing(list(wanted), cluster)
+def _blobs_of(indexes: Sequence[BlobIndex]) -> list[Digest]:
+    return list(dict.fromkeys(digest for one in indexes for digest in (*one.parts, one.digest)))
 
+
+async def _send(parts: Parts, missing: list[Digest], cluster: Cluster) -> None:
     async def send(group: list[Digest]) -> None:
         await cluster.put(await asyncio.to_thread(lambda: {one: parts.read(one) for one in group}))
 

@@ -51,18 +51,12 @@ class _PartsTarget:
 
     def __init__(self, client: BlobsApi) -> None:
         self._client = client
-        self._will_send = False
 
     async def missing(self, digests: tuple[Digest, ...]) -> Sequence[Digest]:
         """Those that must be sent."""
         asked = self._client._transport.call(BlobMissing(digests=digests))
-        if self._will_send and digests:
-            reply, _ = await together(asked, self._ask_place(digests[0]))
-        else:
-            reply = await asked
-        missing = cast("BlobList", reply).digests
-        self._will_send = bool(missing)
-        return missing
+        reply, _ = await together(asked, self._ask_place(digests[0]))
+        return cast("BlobList", reply).digests
 
     async def _ask_place(self, digest: Digest) -> None:
         """Learn where groups go, so that they need not ask one by one."""
@@ -157,7 +151,7 @@ class BlobsApi(ClientCore):
 
     async def _renew_leases(self, digests: tuple[Digest, ...]) -> None:
         """Keep blobs that no run refers to yet."""
-        await _PartsTarget(self).missing(digests)
+        await self._transport.call(BlobMissing(digests=digests))
 
     async def _splits_projects(self) -> bool:
         """Whether the cluster can store a project in parts."""
