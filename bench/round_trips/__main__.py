@@ -26,9 +26,9 @@ COMMITTED = ROOT / "bench" / "round_trips.json"
 START_S = 60
 
 
-async def count(home: Path) -> dict[str, float]:
+async def count(home: Path, *, scale: int) -> dict[str, float]:
     """By the name of each piece of work."""
-    found = await _in_lockstep(home)
+    found = await _in_lockstep(home, scale=scale)
     for name in [name.removesuffix("/0") for name in found if name.endswith("/0")]:
         found[name] = (found.pop(f"{name}/{work.HOPS}") - found.pop(f"{name}/0")) / work.HOPS
     argv = [sys.executable, "-m", "tests.sim.idle_slot"]
@@ -37,7 +37,7 @@ async def count(home: Path) -> dict[str, float]:
     return found | json.loads(idle)
 
 
-async def _in_lockstep(home: Path) -> dict[str, float]:
+async def _in_lockstep(home: Path, *, scale: int) -> dict[str, float]:
     network = Lockstep()
     master = ["node", "--listen", network.address, "--bind", "127.0.0.1", "--http", ""]
     master += ["--rtt-budget", "5s"]  # or it would keep waking for heartbeats
@@ -49,7 +49,7 @@ async def _in_lockstep(home: Path) -> dict[str, float]:
         servers[0].start()
         await Poll(0.05, timeout_s=START_S).until(lambda: "serves" in servers[0].last_words())
         servers[1].start()
-        return await _watch_client(network, home)
+        return await _watch_client(network, home, scale=scale)
     finally:
         for server in reversed(servers):
             server.kill()
@@ -65,7 +65,7 @@ def _server(words: list[str], home: Path) -> Member:
     return made
 
 
-async def _watch_client(network: Lockstep, home: Path) -> dict[str, float]:
+async def _watch_client(network: Lockstep, home: Path, *, scale: int) -> dict[str, float]:
     (project := home / "project").mkdir()
     for module in (work, patient):
         shutil.copy(module.__file__, project)
@@ -73,7 +73,7 @@ async def _watch_client(network: Lockstep, home: Path) -> dict[str, float]:
     pipe, found = asyncio.subprocess.PIPE, {}
     with (home / "client.log").open("w") as log:
         client = await asyncio.create_subprocess_exec(
-            sys.executable, "work.py", str(home),
+            sys.executable, "work.py", str(home), str(scale),
             cwd=project, env=os.environ | own, stdin=pipe, stdout=pipe, stderr=log,
         )  # fmt: skip
     try:
@@ -100,14 +100,16 @@ def committed() -> dict[str, float]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.round_trips", description=__doc__)
-    parser.add_argument("--write", action="store_true", help="commit to what is counted now")
-    is_writing = parser.parse_args().write
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument("--write", action="store_true", help="commit to what is counted now")
+    either.add_argument("--scale", type=int, default=1, help="a project times as large; only print")
+    options = parser.parse_args()
     with TemporaryDirectory() as home:
-        found = asyncio.run(count(Path(home)))
+        found = asyncio.run(count(Path(home), scale=options.scale))
     print(json.dumps(found))
-    if is_writing:
+    if options.write:
         COMMITTED.write_text(json.dumps(found, indent=1) + "\n")
-    return 0 if found == committed() else 1
+    return 0 if options.scale != 1 or found == committed() else 1
 
 
 if __name__ == "__main__":

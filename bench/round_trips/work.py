@@ -58,18 +58,20 @@ def calls(client: TitanClient, *, hops: int) -> None:
     ended(f"hop_with_100_kb/{hops}")
 
 
-def main(home: Path) -> None:
+def main(home: Path, *, scale: int) -> None:
     for folder in (small := home / "small", large := home / "large", chains := home / "chains"):
         folder.mkdir()
     (small / "a.txt").write_text("a")
     draw = random.Random(0)
-    for n in range(2000):
+    for n in range(2000 * scale):
         (large / f"f{n}").write_bytes(draw.randbytes(10_000))
     for name in ("", "run"):  # the first waits for the servers, and uploads
         command(name, "run", "--", "echo", "hello", cwd=small)
+    (small / "a.txt").write_text("b")
+    command("run_after_edit", "run", "--", "grep", "b", "a.txt", cwd=small)
     command("status", "status", cwd=small)
     command("logs", "logs", "echo", cwd=small)
-    command("new_20_mb_project", "run", "--", "true", cwd=large)
+    command(f"new_{20 * scale}_mb_project", "run", "--", "true", cwd=large)
     for hops in (0, HOPS):
         chain("hop", hops=hops, has_file=False, cwd=chains)
         chain("hop_with_file", hops=hops, has_file=True, cwd=chains)
@@ -85,4 +87,4 @@ if __name__ == "__main__":
     from patient import never_time_out  # its copy in the project
 
     never_time_out()
-    main(Path(sys.argv[1]))
+    main(Path(sys.argv[1]), scale=int(sys.argv[2]))

@@ -10,13 +10,20 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar, cast
 
 import msgspec
 
 from titan.api.base import Command
 from titan.api.commands import refuse_unreadable
-from titan.errors import AccessDenied, ConnectionLost, ProtocolError, TitanError, Unavailable
+from titan.errors import (
+    AccessDenied,
+    Conflict,
+    ConnectionLost,
+    ProtocolError,
+    TitanError,
+    Unavailable,
+)
 from titan.master import namespaces, worker_access
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
@@ -24,7 +31,7 @@ from titan.security.permissions import EVERYBODY, ON_MASTER, Principal, need
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
-from titan.wire.messages import GetCluster, Message, Read, Write
+from titan.wire.messages import BlobList, BlobMissing, GetCluster, Message, Read, Write
 from titan.wire.messages.base import Scoped
 
 _Reply = TypeVar("_Reply", bound=Message)
@@ -184,6 +191,9 @@ class ClientHandler(Refusing):
 
     async def _call_confirmed(self, connection: Connection, message: Message) -> Message:
         await self._confirm(connection)
+        return await self._answer(message)
+
+    async def _answer(self, message: Message) -> Message:
         reply = self._call(message)
         return reply if isinstance(reply, Message) else await reply
 
@@ -193,7 +203,15 @@ class ClientHandler(Refusing):
             return self._call_confirmed(connection, message)
         return self._call(message)
 
+    async def _write_if_stored(self, message: Write) -> Message:
+        """The question has the caller's rights, and renews the leases of the blobs."""
+        if cast("BlobList", await self._answer(BlobMissing(digests=message.needs))).digests:
+            raise Conflict("the request needs files that are not uploaded", reason="unknown_blob")
+        return await self._answer(msgspec.structs.replace(message, needs=()))
+
     def _call(self, message: Message) -> Reply:
+        if isinstance(message, Write) and message.needs:
+            return self._write_if_stored(message)
         if not (isinstance(message, (Write, Read)) or self._caller.forwarded):
             message = self._gateway.admit(message, self._caller.by)
         return self._gateway.call(message, self._caller)

@@ -201,8 +201,32 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
             )
             if items is None and await self._transport.cluster_version() >= Since.COMMAND_RUNS:
                 command = replace(command, is_command=True)
-            await self._upload(packed)
+                if await self._upload_or_start(packed, command):
+                    return self._handle(command.run)
+            else:
+                await self._upload(packed)
         return await self._submit(command)
+
+    async def _upload_or_start(self, packed: Packed, command: SubmitRun) -> bool:
+        """Returns True if the run has started, because the cluster already had its small project."""
+        is_one_blob = packed.bundle is not None and not (packed.bundle.parts or packed.archives)
+        if not is_one_blob or self._transport.known_version < Since.NEEDED_BLOBS:
+            await self._upload(packed)
+            return False
+        needs = tuple(filter(None, (command.bundle, command.bundle_times)))
+        uploading = asyncio.create_task(self._upload(packed), name="upload the project")
+        try:
+            try:
+                await self._send_run(command, needs=needs)
+            except Conflict as error:
+                if error.reason != "unknown_blob":
+                    raise
+                await uploading
+                return False
+            return True
+        finally:
+            uploading.cancel()
+            await asyncio.gather(uploading, return_exceptions=True)
 
     async def submit_yaml(
         self,
@@ -335,7 +359,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         )
         return self._handle(run)
 
-    async def _send_run(self, command: SubmitRun) -> None:
+    async def _send_run(self, command: SubmitRun, *, needs: tuple[Digest, ...] = ()) -> None:
         """Send it, in parts when it is large. The run's id must be new."""
         main_guard.refuse_while_importing()
         if command.no_cache:  # older masters would ignore it
@@ -347,7 +371,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
             await self._need_version(Since.OWN_STAGES, what="an idempotency key for so many jobs")
         try:
             await self._stage(submission.stages)
-            await self._write(submission.final)
+            await self._write(submission.final, needs=needs)
         except Conflict as error:
             if error.reason != "run_exists":  # only this call knows the id: an earlier try made it
                 raise

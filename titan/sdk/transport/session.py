@@ -128,10 +128,12 @@ class ClientCore:
         *,
         timeout_s: float | None = None,
         attempt: AttemptId | None = None,
+        needs: tuple[Digest, ...] = (),
     ) -> Any:
         """Give one command; answers its value. Raises what `refusals.py` makes of a refusal.
 
         `attempt` is whose effect it is, if not that of the task which this process is.
+        `needs`: see `Write`.
         """
         payload = encode_command(command)
         fenced_by = self._attempt if attempt is None else attempt
@@ -147,6 +149,7 @@ class ClientCore:
                     attempt=fenced_by,
                     who="" if fenced_by else self._who,
                     trace=trace,
+                    needs=needs,
                 )
                 reply = await connection.call(
                     self._transport.scoped(write, connection),

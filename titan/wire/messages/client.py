@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, ClassVar
 
-from titan.ids import AttemptId, JobId, RunId
+from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.wire.messages.base import Message, RequestRules, Scoped
 
 
@@ -24,6 +24,9 @@ class Write(Scoped, frozen=True, kw_only=True, tag="write"):
     who: str = ""  # what the client says of itself, for the audit
     token: str = ""  # the id of its access token: masters say so to masters
     trace: str = ""  # the `traceparent` of who asks: a run that it starts continues that trace
+    # Unless the cluster holds these blobs, the write is refused with `unknown_blob`. Older masters
+    # ignore it: see `Since.NEEDED_BLOBS`.
+    needs: tuple[Digest, ...] = ()
 
 
 class WriteDone(Message, frozen=True, kw_only=True, tag="write.done"):
