@@ -1,7 +1,8 @@
 """W5: `titan run` in a large project beside a project of one file. Seconds, and MiB on the masters.
 
 Alone: `python -m bench.titan.projects W5 '{"files": 5000}'`. With `"folder": PATH`, a copy of that
-project is used instead of generated files. `"is_safe": true` uses TLS.
+project is used instead of generated files. `"is_safe": true` uses TLS. With `zstd` on the `PATH`, it
+also prints a baseline for the first run.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import contextlib
 import json
 import os
 import random
+import shlex
 import shutil
 import statistics
 import subprocess
@@ -52,6 +54,19 @@ def _run(folder: Path, env: Mapping[str, str], *, jobs: int = 1) -> float:
     return time.perf_counter() - start
 
 
+def _baseline_s(project: Path, folder: Path) -> float:
+    """Pack, write three synced copies and unpack, without an orchestrator."""
+    lines = [
+        f"tar -C {shlex.quote(str(project))} -c . | zstd -q -1 > 0",
+        *(f"cp 0 {copy}; sync {copy}" for copy in (1, 2, 3)),
+        "mkdir files; zstd -q -d < 1 | tar -C files -x",
+    ]
+    folder.mkdir()
+    start = time.perf_counter()
+    subprocess.run(["bash", "-eo", "pipefail", "-c", "\n".join(lines)], cwd=folder, check=True)
+    return time.perf_counter() - start
+
+
 def _masters_mib(cluster: BenchCluster) -> float:
     before, size = -1, 0
     while size != before:
@@ -85,6 +100,8 @@ def _figures(cluster: BenchCluster, root: Path, sizes: Mapping[str, Any]) -> pro
         turn["tiny_many_s"] = _run(tiny, env, jobs=MANY_JOBS)
         turn["many_s"] = _run(large, env, jobs=MANY_JOBS)
     middle = {key: statistics.median(turn[key] for turn in turns) for key in turns[0]}
+    if shutil.which("zstd"):
+        middle["first_baseline_s"] = _baseline_s(large, root / "baseline")
     return middle | {
         "first_s": first_s,
         "first_many_s": turns[0]["many_s"],  # includes the copy for the second slot
