@@ -95,6 +95,12 @@ def failovers_s(history: History) -> list[float]:
     ]
 
 
+def leader_changes(history: History) -> int:
+    """How many terms with a leader were seen after the first."""
+    seen = (role for look in history.of("roles") for role in look["roles"].values() if role)
+    return max(0, len({term for is_leader, term in seen if is_leader}) - 1)
+
+
 def is_on_workers(span: Span) -> bool:
     """Whether masters were left alone."""
     return span.name.endswith("-worker")

@@ -10,6 +10,7 @@ from chaos.report.figures import (
     failovers_s,
     fault_counts,
     latencies_s,
+    leader_changes,
     outages,
     quantile,
     stalls,
@@ -64,7 +65,7 @@ def _faults(history: History) -> list[str]:
         )
     for name, why in history.meta.get("skipped", {}).items():
         lines.append(f"  {name:17} skipped: {why}")
-    return lines
+    return [*lines, f"changes of the leader: {leader_changes(history)}"]
 
 
 def _notes(history: History) -> list[str]:
