@@ -134,7 +134,7 @@ class Connection(asyncio.Protocol):
         """From now on give every frame to the socket when it is sent, not at the end of the turn."""
         if self._transport is None:
             return
-        self._transport.set_write_buffer_limits(high=0)
+        self._transport.set_write_buffer_limits(high=1)  # with 0, TLS pauses at every other write
         self.flush()
         self._writes_at_once = True
 
