@@ -30,17 +30,27 @@ def embedded(*, says: bool = True) -> Iterator[tuple[str, ...]]:
     cluster = LocalCluster(data, masters=1, workers=1, slots=embedded_slots(), ports=quiet_ports(1))
     cluster.masters = [one.with_options("--temporary") for one in cluster.masters]
     if threading.active_count() == 1:
-        importlib.import_module("titan.wire.messages")  # once for all three processes
+        _load("titan.wire.messages", "psutil")  # once for all three processes
         for member in cluster.members:
             member.is_forked = True
     try:
         cluster.start()
-        importlib.import_module("titan.sdk.async_client")  # while they start
+        # While they start, which takes the master longest. The last two are for `stop`.
+        _load(
+            "titan.sdk.async_client",
+            "titan.exec.handover.inheritance",
+            "titan.master.providers.local",
+        )
         asyncio.run(wait_ready(cluster, stop=asyncio.Event()))
         yield cluster.addresses
     finally:
         cluster.stop()
         shutil.rmtree(data, ignore_errors=True)
+
+
+def _load(*modules: str) -> None:
+    for name in modules:
+        importlib.import_module(name)
 
 
 def embedded_slots() -> int:
