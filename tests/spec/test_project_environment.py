@@ -65,10 +65,23 @@ def test_auto_prefers_the_most_exact_declaration(tmp_path, files, kind, label):
     assert (found.kind, found.label) == (kind, label)
 
 
-@pytest.mark.parametrize(("members", "applies"), [('["lib"]', True), ("[]", False)])
-def test_a_python_version_ends_at_the_border_of_a_project_as_in_uv(tmp_path, members, applies):
-    root = f"[tool.uv.workspace]\nmembers = {members}"
-    write(tmp_path, {".python-version": "3.9", "pyproject.toml": root, "lib/pyproject.toml": BARE})
+@pytest.mark.parametrize(
+    ("members", "requires", "applies"),
+    [
+        ('["lib"]', ">=3.10", True),
+        ("[]", "", True),
+        ("[]", ">=3.9.2, <3.10", True),
+        ("[]", "!=3.8.*", True),
+        ("[]", ">=3.10", False),
+        ("[]", ">=3.7,<3.9", False),
+        ("[]", "==3.12.*", False),
+    ],
+)
+def test_a_roots_python_version_applies_unless_another_project_excludes_it(
+    tmp_path, members, requires, applies
+):
+    root, own = f"[tool.uv.workspace]\nmembers = {members}", f"{BARE}requires-python = '{requires}'"
+    write(tmp_path, {".python-version": "3.9", "pyproject.toml": root, "lib/pyproject.toml": own})
     found = find_declaration(tmp_path, EnvironmentSpec(source="lib"))
     assert (".python-version" in found.files) is applies
 

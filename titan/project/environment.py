@@ -33,6 +33,7 @@ LOCK_ABOVE: Final = f"{ABOVE}/uv.lock"
 SETTINGS_ABOVE: Final = ("uv.toml", PYPROJECT, ".python-version")
 ABSENT_MEMBERS: Final = f"{ABOVE}/absent"  # the names of those that were not uploaded
 _LOCKS: Final = ("uv.lock", "poetry.lock", "pylock.toml", "pdm.lock")
+_PYTHON_VERSION: Final = ".python-version"
 _CONDA: Final = ("environment.yml", "environment.yaml")
 # Below `[tool]`: what decides another tool's packages, and means nothing to uv.
 _FOREIGN_SETTINGS: Final = {
@@ -382,10 +383,11 @@ class ProjectFiles:
                 self._add_package(one)
         workspace = self.workspace_of(folder)
         is_apart = kind in ("uv", "pyproject") and "project" in pyproject and workspace != "."
+        pinned = self.read(_PYTHON_VERSION) if is_apart and self.has(_PYTHON_VERSION) else b""
+        is_foreign = _excludes(str(table(pyproject, "project").get("requires-python", "")), pinned)
         for one in dict.fromkeys((".", folder, _parent(file))):
             for name in _SETTINGS:
-                # uv looks for a version no further up than the project or its workspace.
-                if not (is_apart and name == ".python-version" and one == "." != folder):
+                if not (is_foreign and name == _PYTHON_VERSION and one == "." != folder):
                     self._add(_join(one, name))
         if table(
             pyproject, "tool", "uv"
@@ -710,6 +712,20 @@ def _lines(data: bytes, *, name: str) -> tuple[str, ...]:
 
 def _join(folder: str, name: str) -> str:
     return os.path.normpath(PurePosixPath(folder, name))
+
+
+def _excludes(requires: str, version_file: bytes) -> bool:
+    """Whether a range of Python versions (PEP 440) lacks every release of the pinned minor version."""
+    if not (found := re.search(rb"(?m)^\s*(?:cpython[@-]?)?3\.(\d+)", version_file)):
+        return False
+    pinned = int(found[1])
+    for sign, minor, rest in re.findall(r"(?<!!)([<>=~]=?)\s*3\.(\d+)([.\d*]*)", requires):
+        has_least = sign[0] != "<"
+        has_most = sign[0] in "<=" or (sign == "~=" and rest)
+        most = int(minor) - (sign == "<" and rest in ("", ".0"))
+        if (has_least and pinned < int(minor)) or (has_most and pinned > most):
+            return True
+    return False
 
 
 def _parent(name: str) -> str:
