@@ -69,7 +69,9 @@ async def submit_once(
             hint="use another key for other work",
             reason="idempotency_key_reused",
         )
-    if label != digest + files:
+    if found.files_expired:
+        _log.warning("titan: the idempotency key %r returns the old run %s; nothing runs", key, run)
+    elif label != digest + files:
         _log.warning(
             "titan: the idempotency key %r returns run %s, whose project had other files", key, run
         )
