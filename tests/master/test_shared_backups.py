@@ -3,7 +3,7 @@
 import pytest
 
 from tests.fsm.driver import MachineDriver
-from tests.master.test_restored_copy import drill, titan, until
+from tests.master.test_restored_copy import drill, one_master, quiet_ports, titan, until
 from titan.api.backups import DropBackups, PlanBackups
 from titan.errors import Conflict
 from titan.fsm import new_age
@@ -23,10 +23,30 @@ def test_a_destination_has_one_plan_however_it_is_spelled(to, again):
     assert not machine.state.backups
 
 
-def test_the_plan_of_the_original_is_set_again_only_by_adopting_it():
+async def test_a_recovery_goes_on_with_the_backups_of_its_original(tmp_path):
+    async def outcome():
+        (plan,) = await client.list_backup_plans()
+        return plan.problem or plan.name
+
+    backups, data, at = tmp_path / "backups", tmp_path / "new", f"127.0.0.1:{quiet_ports(1)[0][0]}"
+    once = ("cluster", "snapshot", "--to", backups, "--keep", 1)
+    async with one_master(tmp_path / "original") as master:
+        assert await titan(*once, at=master.config.listen) == 0
+    (theirs,) = BackupPlace(str(backups)).backups()
+    assert await titan("cluster", "restore", backups, "--data", data, "--listen", at) == 0
+    async with one_master(data, listen=at, is_real=True), AsyncClient(at) as client:
+        assert (
+            await titan("cluster", "backups", "set", "--to", backups, "--every", "1h", at=at) == 0
+        )
+        assert await until(outcome) == BackupPlace(str(backups)).find("").name != theirs.name
+        assert await titan(*once, at=at) == 0
+    assert BackupPlace(str(backups)).backups()[0] == theirs
+
+
+def test_a_drill_sets_the_plan_of_the_original_again_only_by_adopting_it():
     machine = MachineDriver()
     machine.do(PlanBackups(to="/b", every_ms=60_000))
-    new_age.begin(machine.state, at=machine.state.index)
+    new_age.begin(machine.state, at=machine.state.index, is_drill=True)
     assert machine.refuse(PlanBackups(to="/b/", every_ms=60_000)) == "conflict"
     machine.do(PlanBackups(to="/b", every_ms=60_000, adopt=True))
     machine.do(PlanBackups(to="/b", every_ms=120_000))

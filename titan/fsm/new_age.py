@@ -14,9 +14,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.restoration import Restoration
 from titan.spec.version_gates import Since
 
-_PLAN_AGAIN = (
-    "this cluster was restored: schedule backups again with --adopt, or elsewhere in a drill"
-)
+_PLAN_AGAIN = "this cluster was restored: schedule backups again, or elsewhere in a drill"
 MARGIN = 10**9  # above numbers that a wrong clock has drawn
 
 

@@ -49,8 +49,8 @@ class BackupsApi(ClientCore):
 
         The first backup starts immediately. `keep` is the number of backups to retain; by default all
         are kept. `options` are fsspec storage options, such as `{"key": "${{ secrets.S3_KEY }}"}`.
-        A restored cluster needs `adopt` to write to the destination of its original, whose backups it
-        never deletes. Raises `UserError` for an invalid plan, and `Conflict`.
+        A cluster that was restored while its original served needs `adopt` to write to the destination
+        of that one, whose backups it never deletes. Raises `UserError` for an invalid plan, and `Conflict`.
         """
         every_ms, more = int(every_s * 1000), dict(options or {})
         problem = why_not(to, every_ms=every_ms, cron=cron, timezone=timezone, options=more)

@@ -2305,8 +2305,8 @@ class TitanClient(ClientBase):
 
         The first backup starts immediately. `keep` is the number of backups to retain; by default all
         are kept. `options` are fsspec storage options, such as `{"key": "${{ secrets.S3_KEY }}"}`.
-        A restored cluster needs `adopt` to write to the destination of its original, whose backups it
-        never deletes. Raises `UserError` for an invalid plan, and `Conflict`.
+        A cluster that was restored while its original served needs `adopt` to write to the destination
+        of that one, whose backups it never deletes. Raises `UserError` for an invalid plan, and `Conflict`.
         """
         self._call(
             self._there().plan_backups(

@@ -255,6 +255,7 @@ async def _back_up(where: str, *, keep: int | None, adopt: bool, yes: bool) -> N
         contents = await asyncio.to_thread(read, state)
         age = contents.age
         is_new = await asyncio.to_thread(place.is_anothers, age)
+        adopt = adopt or (is_new and await ask.with_client(takeover.is_recovery))
         await asyncio.to_thread(place.claim, contents.cluster_id, age=age, adopt=adopt)
         if age and (info := await ask.with_client(takeover.beside_original)):
             if is_new:

@@ -89,7 +89,8 @@ def set_backups(
         takeover.confirm_takeover(takeover.BACKUPS, original=info.original)
 
     async def work(client: AsyncClient) -> None:
-        if not adopt and (age := await takeover.age_of(client)):
+        age = 0 if adopt else await takeover.age_of(client)
+        if age and not await takeover.is_recovery(client):
             await asyncio.to_thread(_refuse_anothers, place, age=age)
         await client.plan_backups(
             place,

@@ -21,7 +21,7 @@ yes_option = click.option(
 adopt_option = click.option(
     "--adopt",
     is_flag=True,
-    help="After a restore, write to the original cluster's destination. Its backups are kept.",
+    help="After a restore beside a running original, write to its destination. Its backups are kept.",
 )
 BACKUPS = "adds this copy's backups to those"
 POOLS = "can end the workers and repeat the jobs"
@@ -42,6 +42,12 @@ async def beside_original(client: AsyncClient) -> ClusterInfo | None:
         return None
     info = await client._ask(GetCluster(finds_original=True), ClusterInfo, slow_s=4)
     return info if info.original else None
+
+
+async def is_recovery(client: AsyncClient) -> bool:
+    """Whether its original served neither at the restore nor now, so that it continues the backups."""
+    info = await client._ask(GetCluster(finds_original=True), ClusterInfo, slow_s=4)
+    return not (info.original or info.is_drill)
 
 
 def confirm_takeover(effect: str, *, original: str, yes: bool = False) -> None:

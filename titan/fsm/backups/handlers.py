@@ -36,7 +36,9 @@ def plan_backups(state: State, cmd: PlanBackups, at: Stamp) -> Outcome:
         return Rejected("secret_unavailable", problem)
     to = _planned_as(state, cmd.to)
     known = state.backups.get(to)
-    if known and known.is_inherited and not cmd.adopt and state.version >= Since.BACKUP_PLACES:
+    is_recovery = state.restored is not None and not state.restored.is_drill
+    adopt = cmd.adopt or (is_recovery and state.version >= Since.BACKUP_PLACES)
+    if known and known.is_inherited and not adopt and state.version >= Since.BACKUP_PLACES:
         return Rejected("conflict", f"the original cluster backs up to {to[:100]}: {ADOPT_HINT}")
     if known is None and len(state.backups) >= BACKUP_PLACES_MAX:
         return Rejected(
@@ -44,7 +46,7 @@ def plan_backups(state: State, cmd: PlanBackups, at: Stamp) -> Outcome:
         )
     plan = BackupPlan(
         to=to,
-        adopt=cmd.adopt or bool(known and known.adopt),
+        adopt=adopt or bool(known and known.adopt),
         every_ms=cmd.every_ms,
         cron=cmd.cron,
         timezone=cmd.timezone,

@@ -63,8 +63,10 @@ class MasterStatus:
         living = await original.serving(state, own=self.member.masters())
         detached = tuple(name for name, pool in state.pools.items() if pool.is_detached)
         address = living.address if living else ""
-        if not living and detached and state.restored and state.restored.is_drill:
-            address = ", ".join(state.restored.masters)  # its silence may be an outage
+        if state.restored and state.restored.is_drill:
+            info = msgspec.structs.replace(info, is_drill=True)
+            if not living and detached:
+                address = ", ".join(state.restored.masters)  # its silence may be an outage
         if not address:
             return info
         return msgspec.structs.replace(info, original=address, detached_pools=detached)

@@ -2536,8 +2536,8 @@ class AsyncClusterBackups:
 
         The first backup starts immediately. `keep` is the number of backups to retain; by default all
         are kept. `options` are fsspec storage options, such as `{"key": "${{ secrets.S3_KEY }}"}`.
-        A restored cluster needs `adopt` to write to the destination of its original, whose backups it
-        never deletes. Raises `UserError` for an invalid plan, and `Conflict`.
+        A cluster that was restored while its original served needs `adopt` to write to the destination
+        of that one, whose backups it never deletes. Raises `UserError` for an invalid plan, and `Conflict`.
         """
         await self._client.plan_backups(
             to=to,

@@ -39,6 +39,7 @@ class ClusterInfo(Message, frozen=True, kw_only=True, tag="cluster.info"):
     masters: tuple[MasterInfo, ...]
     original: str = ""  # with `finds_original`: one of those masters that answers
     detached_pools: tuple[str, ...] = ()  # with `original`
+    is_drill: bool = False  # likewise on request: the original was serving at the restore
 
 
 class AddMaster(Message, frozen=True, kw_only=True, tag="master.add"):
