@@ -62,6 +62,10 @@ jobs:
   - {id: two, command: "grep private f", depends_on: [one], artifacts: {in: ["one:f"]}}
 """)
     await site.run("run", tmp_path / "p" / "p.yaml", person="bo")
+    for text in ("one", "one", "two"):  # a new, a held and a changed project
+        (tmp_path / "p" / "g").write_text(text)
+        with contextlib.chdir(tmp_path / "p"):
+            await site.run("run", "--", "grep", text, "g", person="bo")
     al, bo, worker = map(site.client, ("al", "bo", "w1"))
     digest = hashlib.sha256(b"private").hexdigest()
     assert (await bo._load(digest), bo.namespace) == (b"private", "b")
