@@ -135,8 +135,10 @@ def _serialized(value: T, serializer: str) -> tuple[Buffers, ValueRef[T]]:
     else:
         try:
             content, survey = values.encode_stored(value)
-        except CannotTravel:  # such as a model, or a table without pyarrow
-            return _serialized(value, "cloudpickle")
+        except CannotTravel as error:  # such as a model, or a table without pyarrow
+            content, pickled = _serialized(value, "cloudpickle")
+            pickled.why_pickled = str(error)
+            return content, pickled
         is_exact = survey.is_exact
         has_notes = not is_exact or bool(survey.shared) or survey.has_new_format
     check_size(len(content), "the value")

@@ -85,7 +85,10 @@ class _Placeholders:
     def _check(self, value: ValueRef[Any]) -> None:
         name = self._task.__qualname__
         if value.is_pickled and not self._task.is_pickled:
-            raise TypeError(f"an argument of {name} is pickled; give the task serializer='pickle'")
+            why = f" ({value.why_pickled})" if value.why_pickled else ""
+            raise TypeError(
+                f"an argument of {name} is pickled{why}; give the task serializer='pickle'"
+            )
         if self._task.is_pickled and not value.is_exact:
             raise TypeError(
                 f"an argument of {name} would arrive as plain data; "
