@@ -208,3 +208,19 @@ def test_a_folder_with_ignored_files_is_replaced_by_a_file_only_on_request(
     assert written == [project / name for name in (".top", "dd", "out/.zarray")]
     assert (project / "dd").read_text() == "file\n"
     assert [one.read_text() for one in (tmp_path / "cache").rglob("mine.log")] == ["*.log"]
+
+
+@pytest.mark.parametrize("name", ["out.txt", "ignored.log"])
+def test_later_calls_see_that_a_downloaded_file_was_removed(shared, tmp_path, name):
+    (tmp_path / ".titanignore").write_text("*.log")
+    found = []
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, project=tmp_path) as executor,
+    ):
+        for text in "abc":
+            executor.submit(os.system, f"printf {text} >> {name}").result()
+            executor.download_files()
+            found.append((tmp_path / name).read_text())
+            (tmp_path / name).unlink()
+    assert found == ["a", "b", "c"]

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import os
 import shutil
+import stat
 import tempfile
 import threading
 from collections.abc import Iterable, Iterator, Mapping
@@ -90,19 +91,34 @@ class CallFiles:
         self._lost = ""  # about the first call whose files were not kept
         self._has_warned_of_unknown = False
         self._delivered = 0  # the changes of so many calls were downloaded into the project
-        self._unsent: set[str] = set()  # downloaded files that the project's ignore rules leave out
+        # Downloaded files that the project's ignore rules leave out, with the first call that counts.
+        self._unsent: dict[str, int] = {}
         self._pending: dict[str, tuple[int, Sent]] = {}  # with that number at their submission
         self._sent: list[Sent] = []  # of each of `_calls`
         self._latest = Sent()
         self._undelivered: tuple[_Call, str] | None = None  # the last one, and its files for people
         self._has_warned_of_unseen = False
         self._lock = threading.Lock()
+        self._downloaded: dict[str, tuple[Path, object]] = {}  # how each was left in the project
+        self._used: set[tuple[object, ...]] = set()  # the projects whose folders have those changes
+        self._renewals = 0
 
-    def note_submitted(self, job: str, sent: Sent) -> None:
-        """The call takes the project as it is now."""
+    def note_submitted(self, job: str, sent: Sent) -> int:
+        """The call takes the project as it is now. Only calls that get the same number may share a folder.
+
+        Undoing a download makes the project what it was before, but not the folders that calls changed.
+        """
         self._pending[job], self._latest = (self._delivered, sent), sent
         if self._undelivered:
             self._warn_of_unseen()
+        if sent[:2] in self._used:
+            with self._lock:
+                if any(_state_of(local) != left for local, left in self._downloaded.values()):
+                    gone = (it for it, one in self._downloaded.items() if not _state_of(one[0]))
+                    self._unsent |= {it: self._delivered for it in gone if it in self._unsent}
+                    self._downloaded, self._used = {}, set()
+                    self._renewals += 1
+        return self._renewals
 
     def _warn_of_unseen(self) -> None:
         with self._lock:
@@ -171,7 +187,7 @@ class CallFiles:
         # What the project has received is the user's, who may have changed or deleted it since.
         first = self._delivered if is_project else 0
         final = {
-            path: _final(path, versions, is_sent=path not in self._unsent)
+            path: _final(path, versions, unsent_from=self._unsent.get(path))
             for path, versions in sorted(history.items())
             if versions[-1].call.number >= first
         }
@@ -195,12 +211,26 @@ class CallFiles:
         written = await _fetch(client, to, final, stored)
         if is_project and written:
             sent = await asyncio.to_thread(lambda: {to_text(name) for name, _ in walk(to)})
-            self._unsent |= {path for path, one in final.items() if one.kind == "file"} - sent
+            for path in {path for path, one in final.items() if one.kind == "file"} - sent:
+                self._unsent.setdefault(path, 0)
         if is_project:
+            paths = ((path, to / to_name(path)) for path in final)
+            left = await asyncio.to_thread(lambda: {it: (at, _state_of(at)) for it, at in paths})
+            with self._lock:
+                self._downloaded |= left
+                self._used.update(one[:2] for one in self._sent[first : len(calls)])
             self._delivered = len(calls)
         if self._lost:
             raise NotFound(self._lost, hint="the other files were downloaded")
         return sorted(written)
+
+
+def _state_of(path: Path) -> object:
+    try:
+        found = path.lstat()
+    except OSError:
+        return None
+    return "folder" if stat.S_ISDIR(found.st_mode) else Status.of(found)
 
 
 async def _stored(client: AsyncClient, calls: list[_Call]) -> dict[_Call, _Stored]:
@@ -254,9 +284,9 @@ def _folders_above(paths: Iterable[str]) -> Iterator[str]:
         yield from (folder, *map(str, PurePosixPath(folder).parents[:-1]))
 
 
-def _final(path: str, versions: list[_Version], *, is_sent: bool) -> _Version:
+def _final(path: str, versions: list[_Version], *, unsent_from: int | None) -> _Version:
     """Raises `Conflict` if calls that did not see each other's version have changed it."""
-    known = max(one.call.knows for one in versions) if is_sent else 0
+    known = max(one.call.knows for one in versions) if unsent_from is None else unsent_from
     ordered = sorted(versions, key=lambda one: one.call.place)
     by_folder = {one.call.place.folder: one for one in ordered if one.call.number >= known}
     last, *others = by_folder.values()

@@ -165,8 +165,8 @@ class OpenRun:
         except (TitanError, OSError) as error:  # where other failures to send a call appear
             future.set_exception(error)
         else:
-            self._sender.files.note_submitted(node.id, sent)
-            self._thread.put(Queued(graph, node, project, future, edges.sources))
+            folder = self._sender.files.note_submitted(node.id, sent)
+            self._thread.put(Queued(graph, node, project, future, edges.sources, folder))
 
     def download_files(
         self, to: str | os.PathLike[str] | None = None, *, overwrite: bool = False

@@ -30,6 +30,7 @@ from titan.limits import (
 )
 from titan.project.bundle import Bundle
 from titan.sdk.caller import owner
+from titan.sdk.graph.kept_state import VARIABLE as GROUP
 from titan.sdk.open_runs.echo import Echo
 from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
 from titan.sdk.open_runs.files import CallFiles
@@ -65,6 +66,7 @@ class Queued(NamedTuple):
     project: Bundle | Uploaded
     future: CallFuture[Any]
     sources: Mapping[str, Source]  # of its parents' results
+    folder: int = 0  # from `CallFiles.note_submitted`
 
 
 class Sender:
@@ -272,6 +274,9 @@ class Sender:
 
     def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()
+        if call.folder and not spec.cache_ms:  # another process has another folder
+            group = f"{spec.env.get(GROUP, '')}-{call.folder}"
+            spec = replace(spec, env={**spec.env, GROUP: group})
         return spec if project == self._project else self._client._with_project(spec, *project)
 
     async def _start(self, run: RunId, specs: list[JobSpec]) -> None:
