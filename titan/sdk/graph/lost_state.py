@@ -262,11 +262,10 @@ def _draws(reads: set[str]) -> bool:
 
 
 def _numpy_settings(reads: set[str]) -> Iterator[str]:
-    if reads & {"np", "numpy"}:
-        if "random" in reads and _draws(reads):
-            yield "seed"
-        if not reads & {"seterr", "errstate"}:
-            yield "seterr"
+    if reads & {"np", "numpy"} and "random" in reads and _draws(reads):
+        yield "seed"
+    if not reads & {"seterr", "errstate"}:  # an argument may be an array
+        yield "seterr"
 
 
 def _warn_of_numpy(settings: set[str]) -> None:
