@@ -965,6 +965,15 @@ def test_habits_from_other_libraries_work_or_are_named(cluster, caplog):
     pair = task(lambda a, other: (a, other))
     assert pair.map([1, 2], other=add.map([1, 2], b=1)).result()[0] == (1, [2, 3])
     assert "`other`" in caplog.text
+    later = task(lambda a, late, array: a).map([1, 2], late=add.submit([1], [2]), array=np.ones(2))
+    assert later.result() == [1, 2]
+    assert "`late`" in caplog.text
+    assert "`array`" in caplog.text
+
+    async def iterated(future):
+        return [one async for one in future]
+
+    assert asyncio.run(iterated(later)) == [1, 2]
 
     class Counter:
         @task

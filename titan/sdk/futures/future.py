@@ -9,7 +9,15 @@ import operator
 import os
 import threading
 import weakref
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Generator,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
 
@@ -158,6 +166,16 @@ class TaskFuture(AskedFuture[R]):
         else:
             count = submit_beside(self._task(), "length", length_of, self).result()
         return (self[at] for at in range(count))
+
+    @overload
+    def __aiter__(self: TaskFuture[list[T]]) -> AsyncIterator[T]: ...
+    @overload
+    def __aiter__(self) -> AsyncIterator[Any]: ...
+
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        """The values of the items, in their order."""
+        for item in await asyncio.to_thread(lambda: list(self)):
+            yield await item
 
     def _refuse(self, *_: object) -> NoReturn:
         raise NotThereYet(

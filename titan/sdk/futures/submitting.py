@@ -6,11 +6,13 @@ sent by name if workers can import it, and otherwise by value.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 import operator
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
+from concurrent.futures import Future
 from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
@@ -396,7 +398,7 @@ def map_over(
             f"{sizes[-1]}; {_SHARED}"
         )
     if sizes and sizes[0] > 1 and not any(type(one) is range for one in iterables):
-        _warn_of_shared(task, kwargs, count=sizes[0], kinds=set(map(_kind_of, iterables)))
+        _warn_of_shared(task, kwargs, count=sizes[0])
     return ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
 
 
@@ -414,26 +416,24 @@ def _filled(task: Task[..., Any], count: int) -> list[str]:
     return [one.name for one in leading if one.kind is one.POSITIONAL_OR_KEYWORD]
 
 
-def _kind_of(items: Any) -> type:
-    return list if isinstance(items, ListFuture) else type(items)
+def _warn_of_shared(task: Task[..., Any], kwargs: Mapping[str, Any], *, count: int) -> None:
+    """Prefect maps over keyword arguments too. A future is looked at once it has a small result."""
 
+    def check(name: str, value: Any) -> None:
+        with contextlib.suppress(Exception):  # the calls report a result that cannot be read
+            if isinstance(value, JobFuture):
+                value = value._decoded() if value._is_at_hand() else None
+            if not isinstance(value, str | bytes | Mapping) and len(value) == count:
+                say(
+                    f"every call of {task.__qualname__}.map gets all of `{name}`; to map over it, "
+                    "pass it by position"
+                )
 
-def _warn_of_shared(
-    task: Task[..., Any], kwargs: Mapping[str, Any], *, count: int, kinds: set[type]
-) -> None:
-    """Prefect maps over keyword arguments too."""
     for name, one in kwargs.items():
-        is_alike = _kind_of(one) in kinds and not isinstance(one, str | Mapping)
-        if (
-            is_alike
-            and isinstance(one, Sized)
-            and getattr(one, "ndim", 1) != 0
-            and len(one) == count
-        ):
-            say(
-                f"every call of {task.__qualname__}.map gets all of `{name}`; to map over it, pass it "
-                "by position"
-            )
+        if isinstance(one, JobFuture):
+            Future.add_done_callback(one, functools.partial(check, name))
+        else:
+            check(name, one)
 
 
 def _bounded(iterables: Sequence[Any]) -> list[Any]:
