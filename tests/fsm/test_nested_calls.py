@@ -165,6 +165,7 @@ def test_a_repair_says_whether_it_repeats_completed_calls(machine, keeps):
     query = PlanRepair(repair=Repair(runs=(run,), keep_completed=keeps))
     (plan,) = read(machine.state, query).runs
     assert (plan.repeated_calls, plan.kept) == ((0, ["leaf"]) if keeps else (1, []))
+    assert plan.kept_calls == keeps
     machine.do(RepairRun(run=run, keep_completed=keeps))
     machine.assign(run, "top")
     assert earlier(machine, run).first_attempt == (1 if keeps else 2)

@@ -46,6 +46,7 @@ class Repaired(NamedTuple):
     new_run: RunId
     why: str
     repeated_calls: int = 0
+    kept_calls: int = 0
 
 
 def _describe(cmd: RepairRun, result: list[Any]) -> str:
@@ -114,7 +115,8 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     """What a repair does to one run. Lists of jobs are cut; their counts are complete.
 
     `jobs` get the action, `following` run again after them, and `kept` keep the results of older code.
-    `repeated_calls` counts the completed calls of tasks that start over.
+    `repeated_calls` counts the completed calls of tasks that start over, and `kept_calls` those
+    in `kept` whose task runs again.
     `new_run` replaces a run that cannot take the version, for the reason in `why`. If `refused` has a
     code, nothing was changed, and `why` says why. `parameters` has those that differ from the usual ones.
     """
@@ -136,6 +138,7 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     kept: list[JobId] = []
     kept_count: int = 0
     repeated_calls: int = 0
+    kept_calls: int = 0
     new_run: RunId = RunId("")
     refused: str = ""
     why: str = ""
@@ -275,6 +278,11 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         text += f"; version {one.version}"
     if one.kept_count:
         text += f"; keeping the older results of {_some(one.kept, one.kept_count)}"
+    if one.kept_calls:
+        text += (
+            "; warning: a task's own code runs again, and if that deletes what its kept calls wrote,"
+            " they will not write it again"
+        )
     return text
 
 

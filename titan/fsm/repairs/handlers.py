@@ -144,7 +144,7 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
         kept = list(dict.fromkeys((*kept, *calls)))
     result = _result(run, cmd, names, following, kept)
     if keep:
-        return Checked(draft, upgrade, result, tasks)
+        return Checked(draft, upgrade, result._replace(kept_calls=len(calls)), tasks)
     return Checked(draft, upgrade, result._replace(repeated_calls=len(calls)))
 
 

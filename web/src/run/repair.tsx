@@ -179,6 +179,7 @@ function effect(run: RunRepair, action: Action): string {
   if (run.version && action === "rerun") parts.push(run.version === run.version_before ? `Version ${run.version}` : `Version ${run.version_before} → ${run.version}`);
   if (run.repeated_calls) parts.push(`Repeat completed calls: ${run.repeated_calls}`);
   if (run.kept_count) parts.push(`Keep older results: ${some(run.kept, run.kept_count)}`);
+  if (run.kept_calls) parts.push("Warning: a task's own code runs again. If that deletes what its kept calls wrote, they will not write it again");
   return `${parts.join(". ")}.`;
 }
 
