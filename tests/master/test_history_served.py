@@ -146,10 +146,12 @@ async def test_a_history_outlasts_memory_its_index_and_its_cluster(
         code, out, _ = await titan("audit", "--export", "--masters", address, timeout_s=120)
         assert (code, [json.loads(line)["object"] for line in out.splitlines()]) == (0, runs[::-1])
         async with worker_of(master, tmp_path):
+            await archived_runs_serve_as_sources(client, runs[1:], file=file, address=address)
             await client.retry("large", runs[0])
             await wait_until(lambda: client.get_run(runs[0]), lambda run: run.over, timeout_s=60)
         assert (await client.get_job("large", runs[0])).attempts == 2
         assert await client.fetch_logs("small", runs[0]) == "hello\n"
+        monkeypatch.setattr("titan.master.history.writing._RESTORED_S", 0)
         await client.set_retention(keep_s=0.001, history_s=3600)
         await wait_until(
             lambda: client.get_run(runs[1]), lambda run: run.files_expired, timeout_s=60
@@ -169,6 +171,14 @@ async def test_a_history_outlasts_memory_its_index_and_its_cluster(
         await small_outputs_outlast_large_ones(client, runs[1])
 
     await a_lost_segment_is_named(old, address=address, run=runs[1])
+
+
+async def archived_runs_serve_as_sources(client, runs, *, file: Path, address: str) -> None:
+    assert [(await client.get_run(one)).archived for one in runs] == [True, True]
+    words = ("exec", "--masters", address, f"{runs[0]}/small", "--", "echo", "again")
+    assert (await titan(*words, timeout_s=120))[:2] == (0, "again\n")
+    only = await client.submit_only(file, "large", inputs_from=runs[1])
+    assert (await only.wait(), await client.get_output("small", only.id)) == ("COMPLETED", 7)
 
 
 async def small_outputs_outlast_large_ones(client: AsyncClient, run: str) -> None:

@@ -27,6 +27,8 @@ from titan.ids import DEFAULT_NAMESPACE, AttemptId, JobId, RunId, WorkerId
 from titan.limits import AUDIT_CHARS_MAX, WHO_CHARS_MAX
 from titan.master import job_identity, rights
 from titan.master.gateway import Caller
+from titan.master.history.reading import Reading
+from titan.master.history.writing import SegmentWriter
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer, write_done
 from titan.master.leader_forwarding import LeaderForwarding, pass_on
@@ -105,7 +107,9 @@ class ExecRelay:
         leadership: CurrentLeadership,
         proposer: Proposer,
         forwarding: LeaderForwarding,
+        archive: SegmentWriter,
     ) -> None:
+        self._archive = archive
         self._forwarding = forwarding
         self._replica = replica
         self._leadership = leadership
@@ -115,13 +119,18 @@ class ExecRelay:
         """Authorize a session here, and serve it at the leader."""
         if not caller.forwarded:
             await self._forwarding.catch_up()
-            message = authorize(self._replica.state, message, caller.by)
+            reading = Reading(self._archive.store, message.namespace or DEFAULT_NAMESPACE)
+            if message.debug_run:
+                await reading.include(message.run)
+            message = authorize(reading.whole, message, caller.by)
         return await self._forwarding.relay(
             message, channel, self._serve, forwarded=caller.forwarded
         )
 
     async def _serve(self, message: Exec, channel: Stream) -> Message:
         """Connect the channel to the worker of the attempt."""
+        if message.debug_run:
+            await self._archive.need(message.run, namespace=message.namespace or DEFAULT_NAMESPACE)
         run, job = _job(self._replica.state, message.namespace, message.run, message.job)
         if message.debug_run:
             run, job = await self._reconstruct(message)

@@ -36,7 +36,7 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
     replica, forwarding, leadership = master.replica, master.forwarding, master.leadership
     reads, members, ledger = master.reads, master.status.members, master.ledger
     logs = LogReader(replica, leadership, KeptLogs(replica, master.blobs), master.history)
-    execs = ExecRelay(replica, leadership, master.proposer, forwarding)
+    execs = ExecRelay(replica, leadership, master.proposer, forwarding, master.writes.archive)
     blobs = BlobRequests(replica, forwarding, master.blobs, ledger, master.files, master.storage)
     security = master.security
     sign_ins = security.sign_ins if security else None

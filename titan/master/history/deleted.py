@@ -16,7 +16,7 @@ from titan.api.base import Query
 from titan.api.budgets import GetAgentRun, ListAgentRuns
 from titan.api.cluster import ListOrders
 from titan.api.filters import may_be_about
-from titan.api.mutations import ListDead
+from titan.api.mutations import CountDead, ListDead
 from titan.api.paging import page_size
 from titan.api.repairs import PlanRepair
 from titan.api.retention import HistoryCut
@@ -38,7 +38,7 @@ PERIODS: Final = frozenset(
     (
         *(ListRuns, SearchRuns, GetPipelineHistory, GetTimeline, GetActivity),
         *(GetScheduledRuns, ListAgentRuns, GetAgentRun, ListOrders),
-        *(PlanRepair, ListDead, ListPipelineSummaries),
+        *(PlanRepair, ListDead, CountDead, ListPipelineSummaries),
     )
 )
 
@@ -71,12 +71,13 @@ def of_answer(state: State, namespace: str, query: Query, answer: Any) -> str:
             if repair.runs or repair.action == "cancel" or search.state not in _FINISHED:
                 return ""
             name, since_ms = search.name, search.since_ms
-        case ListDead() if query.run:
+        case ListDead() | CountDead() if query.run:
             return ""
-        case ListDead():  # a letter would have left the queue with its files
+        case ListDead() | CountDead():  # a letter would have left the queue with its files
             own = state.pipeline_retention.values()
             keep_ms = max([ages_in(state, namespace).keep_ms, *(one.keep_ms for one in own)])
-            last_ms = answer[-1].died_ms if len(answer) >= page_size(query) else query.since_ms
+            is_full = isinstance(query, ListDead) and len(answer) >= page_size(query)
+            last_ms = answer[-1].died_ms if is_full else query.since_ms
             name, since_ms = query.name, max(last_ms, state.now_ms - keep_ms)
         case ListPipelineSummaries():
             saved = {plain(one) for one in state.pipelines if namespace_of(one) == namespace}

@@ -125,6 +125,12 @@ def needed_runs(command: Command) -> list[RunId]:
     return [RunId(run)] if not is_new and (run := getattr(command, "run", "")) else []
 
 
+def source_runs(command: Command) -> list[RunId]:
+    """The runs whose results a submission's jobs take."""
+    jobs = command.jobs if isinstance(command, SubmitRun | StageJobs) else ()
+    return list({job.result_from: None for job in jobs if job.result_from})
+
+
 def _digest_of(data: bytes) -> Digest:
     return Digest(hashlib.sha256(data).hexdigest())
 
@@ -228,7 +234,7 @@ class SegmentWriter:
         runs = self.store.replica.state.runs
         if type(command) in (PruneRuns, RedeployService) or self._old_id(command):
             return True
-        return any(one not in runs for one in needed_runs(command))
+        return any(one not in runs for one in (*needed_runs(command), *source_runs(command)))
 
     def _old_id(self, command: Command) -> str:
         """The id of the run that the command creates, unless it is too new to be worth a search."""
@@ -252,6 +258,8 @@ class SegmentWriter:
             source = await archived_source(self.store, command, namespace=namespace)
             if why := source and await self.restore(source, namespace=namespace, is_revision=True):
                 raise Conflict(f"run {source} cannot leave the archive: {why}", reason="archived")
+        for run in source_runs(command):
+            await self.need(run, namespace=namespace)
         for run in needed_runs(command):
             if (found := await Reading(self.store, namespace).find(run)) is None:
                 continue
@@ -266,6 +274,12 @@ class SegmentWriter:
                 hint = "start a new run with `titan run`"
                 raise Conflict(closed_words(run, why), hint=hint, reason="archived")
         return await commit()
+
+    async def need(self, run: RunId, *, namespace: str) -> None:
+        """Have a run in memory whose results or files are about to be used, if it is archived."""
+        is_live = run in self.store.replica.state.runs
+        if not is_live and (why := await self.restore(run, namespace=namespace)):
+            raise Conflict(f"run {run} cannot leave the archive: {why}", reason="archived")
 
     async def restore(self, run: RunId, *, namespace: str, is_revision: bool = False) -> str:
         """Move an archived run back into memory with its family, or say why it cannot."""
@@ -282,8 +296,8 @@ class SegmentWriter:
             if not one.has_files:
                 return "its files have expired"
             parts, records = await self.store.read(old.digest, partial(_taken_out, old, root=root))
-            if len(records) > limits.ENTRY_BYTES_MAX * 3 // 4:
-                return "it is too large"
+            if len(records) > (most := limits.ENTRY_BYTES_MAX * 3 // 4):
+                return f"its compressed records exceed {most // limits.KIB} KiB"
             await reading.include(root)
             await reading.include_rivals(root)
             state = reading.whole
