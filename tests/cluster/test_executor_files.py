@@ -224,3 +224,14 @@ def test_later_calls_see_that_a_downloaded_file_was_removed(shared, tmp_path, na
             found.append((tmp_path / name).read_text())
             (tmp_path / name).unlink()
     assert found == ["a", "b", "c"]
+
+
+def test_a_change_that_restarts_initialized_processes_is_named(shared, tmp_path, caplog):
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, project=tmp_path, initializer=int) as executor,
+    ):
+        for count in (0, 1):
+            executor.submit(int).result()
+            assert sum("new processes" in one for one in caplog.messages) == count
+            (tmp_path / "progress").touch()

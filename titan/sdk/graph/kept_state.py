@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
+from titan.calls.arrival import warn_once
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.sdk.graph import imports, sources
 from titan.sdk.graph.marks import CODE, SCALARS
@@ -38,6 +39,19 @@ class ProcessGroup:
         self._name = os.environ.get("TITAN_RUN_ID", "") if is_in_task else secrets.token_hex(8)
         self._is_needed = False  # from then on for all calls, which may read what one has written
         self._examined: set[CodeType] = set()
+        self._project: object = None  # of the latest call that may leave state
+
+    def note_project(self, project: object, *, has_setup: bool) -> None:
+        """A call takes this version of the project, and only shares processes with others that do."""
+        if not (has_setup or self._is_needed):
+            return
+        if self._project not in (None, project):
+            warn_once(
+                "the project has changed, so later calls start in new processes: initializers and "
+                "setups run again, and globals start anew. List files that calls do not read in "
+                ".titanignore"
+            )
+        self._project = project
 
     def joined(self, spec: JobSpec, task: Task[..., Any], args: Sequence[Any]) -> JobSpec:
         """The call, in the group if it needs to be. A variable would be part of a cache key."""

@@ -166,6 +166,7 @@ class OpenRun:
             future.set_exception(error)
         else:
             folder = self._sender.files.note_submitted(node.id, sent)
+            self._group.note_project((*sent[:2], folder), has_setup=known.setup is not None)
             self._thread.put(Queued(graph, node, project, future, edges.sources, folder))
 
     def download_files(
