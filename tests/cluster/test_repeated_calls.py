@@ -187,6 +187,16 @@ def loads(way: str):
     assert number > 1 or way == "suspends"
     return [place("table").read_text(), len(read(["before"])), len(read(["independent"])), number]
 
+@task
+def calls_back():
+    write("")
+    task(time.sleep).submit(0.2).add_done_callback(lambda _: insert.submit("1"))
+
+@task
+def after_callbacks():
+    calls_back.submit().result()
+    return read()
+
 @task(retries=0)
 def fails_once(row):
     assert not once("down")
@@ -292,3 +302,7 @@ async def test_a_retried_task_makes_its_calls_anew_unless_it_has_steps(start):
 async def test_a_repaired_task_gives_what_an_undisturbed_one_gives(start):
     ways = ("rollback", "graph", "client", "independent")
     assert await start("undoes", *ways, repairs={}) == ["112", "1", "1", "1"]
+
+
+async def test_a_task_ends_after_the_calls_that_its_callbacks_submit(start):
+    assert await start("after_callbacks") == ["1"]

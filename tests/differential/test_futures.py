@@ -7,6 +7,7 @@ import collections
 import concurrent.futures
 import dataclasses
 import functools
+import itertools
 import json
 import os
 import random
@@ -969,6 +970,19 @@ def test_habits_from_other_libraries_work_or_are_named(cluster, caplog):
     assert later.result() == [1, 2]
     assert "`late`" in caplog.text
     assert "`array`" in caplog.text
+
+    def reusing():
+        row = {}
+        for row["a"] in (1, 2):
+            yield row
+
+    for zeros in [0, 0], add.submit([0], [0]):
+        assert task(lambda row, _: row["a"]).map(reusing(), zeros).result() == [1, 2]
+    ids = itertools.count()
+    assert add.map(later, ids).result() == [1, 3]
+    assert add.map(add.submit([1], [2]), ids).result() == [3, 5]
+    with pytest.raises(TypeError):
+        add.map(add.submit([1], [2]), ids)
 
     async def iterated(future):
         return [one async for one in future]

@@ -156,6 +156,18 @@ def test_a_task_starts_over_unless_it_has_steps_and_has_undone_nothing(
     assert machine.states(run)["cleanup"] == ("CANCELLED" if first_attempt == 2 else "PENDING")
 
 
+def test_the_job_of_a_map_reuses_its_calls_in_every_attempt(machine):
+    run = machine.submit([job("top", retries=2)])
+    leaf = JobSpec(id="leaf", call=Call("m", "f"), allow_failure=CALLER)
+    attempt = machine.assign(run, "top")
+    machine.do(AddJobs(run=run, jobs=(leaf,), replays=True), attempt=attempt)
+    for _ in range(2):
+        machine.do(FinishAttempt(attempt=attempt, exit_code=137))
+        machine.wait(60_000)
+        attempt = machine.assign(run, "top")
+        assert earlier(machine, run).first_attempt == 1
+
+
 @pytest.mark.parametrize("keeps", [False, True])
 def test_a_repair_says_whether_it_repeats_completed_calls(machine, keeps):
     run = machine.submit([job("top", retries=0)])

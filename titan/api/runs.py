@@ -72,6 +72,7 @@ class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
     by: str = ""  # who asked, for people to read
     detached: Since5[tuple[JobId, ...]] = ()  # that go on when the task that adds them is cancelled
     follows_failure: Since8[bool] = False  # that task has seen one, and may be undoing its calls
+    replays: Since8[bool] = False  # its later attempts reuse its calls
 
 
 class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):

@@ -71,7 +71,7 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
         now.reset_ms = before.reset_ms if keeps_calls else turn.at.now_ms
         now.is_cacheable = not keeps_calls
     if before is not None and turn.state.version >= Since.ORDERED_CALLS:
-        now.has_futures = before.has_futures
+        now.has_futures, now.replays = before.has_futures, before.replays
         if now.reset_ms != before.reset_ms or _starts_over(turn.state, run, job, before):
             now.first_attempt = attempt.number
         else:
@@ -99,7 +99,7 @@ def _starts_over(state: State, run: Run, job: Job, before: Progress) -> bool:
     if last is None or not (last.cause or last.exit_code):
         return last is not None
     has_steps = job.id in state.steps.get(run.id, ())
-    if not (has_steps or before.keeps_calls or last.cause == SUSPENDED):
+    if not (has_steps or before.replays or before.keeps_calls or last.cause == SUSPENDED):
         return True
     has_raised = not last.cause and 0 < last.exit_code < _SIGNALLED
     is_rerun = inputs_of(run).reruns.get(job.id, 0) > before.attempt
@@ -157,6 +157,7 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
 
 def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:
     progress, run = _record(turn, attempt), turn.state.runs[attempt.run]
+    progress.replays |= cmd.replays
     if cmd.follows_failure:
         progress.went_on_ms = turn.at.now_ms
     if not progress.has_futures and cmd.run == run.id:

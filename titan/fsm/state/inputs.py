@@ -36,6 +36,7 @@ class Progress(msgspec.Struct, array_like=True):
     replays_ms: Since8[int] = 0  # `went_on_ms` when the attempt began: failures until then stay
     has_futures: Since8[bool] = False  # it has made calls, in a program that uses `task.submit`
     keeps_calls: Since8[bool] = False  # a repair has told its next attempt to reuse them
+    replays: Since8[bool] = False  # as in `AddJobs`
 
 
 class ReplacedCode(msgspec.Struct, frozen=True, array_like=True, gc=False):

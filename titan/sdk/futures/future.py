@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import copy
 import operator
 import os
 import threading
@@ -343,7 +344,7 @@ class PartFuture(TaskFuture[Any]):
 
     def __init__(self, whole: TaskFuture[Any], key: object) -> None:
         super().__init__()
-        self._whole, self._key = whole, key
+        self._whole, self._key = whole, copy.deepcopy(key)
         self._keys = [key] if isinstance(key, TaskFuture) else []
         _when_all([whole, *self._keys], self._end_like)
 

@@ -55,10 +55,16 @@ def submit(
     revise: Revise | None = None,
 ) -> JobFuture[Any]:
     """Add a call."""
-    run = _current()
-    made = future(task, run.reader, cancel=run._thread.cancel_call)
-    run._submit(made, task, args, kwargs, revise=revise)
-    return made
+    while True:
+        run = _current()
+        made = future(task, run.reader, cancel=run._thread.cancel_call)
+        try:
+            run._submit(made, task, args, kwargs, revise=revise)
+        except RuntimeError:
+            if not run._sender.is_closing:  # otherwise `finish` has overtaken a callback
+                raise
+        else:
+            return made
 
 
 def _key() -> tuple[object, ...]:
@@ -148,11 +154,14 @@ def finish(*, cancels: bool = False) -> list[JobFuture[Any]]:
 
     Returns the calls that failed without anything asking for their result.
     """
-    with _lock:
-        runs = [run for key, run in _runs.items() if key[0] == os.getpid()]
-        _runs.clear()
-    for run in runs:
-        run.cancel() if cancels else run.close()
+    while True:  # a future's callback may submit further calls
+        with _lock:
+            runs = [run for key, run in _runs.items() if key[0] == os.getpid()]
+            _runs.clear()
+        if not runs:
+            break
+        for run in runs:
+            run.cancel() if cancels else run.close()
     return _take_unseen()
 
 

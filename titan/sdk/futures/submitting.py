@@ -7,11 +7,14 @@ sent by name if workers can import it, and otherwise by value.
 from __future__ import annotations
 
 import contextlib
+import copy
 import functools
 import inspect
+import itertools
 import operator
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence, Sized
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
 from concurrent.futures import Future
 from typing import Any, Final, NamedTuple, cast
 
@@ -49,6 +52,7 @@ from titan.sdk.graph.task import (
     by_its_name,
     without_default_retries,
 )
+from titan.sdk.task.context import identity, shared_by
 from titan.spec.call_values import CannotTravel
 
 # What a job needs to read the values of a task and import its module.
@@ -58,6 +62,7 @@ _OF_A_CALL: Final = (
     "depends_on",
     "return_exceptions",
 )  # what other libraries take beside its arguments
+_sent_iterators: Final[deque[object]] = deque(maxlen=64)
 _SHARED: Final = (
     "pass what all calls share as a keyword argument, or as itertools.repeat(value) if it precedes "
     "the items"
@@ -388,18 +393,23 @@ def map_over(
             f"{task.__qualname__}.map: {type(odd[0]).__name__!r} object is not iterable; {_SHARED}"
         )
     sizes = sorted({len(one) for one in iterables if isinstance(one, Sized)})
-    rows: Iterable[tuple[Any, ...]] = zip(*iterables, strict=False)
-    if len(sizes) == 1 and len(iterables) > 1:  # an iterator may be endless, but not too short
-        rows = list(rows)
-        sizes = sorted({*sizes, len(rows)})
+    _check_lengths(task, sizes)
+    if sizes and sizes[0] > 1 and not any(type(one) is range for one in iterables):
+        _warn_of_shared(task, kwargs, count=sizes[0])
+    rows = zip(*iterables, strict=False)
+    made = ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
+    if len(iterables) > 1 and sizes and len(made) < sizes[0]:  # an iterator was too short
+        made.cancel()
+        _check_lengths(task, (len(made), sizes[0]))
+    return made
+
+
+def _check_lengths(task: Task[..., Any], sizes: Sequence[int]) -> None:
     if len(sizes) > 1:
         raise ValueError(
             f"{task.__qualname__}.map: the iterables have different lengths, {sizes[0]} and "
             f"{sizes[-1]}; {_SHARED}"
         )
-    if sizes and sizes[0] > 1 and not any(type(one) is range for one in iterables):
-        _warn_of_shared(task, kwargs, count=sizes[0])
-    return ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
 
 
 def _chained(task: Task[..., Any], iterables: Sequence[Any], shared: Any) -> MapFuture[Any] | None:
@@ -437,8 +447,32 @@ def _warn_of_shared(task: Task[..., Any], kwargs: Mapping[str, Any], *, count: i
 
 
 def _bounded(iterables: Sequence[Any]) -> list[Any]:
-    """Generators cannot be pickled. Iterators such as `itertools.repeat` can, and may be endless."""
-    return [list(one) if type(one).__name__ == "generator" else one for one in iterables]
+    """Takes the items of iterators now, each as it is then. Endless ones travel, and so do not advance."""
+    return [_items_now(one) if isinstance(one, Iterator) else one for one in iterables]
+
+
+def _items_now(items: Iterator[Any]) -> Iterable[Any]:
+    if type(items) is itertools.repeat:
+        return items
+    if type(items) not in (itertools.count, itertools.cycle):
+        return [_as_it_is(one) for one in items]
+    if any(one is items for one in _sent_iterators):
+        raise TypeError(
+            f"an earlier map over a future has taken this {type(items).__name__}() without advancing "
+            "it; use a new one, or map over the future's result()"
+        )
+    _sent_iterators.append(items)
+    return items
+
+
+def _as_it_is(item: Any) -> Any:
+    """An iterator may change an item when it makes the next one."""
+    if isinstance(item, Iterator):
+        return iter(list(item))
+    try:
+        return copy.deepcopy(item)
+    except TypeError:  # such as a stored value, or one that the submission will refuse
+        return item
 
 
 def map_on_worker(
@@ -450,6 +484,9 @@ def map_on_worker(
     *_after: object,
 ) -> list[Any]:
     """Runs as a job once the items are known, so that they do not pass through the caller."""
+    shared_by(
+        identity().attempt
+    ).replays = True  # it has no code of the user's that could undo calls
     earlier: dict[int, Failed] = {}
     if isinstance(iterables, EarlierMap):
         items = iterables.outcomes(_invoking("map", {}))

@@ -36,7 +36,7 @@ from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
 from titan.sdk.open_runs.files import CallFiles
 from titan.sdk.open_runs.results import Awaited, RunResults
 from titan.sdk.task.call_order import current_order
-from titan.sdk.task.context import identity
+from titan.sdk.task.context import identity, shared_by
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
@@ -251,7 +251,8 @@ class Sender:
                 command = addition(results.run, specs, by=owner(), detached=detached)
                 if _may_undo(batch) and await client._has_version(Since.ORDERED_CALLS):
                     command = replace(command, follows_failure=True)
-                await client._write(command)
+                replays = bool(is_for_caller) and shared_by(client._attempt).replays
+                await client._write(replace(command, replays=replays))
         except Exception as error:
             results.withdraw(calls)
             # A notebook goes on after its run was cancelled, once the run's calls have ended.

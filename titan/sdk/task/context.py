@@ -72,6 +72,7 @@ class Shared:
         self.waited: Counter[str] = Counter()  # equal waits so far
         self.direct_call = ""  # the latest task that was called directly, outside a step
         self.repeats_after = ""  # such a task, if calls have followed it
+        self.replays = False  # later attempts are to reuse its calls
 
 
 @functools.lru_cache(maxsize=1)
