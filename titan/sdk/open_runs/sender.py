@@ -247,12 +247,7 @@ class Sender:
             if is_new:
                 await self._start(results.run, specs)
             else:
-                detached = [name for call in batch for name in call.graph.detached()]
-                command = addition(results.run, specs, by=owner(), detached=detached)
-                if _may_undo(batch) and await client._has_version(Since.ORDERED_CALLS):
-                    command = replace(command, follows_failure=True)
-                replays = bool(is_for_caller) and shared_by(client._attempt).replays
-                await client._write(replace(command, replays=replays))
+                await self._add(results.run, specs, batch, is_for_caller=bool(is_for_caller))
         except Exception as error:
             results.withdraw(calls)
             # A notebook goes on after its run was cancelled, once the run's calls have ended.
@@ -272,6 +267,18 @@ class Sender:
         await results.confirm(list(calls))
         if self._has_lapsed:  # not before: a run that was cancelled has to refuse the calls
             await self._close_run()
+
+    async def _add(
+        self, run: RunId, specs: list[JobSpec], batch: list[Queued], *, is_for_caller: bool
+    ) -> None:
+        client = self._client
+        detached = [name for call in batch for name in call.graph.detached()]
+        command = addition(run, specs, by=owner(), detached=detached)
+        if _may_undo(batch) and await client._has_version(Since.ORDERED_CALLS):
+            command = replace(command, follows_failure=True)
+        if is_for_caller and shared_by(client._attempt).replays:
+            command = replace(command, replays=True)
+        await client._write(command)
 
     def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()
