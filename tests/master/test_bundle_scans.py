@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import io
+import os
+import tarfile
 import zipfile
 import zlib
 
@@ -133,3 +135,16 @@ def test_a_glob_lists_whole_matches_in_order(pattern, expected):
     names = ("d/b.txt", "d/a b.txt", "d/.hidden.txt", "d/sub/c.txt")
     scan = scan_bundle(as_tar(dict.fromkeys(names, b"")), ScanRequest("", glob=pattern))
     assert (None if scan.problem else zlib.decompress(scan.paths).decode().split("\0")) == expected
+
+
+def test_a_link_keeps_its_text_unless_that_leaves_the_project(tmp_path):
+    root = tmp_path / "project"
+    (root / "releases/v2/bin").mkdir(parents=True)
+    kept = {"now": "releases/v2/bin", "conf": "now/../conf", "dot": "./conf", "slash": "releases/"}
+    changed = {"around": "../project/dot", "whole": f"{root}/now/../x", "out": "../a"}
+    for name, text in {**kept, **changed, "far": "out/../b"}.items():
+        os.symlink(text, root / name)  # noqa: PTH211
+    with bundle_project(root) as bundle, tarfile.open(fileobj=bundle.rewind()) as archive:
+        found = {one.name: one.linkname for one in archive if one.issym()}
+    outside = {"out": f"{tmp_path}/a", "far": f"{tmp_path}/b"}
+    assert found == {**kept, "around": "dot", "whole": "releases/v2/x", **outside}

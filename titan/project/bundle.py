@@ -23,6 +23,7 @@ import threading
 import weakref
 import zlib
 from collections.abc import Iterable, Mapping
+from itertools import dropwhile
 from pathlib import Path
 from types import MappingProxyType, TracebackType
 from typing import IO, TYPE_CHECKING, Final, cast
@@ -263,12 +264,20 @@ def _warn(text: str, names: list[str], *, reported: set[str]) -> None:
 
 
 def _target(root: Path, link: Path) -> str:
-    """Where a link leads: relative to itself inside of `root`, else the whole path."""
-    text = os.fspath(link.readlink())
-    target = os.path.normpath(link.parent / text)
-    if target == str(root) or target.startswith(f"{root}{os.sep}"):
-        return os.path.relpath(target, link.parent)
-    return os.path.normpath(os.path.join(os.path.realpath(link.parent), text))  # noqa: PTH118
+    """The link's own text if that stays inside `root`. Otherwise where it leads: relative to itself inside
+    of `root`, else the whole path."""
+    text = os.readlink(link)  # noqa: PTH115 - a `Path` would change the text
+    folder, top = link.parent, root
+    target = Path(os.path.normpath(folder / text))
+    if ".." in dropwhile("..".__eq__, Path(text).parts):  # after a link, it goes up from its target
+        folder, top = folder.resolve(), root.resolve()
+        target = Path(os.path.realpath(folder / text))
+    if not target.is_relative_to(top):
+        is_resolved = top is not root
+        return str(target) if is_resolved else os.path.normpath(folder.resolve() / text)
+    written = os.path.normpath(link.parent.relative_to(root) / text)
+    is_inside = written.partition("/")[0] not in ("", "..")
+    return text if is_inside else os.path.relpath(target, folder)
 
 
 def _check_limits(entries: list[Entry]) -> None:

@@ -73,7 +73,7 @@ class Words(NamedTuple):
             return None
         file = Path(self.words[0])
         if self.is_command:
-            return file if file.suffix in PIPELINES and file.is_file() else None
+            return file if file.suffix in PIPELINES and os.path.isfile(file) else None  # noqa: PTH113
         if file.exists():
             return None if is_script(file) else file
         is_program = not file.suffix and shutil.which(self.words[0]) is not None
@@ -396,7 +396,7 @@ def is_shell_line(words: tuple[str, ...]) -> bool:
 
 
 def _command(words: tuple[str, ...]) -> dict[str, Any]:
-    if is_shell_line(words) and not Path(words[0]).is_file():
+    if is_shell_line(words) and not os.path.isfile(words[0]):  # noqa: PTH113 - never raises
         return {"command": os.fsencode(words[0])}
     return {"command": [os.fsencode(word) for word in words]}
 
