@@ -210,12 +210,14 @@ def test_every_module_of_a_workspace_without_tests_is_imported(tmp_path: Path, m
         assert done.returncode == bool(text)
 
 
-@pytest.mark.parametrize(("dev", "expected"), [("ruff", ["test"]), ("pytest-cov", ["dev", "test"])])
-def test_a_test_group_replaces_dev(tmp_path: Path, dev: str, expected: list[str]) -> None:
-    text = f'{PROJECT}[dependency-groups]\ndev = ["{dev}"]\ntest = ["pytest"]'
+def test_a_test_group_joins_the_default_ones(tmp_path: Path) -> None:
+    text = f'{PROJECT}[dependency-groups]\ndev = ["trio"]\ntest = ["pytest"]'
     (job,) = jobs_for(tmp_path, {"pyproject.toml": text, "test_a.py": ""})
     assert job.environment is not None
-    assert groups_of(find_declaration(tmp_path, job.environment), job.environment) == expected
+    assert groups_of(find_declaration(tmp_path, job.environment), job.environment) == [
+        "dev",
+        "test",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -401,11 +401,8 @@ def _with_pytest(folder: Path, declaration: Declaration, *, below: str) -> list[
             for name in _TEST_NAMES:
                 if "pytest" in str(known.get(name, "")):
                     is_default = (key, name) == ("groups", "dev")
-                    selection = [f"{key}: [{name}]"]
-                    # Linters and the like, unless it has plug-ins that the tests may need.
-                    if key == "groups" and "pytest" not in str(known.get("dev", "pytest")):
-                        selection.append("no_dev: true")
-                    chosen = _environment(declaration, *selection, below=below)
+                    # With the default groups: without them, tests may be skipped.
+                    chosen = _environment(declaration, f"{key}: [{name}]", below=below)
                     return [auto if is_default else chosen]
     if any(b"pytest" in declaration.files.get(name, b"") for name in _own_lists(declaration)):
         return [auto]
