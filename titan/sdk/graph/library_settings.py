@@ -31,6 +31,7 @@ _SCOPE: Final = re.compile(
     r".*(config|context|options|_mode|_grad|_enabled)|work(dps|prec)|autocast|freeze_time"
 )
 _CALLS: Final = frozenset(("submit", "map", "Parallel", "compute", "run_in_executor"))
+_WRAPPERS: Final = frozenset(("delayed", "partial", "task"))
 # They concern the caller's process alone, or `lost_state.py` compares their values.
 _PASSED_OVER: Final = re.compile(
     r"(asyncio|atexit|dask|decimal|faulthandler|gc|joblib|loguru|multiprocessing|pytest|signal"
@@ -96,11 +97,21 @@ def _called_by(
     found = list(code)
     given = len(found)
     for _, node in found:
-        if isinstance(node, ast.Call):
-            name = getattr(node.func, "attr", "") or getattr(node.func, "id", "")
+        for name in _maybe_called(node):
             for tree, called in by_name.pop(name, ()):
                 found += ((tree, one) for one in ast.walk(called))
     return found[given:]
+
+
+def _maybe_called(node: ast.AST) -> Iterator[str]:
+    """Also a function that is handed on, as to a timer or a table of commands, unless it is submitted."""
+    handed: Iterable[ast.AST] = ()
+    if isinstance(node, ast.Call):
+        yield (name := getattr(node.func, "attr", "") or getattr(node.func, "id", ""))
+        handed = () if name in _CALLS or name in _WRAPPERS else node.args
+    elif isinstance(node, ast.List | ast.Tuple | ast.Dict):
+        handed = ast.iter_child_nodes(node)
+    yield from (one.id for one in handed if isinstance(one, ast.Name))
 
 
 def _settings(code: Iterable[tuple[ast.Module, ast.AST]]) -> set[str]:
