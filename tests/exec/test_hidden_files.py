@@ -29,7 +29,7 @@ async def test_a_job_leaves_whole_folders_and_names_the_rest(master, start) -> N
     master.say(order(1, shell=line.encode(), keeps_files=True))
     ended = await result(master, 1)
     assert [one.path for one in ended.artifacts.files] == ["a/.b/0", "a/.zarray"]
-    assert log_text(worker, 1).endswith(": .c, .d, a/link\n")
+    assert ": .c, .d, a/link; " in log_text(worker, 1)
 
 
 @pytest.mark.parametrize("pattern", ["a.zarr", "*.zarr", "a.zarr/*", "**"])

@@ -139,7 +139,7 @@ async def test_a_container_has_them_and_no_command_line_or_file_of_the_worker(
     master: FakeMaster, start: StartWorker, engine: TestEngine
 ) -> None:
     running = await start(container_engine=engine.command, container_options=OPTIONS)
-    line = b'echo "$URL $KEY"; ls /proc >/dev/null'
+    line = b'echo "$URL $KEY"; echo /proc/* >/dev/null'
     master.say(with_secrets(1, shell=line, isolation="container", image=IMAGE))
     ended = await result(master, 1)
     assert ended.log.decode() == "pg://u:***@h ***\n", ended

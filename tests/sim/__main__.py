@@ -62,7 +62,9 @@ def _simulate(given: argparse.Namespace, broken: str, faults: tuple[str, ...]) -
                 print(as_json(report), flush=True)  # noqa: T201
             if report.violations:
                 _show(report, given, broken)
-                if given.until_violated:
+                # A break may merely raise an error with one seed, and reach its invariant with the next.
+                is_error = broken and all("unhandled in" in one for one in report.violations)
+                if given.until_violated and not is_error:
                     break
     for name, value in summary(reports).items():
         print(f"{name:>18}: {value}")  # noqa: T201

@@ -83,7 +83,7 @@ TRIED = [name for name in NOTICED_BY if LONG or name not in ALIKE]
 # Where the search begins. A wrong number costs only time.
 FIRST_SEED = {
     "files-once": 2,
-    "runs-again": 2,
+    "runs-again": 3,
     "unfenced-writes": 3,
     "crowded-locks": 7,
     "unfenced-commits": 3,
