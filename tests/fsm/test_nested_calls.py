@@ -31,6 +31,11 @@ def adds(machine: MachineDriver, run, caller: str, name: str, *, allow_failure: 
     return end
 
 
+def records_a_step(machine: MachineDriver, run, task: str) -> None:
+    attempt = machine.state.runs[run].jobs[task].live
+    machine.do(RecordStep(key="k", name="k", work="m.f", value=b"\x01"), attempt=attempt)
+
+
 def rerun(run, *names: str) -> MutateRun:
     return MutateRun(run=run, edits=tuple(Rerun(job=name) for name in names))
 
@@ -57,6 +62,7 @@ def test_a_call_is_not_rerun_without_the_tasks_that_had_its_result(machine, allo
 def test_a_call_is_rerun_alone_if_its_result_is_in_no_other(machine):
     run = machine.submit([job("failed", retries=0), job("early")])
     end = adds(machine, run, "failed", "first")
+    records_a_step(machine, run, "failed")
     machine.run_job(run, "first")
     end(1)
     adds(machine, run, "early", "second", allow_failure="")()
@@ -146,7 +152,7 @@ def test_a_task_starts_over_unless_it_has_steps_and_has_undone_nothing(
     attempt = machine.state.runs[run].jobs["top"].live
     machine.do(AddJobs(run=run, jobs=(cleanup,), follows_failure=follows_failure), attempt=attempt)
     if has_steps:
-        machine.do(RecordStep(key="k", name="k", work="m.f", value=b"\x01"), attempt=attempt)
+        records_a_step(machine, run, "top")
     end(code)
     machine.wait(60_000)
     machine.assign(run, "top")
@@ -154,6 +160,17 @@ def test_a_task_starts_over_unless_it_has_steps_and_has_undone_nothing(
     assert (found.first_attempt, found.calls["leaf"].runs_again) == (first_attempt, runs_again)
     machine.wait(5)
     assert machine.states(run)["cleanup"] == ("CANCELLED" if first_attempt == 2 else "PENDING")
+
+
+def test_a_future_of_a_failed_task_runs_again_only_through_that_task(machine):
+    run = machine.submit([job("top", retries=0)])
+    end = adds(machine, run, "top", "leaf")
+    machine.run_job(run, "leaf", 1)
+    end(1)
+    assert machine.refuse(RetryJob(run=run, job="leaf")) == "not_ready"
+    assert machine.refuse(rerun(run, "leaf")) == "not_ready"
+    machine.do(RepairRun(run=run, jobs=("leaf", "top")))
+    assert machine.states(run) == {"top": "PENDING", "leaf": "FAILED"}
 
 
 def test_the_job_of_a_map_reuses_its_calls_in_every_attempt(machine):
@@ -200,6 +217,7 @@ def test_a_call_that_was_rerun_is_as_new_as_the_next_attempt(machine):
     run = machine.submit([job("top", retries=0)])
     end = adds(machine, run, "top", "leaf")
     machine.run_job(run, "leaf")
+    records_a_step(machine, run, "top")
     end(1)
     machine.do(rerun(run, "leaf"))
     assert earlier(machine, run).calls["leaf"].attempt == 2

@@ -55,6 +55,12 @@ def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) 
     """Why the job cannot run again. `rerun`: the jobs that would with it."""
     if state.version < Since.USED_CALLS:
         return None
+    if job.added is not None and is_future(job):
+        task = read_only(run.jobs)[job.added.by]
+        has_steps = task.id in state.steps.get(run.id, ())
+        if task.state in FAILURES and task.id not in rerun and not has_steps:
+            why = f"job '{task.id}' has failed, and would make '{job.id}' anew; rerun '{task.id}'"
+            return Rejected("not_ready", why)
     top, is_covered = job, True
     while (caller := _user_of(run, top)) is not None:
         top, is_covered = caller, is_covered and caller.id in rerun
@@ -76,6 +82,15 @@ def without_futures(state: State, run: Run, rerun: list[JobId]) -> list[JobId]:
         or added.by not in names
         or not (has_futures(run, jobs[added.by]) and decode_spec(jobs[name]).call is not None)
     ]
+
+
+def is_made_anew(state: State, run: Run, job: Job, *, rerun: Container[JobId]) -> bool:
+    """Whether it is a call below a task that is rerun, and that has no steps to replay."""
+    while job.added is not None and decode_spec(job).call is not None:
+        job = read_only(run.jobs)[job.added.by]
+        if job.id in rerun and has_futures(run, job) and job.id not in state.steps.get(run.id, ()):
+            return True
+    return False
 
 
 def is_dropped(run: Run, job: Job) -> bool:

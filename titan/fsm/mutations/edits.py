@@ -225,6 +225,7 @@ class Draft:
 
     def finish(self, budget: Budget) -> Rejected | None:
         """Check the whole."""
+        self._leave_calls_to_tasks()
         self._find_resumed()
         return (
             self._make_changed()
@@ -243,6 +244,15 @@ class Draft:
             or self._why_not_marks()
             or self._why_not_skips()
         )
+
+    def _leave_calls_to_tasks(self) -> None:
+        """A call that ran again by itself would run beside the one that its task makes."""
+        run, asked = self.run, self._by_fate.get("rerun", [])
+        rerun = dict.fromkeys((*asked, *self.failed)) if run.is_grown else {}
+        for name in asked if rerun else ():
+            if callers.is_made_anew(self.state, run, run.jobs[name], rerun=rerun):
+                del self.fates[name]
+        asked[:] = [name for name in asked if name in self.fates]
 
     def _find_resumed(self) -> None:
         run = self.run

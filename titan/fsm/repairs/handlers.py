@@ -124,6 +124,9 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     futures = (name for name in cmd.jobs if name in run.jobs and is_future(run.jobs[name]))
     if upgrade is not None and keep and (name := next(futures, "")):
         return Rejected("not_ready", f"'{name}' gets new code only from its task; repair that")
+    done = (one for one in map(run.jobs.get, cmd.jobs) if one and one.state is JobState.COMPLETED)
+    if keep and (call := next(filter(is_future, done), None)):
+        return Rejected("invalid", f"'{call.id}' has completed, and cannot be both rerun and kept")
     refusal = _select(draft, cmd)
     is_only_outdated = upgrade is not None and upgrade.outdated and not cmd.jobs
     if refusal := (None if is_only_outdated else refusal) or draft.finish(budget):
