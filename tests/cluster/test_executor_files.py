@@ -235,3 +235,21 @@ def test_a_change_that_restarts_initialized_processes_is_named(shared, tmp_path,
             executor.submit(int).result()
             assert sum("new processes" in one for one in caplog.messages) == count
             (tmp_path / "progress").touch()
+
+
+def test_calls_stay_in_the_initializers_directory_and_an_open_file_is_not_replaced(
+    shared, tmp_path
+):
+    (tmp_path / "data").mkdir()
+    options = {"project": tmp_path, "initializer": os.chdir, "initargs": ("data",)}
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, **options) as executor,
+        (tmp_path / "data/rows").open("a"),
+    ):
+        for _ in range(2):
+            executor.submit(os.system, "printf x >> rows").result()
+        with pytest.raises(Conflict):
+            executor.download_files()
+    assert executor.download_files() == [tmp_path / "data/rows"]
+    assert (tmp_path / "data/rows").read_text() == "xx"

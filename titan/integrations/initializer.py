@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import os
 import sys
 import uuid
 from collections.abc import Callable, Iterable
@@ -99,6 +100,7 @@ def _attributes(kind: type) -> dict[str, Any]:
 
 
 _INITIALIZED: Final[list[_Variables]] = []  # by anchor; a process serves one executor
+_DIRECTORY: Final[list[str]] = []  # to which it has changed; a worker resets that after each call
 
 
 def _initialize(_executor: str, data: bytes) -> None:
@@ -109,7 +111,9 @@ def _initialize(_executor: str, data: bytes) -> None:
     if own.get("__name__") == modules[-1].get("__name__") != "__main__":
         modules[-1] = own
     before = [dict(one) for one in modules]
+    start = os.getcwd()  # noqa: PTH109
     function(*args)
+    _DIRECTORY[:] = {os.getcwd()} - {start}  # noqa: PTH109
     _INITIALIZED[:] = [
         _Variables(one, before=old) for one, old in zip(modules, before, strict=True)
     ]
@@ -117,6 +121,8 @@ def _initialize(_executor: str, data: bytes) -> None:
 
 def call_initialized(function: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
     """Runs on the worker. `args` begin with the anchors."""
+    for directory in _DIRECTORY:
+        os.chdir(directory)
     count = len(_INITIALIZED)
     copies = [anchor.__globals__ for anchor in args[:count]]
     for variables, copy in zip(_INITIALIZED, copies, strict=True):

@@ -195,6 +195,11 @@ class CallFiles:
         if unseen and not overwrite:
             path, was_sent = unseen[0]
             raise _conflict(path, final[path], was_sent=was_sent, is_project=is_project)
+        if not overwrite and (name := await asyncio.to_thread(_open_here, to, final)):
+            raise Conflict(
+                f"this program has {readable(name)} open, and would go on using the old file",
+                hint="close it first, or pass overwrite=True",
+            )
         blocked = await asyncio.to_thread(list, _in_the_way(to, final))
         if blocked and not overwrite:
             path, name = blocked[0]
@@ -315,6 +320,21 @@ def _unseen(
             digest_of(local, is_fast=is_fast) for is_fast in set(map(is_fast_digest, digests))
         ):
             yield path, status is not None
+
+
+def _open_here(folder: Path, final: dict[str, _Version]) -> str:
+    """A file that is about to be replaced or deleted while this process has it open; or ""."""
+    found = set()
+    for descriptor in Path("/dev/fd").glob("[0-9]*"):
+        with contextlib.suppress(OSError):
+            seen = os.fstat(int(descriptor.name))
+            found.add((seen.st_dev, seen.st_ino))
+    for name in (to_name(path) for path, one in final.items() if one.kind != "folder"):
+        with contextlib.suppress(OSError):
+            seen = (folder / name).lstat()
+            if (seen.st_dev, seen.st_ino) in found and stat.S_ISREG(seen.st_mode):
+                return name
+    return ""
 
 
 def _in_the_way(folder: Path, final: dict[str, _Version]) -> Iterator[tuple[str, str]]:
