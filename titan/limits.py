@@ -770,6 +770,9 @@ DISTANT_WORKER_S: Final = 0.02  # round-trip time; for a nearer one, grouped upl
 OUTPUTS_TIMEOUT_S: Final = 600.0  # to upload what a job leaves, besides what its size takes
 CHECKPOINT_PERIOD_S: Final = 5.0  # how often a worker looks whether a checkpoint has changed
 CHECKPOINT_FILES_MAX: Final = 10_000
+SMALL_FILES_AT_ONCE: Final = (
+    32  # transfers of one job, each up to CARRIED_BYTES_MAX: hides round trips
+)
 FINISHING_AT_ONCE: Final = 8  # attempts of a worker whose files are being uploaded
 SMALL_RESULTS_AT_ONCE: Final = 64  # the same for calls whose results can share an upload
 LAST_INPUT_BYTES_MIN: Final = 8 * MIB  # a worker gives up such an input with its last consumer

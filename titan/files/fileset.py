@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from titan.concurrently import each
 from titan.errors import TitanError
 from titan.files import data_folders
 from titan.files.fast_digests import SEGMENT_BYTES, fast_digest_of, new_hasher
@@ -31,8 +32,10 @@ from titan.ids import Digest
 from titan.limits import (
     ARTIFACT_FILES_MAX,
     ARTIFACT_LINK_COPIES_MAX,
+    CARRIED_BYTES_MAX,
     CHECKPOINT_FILES_MAX,
     FAST_DIGEST_BYTES_MIN,
+    SMALL_FILES_AT_ONCE,
 )
 from titan.spec.file_names import to_name, to_text
 from titan.spec.globs import first_match, fixed_folder, matches
@@ -411,11 +414,11 @@ async def _store_value(value: Collection[object], path: Path, put: Store) -> Dig
 
 
 async def _store_each(found: Sequence[Found], entries: list[FileEntry], *, put: Store) -> Manifest:
-    sent: dict[Digest, None] = {}
-    for one, entry in zip(found, entries, strict=True):
-        if entry.digest and entry.digest not in sent:
-            sent[entry.digest] = None
-            await put(entry.digest, one.source)
+    sources = {it.digest: (one, it) for one, it in zip(found, entries, strict=True) if it.digest}
+    small = [digest for digest, (_, entry) in sources.items() if entry.size <= CARRIED_BYTES_MAX]
+    await each(small, lambda it: put(it, sources.pop(it)[0].source), at_once=SMALL_FILES_AT_ONCE)
+    for digest, (one, _) in sources.items():
+        await put(digest, one.source)
     return manifest_of(entries)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
+from titan import concurrently
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.cache import FileCache
 from titan.files.file_metadata import (
@@ -24,7 +25,13 @@ from titan.files.file_metadata import (
     restore_times,
 )
 from titan.ids import Digest, JobId
-from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LARGE_FILE_BYTES
+from titan.limits import (
+    BLOB_BLOCK_BYTES,
+    CARRIED_BYTES_MAX,
+    FILES_AT_ONCE,
+    LARGE_FILE_BYTES,
+    SMALL_FILES_AT_ONCE,
+)
 from titan.spec.file_names import to_name
 from titan.spec.globs import Input, fixed_folder, matches, placed, read_input
 from titan.spec.manifest import FileEntry, Manifest, is_inside
@@ -203,6 +210,7 @@ async def place(
     folders = [one for one in chosen if one.entry.is_folder]
     # Undisturbed: after a cancellation the folder is removed, which no thread may be in then.
     await undisturbed(_make_folders, folder, folders)
+    await _fetch_small(chosen, cache)
     for batch in _batches(chosen):
         if any(one.entry.size for one in batch):
             first = batch[0]
@@ -215,6 +223,19 @@ async def place(
     await undisturbed(_make_links, folder, links, chosen)
     await undisturbed(_set_modes, folder, folders)
     await undisturbed(_set_times, folder, chosen, project or {})
+
+
+async def _fetch_small(chosen: Sequence[Placed], cache: FileCache) -> None:
+    """Several at a time, or each would take a round trip."""
+
+    async def fetch(digest: Digest) -> None:
+        async with cache.use(digest):
+            pass
+
+    alone = (one for one in chosen if one.blob == one.entry.digest)
+    small = {one.blob: None for one in alone if 0 < one.entry.size <= CARRIED_BYTES_MAX}
+    if len(small) > 1:
+        await concurrently.each(small, fetch, at_once=SMALL_FILES_AT_ONCE)
 
 
 async def _moved(one: Placed, root: Path, cache: FileCache) -> bool:

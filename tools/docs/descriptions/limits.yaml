@@ -811,6 +811,7 @@ Worker and SDK internals:
   OUTPUTS_TIMEOUT_S: Base timeout for artifact uploads
   UPLOAD_RECONNECTS_MAX: Outages that an artifact upload survives
   SMALL_RESULTS_AT_ONCE: Calls uploading small results at once
+  SMALL_FILES_AT_ONCE: Small artifacts that a job uploads or downloads at once
   FINISHING_AT_ONCE: Attempts uploading at once
   LAST_INPUT_BYTES_MIN: Smallest input that is moved to its last consumer
   LOANS_MAX: Moved inputs that a worker can still copy back
