@@ -38,12 +38,13 @@ class ProcessGroup:
         is_in_task = attempt_id(os.environ)
         self._name = os.environ.get("TITAN_RUN_ID", "") if is_in_task else secrets.token_hex(8)
         self._is_needed = False  # from then on for all calls, which may read what one has written
+        self._has_writes = False  # the source of a call shows that it changes such state
         self._examined: set[CodeType] = set()
         self._project: object = None  # of the latest call that may leave state
 
     def note_project(self, project: object, *, has_setup: bool) -> None:
         """A call takes this version of the project, and only shares processes with others that do."""
-        if not (has_setup or self._is_needed):
+        if not (has_setup or self._has_writes):
             return
         if self._project not in (None, project):
             warn_once(
@@ -74,23 +75,27 @@ class ProcessGroup:
         if len(self._examined) >= _FUNCTIONS_MAX:
             self._examined.clear()
         self._examined.add(function.__code__)
-        return _may_keep_state(function)
+        may_write, writes = _keeps_state(function)
+        self._has_writes |= writes
+        return may_write
 
 
-def _may_keep_state(function: FunctionType) -> bool:
-    """A script's own globals do not count: they travel with each call."""
+def _keeps_state(function: FunctionType) -> tuple[bool, bool]:
+    """Whether it may, and whether it visibly does. A script's own globals travel with each call."""
     reads, reached = sources.reach(function)
     if not (modules := [one for one in reached if one.__name__ not in imports.SCRIPTS]):
-        return False
+        return False, False
     trees = sources.programs([*modules, sys.modules["__main__"]]).values()
     code = (one for tree in trees for one in sources.functions_in(tree) if one.name in reads)
     changed = set[str]().union(*map(_changed_by, code))
-    return any(
-        place[-1] in changed or _is_mutable(value)
+    read = [
+        (place[-1], value)
         for module in modules
         for place, value in imports.places_in(module)
         if all(one in reads or one.startswith("__") for one in place)
-    )
+    ]
+    writes = any(name in changed for name, _ in read)
+    return writes or any(_is_mutable(value) for _, value in read), writes
 
 
 @functools.lru_cache(maxsize=sources.FILES_MAX)
