@@ -387,7 +387,7 @@ def never_called():
     mimetypes.add_type("x/y", ".y")
 
 def work():
-    yaml.safe_load("1")
+    yaml.safe_load(os.path.expandvars("$EXPANDED"))
     np.set_printoptions(precision=2)
 
 if __name__ == "__main__":
@@ -401,6 +401,7 @@ if __name__ == "__main__":
     mock.patch("csv.excel").start()
     options.display.precision = 2
     os.environ["TZ"] = os.environ["GIVEN"] = "UTC"
+    os.environ.update(LOADED="1", EXPANDED="1")
     with TitanExecutor(initializer=initialize, env={"GIVEN": "UTC"}) as pool:
         with pd.option_context("display.width", 9):
             print(json.dumps(pool.submit(work).result()))
@@ -417,10 +418,12 @@ async def test_settings_of_libraries_that_only_the_caller_makes_are_named(
         "pandas.options.display.precision",
         "pandas.option_context",
         "TZ",
+        "EXPANDED",
         "yaml.add_implicit_resolver",
         "yaml.warnings",
         "unittest.mock.patch",
     }
+    assert re.findall("LOADED|GIVEN", said) == ["LOADED"]
 
 
 IN_APP = "import os, sys; os.chdir('app'); os.execv(sys.executable, [sys.executable, 'main.py'])"

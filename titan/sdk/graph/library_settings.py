@@ -17,7 +17,9 @@ from typing import Final
 from titan.sdk.graph import sources
 from titan.sdk.graph.projects import is_users_module
 
-VARIABLE: Final = "os.environ."  # followed by its name
+VARIABLE: Final = "os.environ."  # followed by its name, or by `ANY`
+ANY: Final = "*"
+_LOADS_VARIABLES: Final = frozenset(("load_dotenv", "read_env", "load_env", "read_dotenv"))
 _SETTER: Final = re.compile(
     r"set(?!attr).*|.*[cC]onfig.*|(add|use|enable|disable|register|activate|install|init)(_.*)?|update|rc"
     r"|.*patch.*|tzset|umask|field_size_limit|simplefilter|filterwarnings"
@@ -70,7 +72,9 @@ def left_behind(
         if name in reads
     }
     used |= set() if reads.isdisjoint(_PLOTS) else _PLOTTING
-    return sorted(one for one in _settings(here) - _settings(there) if _matters(one, used))
+    # A worker that loads variables again lacks the file, which projects usually ignore.
+    lacked = _settings(here) - _settings(there) | _settings(there) & {VARIABLE + ANY}
+    return sorted(one for one in lacked if _matters(one, used))
 
 
 def _matters(setting: str, used: set[str]) -> bool:
@@ -127,7 +131,9 @@ def _set_by(node: ast.AST, libraries: Mapping[str, str]) -> Iterator[str]:
             yield _with_key(_dotted(owner, libraries), key)
         case ast.Expr(value=ast.Call(func=function, args=arguments)):
             owner_name, _, last = (name := _dotted(function, libraries)).rpartition(".")
-            if owner_name == "os.environ":
+            if name == "os.environ.update" or last in _LOADS_VARIABLES:
+                yield VARIABLE + ANY
+            elif owner_name == "os.environ":
                 yield _with_key(owner_name, arguments[0]) if last == "setdefault" else ""
             elif (telling := _ONLY_WITH.get(name.partition(".")[0])) is not None:
                 yield name if telling in ast.unparse(node) and _SETTER.fullmatch(last) else ""
@@ -151,7 +157,7 @@ def _patches(calls: Iterable[ast.AST | None], libraries: Mapping[str, str]) -> I
 def _with_key(name: str, key: ast.expr) -> str:
     if name != "os.environ":
         return name
-    return f"{VARIABLE}{key.value!s}" if isinstance(key, ast.Constant) else ""
+    return VARIABLE + (str(key.value) if isinstance(key, ast.Constant) else ANY)
 
 
 def _dotted(node: ast.AST | None, libraries: Mapping[str, str]) -> str:

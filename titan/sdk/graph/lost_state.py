@@ -11,8 +11,10 @@ import ast
 import functools
 import operator
 import os
+import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -39,6 +41,8 @@ if TYPE_CHECKING:
 
 _PARSERS: Final = ("parse_args", "parse_known_args", "argv")
 _OF_EVERY_JOB: Final = ("HOME", "PATH", "USER", "LOGNAME", "LANG", "TMPDIR", "PWD", "SHELL", "TZ")
+_SET_BY_LIBRARIES: Final = ("TITAN_", "KMP_", "PYTEST_", "PYDEVD_", "JPY_", "LC_CTYPE", "_")
+_EXPANDED: Final = re.compile(r"\$\{?([A-Z][A-Z0-9_]+)")  # by a shell or `os.path.expandvars`
 _FUNCTIONS_MAX: Final = 256
 _SEEDS: Final = ("random.seed", "manual_seed", "set_seed", "seed_everything")
 _OWN_RANDOMNESS: Final = frozenset(
@@ -70,6 +74,7 @@ class _Watched(NamedTuple):
     numpy: set[str]  # which of `seed` and `seterr` matter to it
 
 
+_AT_IMPORT: Final = dict(os.environ)
 _watched: dict[tuple[CodeType, bool, bool, int], _Watched] = {}
 _searched: set[tuple[CodeType, str, bool, int]] = set()  # for generators
 
@@ -144,6 +149,29 @@ def _warn_of_watched(watched: _Watched, *, env: Collection[str]) -> None:
     for name in watched.variables:
         if name in os.environ and name not in env:
             say(f"calls do not get the variable {name}; pass env={{{name!r}: …}}")
+    if library_settings.ANY in watched.variables:
+        loaded = sorted(_variables_set().difference(env, watched.variables))
+        if loaded:
+            say(
+                f"this program has set {', '.join(loaded)}, and calls have their worker's "
+                "variables; pass those that they need as env={…}"
+            )
+
+
+def _variables_set() -> set[str]:
+    """Those that this process did not start with."""
+    first, now = _first_variables(), os.environ.items()
+    changed = (name for name, value in now if first.get(name) != value)
+    return {one for one in changed if not one.startswith(_SET_BY_LIBRARIES)}
+
+
+@functools.cache
+def _first_variables() -> Mapping[str, str]:
+    try:
+        entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
+    except OSError:
+        return _AT_IMPORT
+    return dict(one.partition("=")[::2] for one in entries)
 
 
 def _read_source(function: FunctionType, *, is_by_value: bool, is_called: bool) -> _Watched:
@@ -343,17 +371,21 @@ def variables_read(tree: ast.Module, *, is_imported: bool, reads: set[str] | Non
         name = getattr(one, "name", "")
         if is_function and (name != "main" if reads is None else name in reads):
             nodes += ast.walk(one)
-    for node in nodes:
-        match node:
-            case ast.Subscript(value=source, slice=ast.Constant(value=str(name)), ctx=ast.Load()):
-                pass
-            case ast.Call(func=source, args=[ast.Constant(value=str(name)), *_]):
-                pass
-            case ast.Compare(left=ast.Constant(value=str(name)), comparators=[source]):
-                pass
-            case _:
-                continue
-        is_special = name in _OF_EVERY_JOB or name in stored or name.startswith("TITAN_")
-        is_read = ast.unparse(source).endswith(("environ", "environ.get", "getenv"))
-        if is_read and not is_special:
+    for name in (name for node in nodes for name in _variables_in(node)):
+        if not (name in _OF_EVERY_JOB or name in stored or name.startswith("TITAN_")):
             yield name
+
+
+def _variables_in(node: ast.AST) -> list[str]:
+    match node:
+        case ast.Constant(value=str(text)):
+            return _EXPANDED.findall(text)
+        case ast.Subscript(value=source, slice=ast.Constant(value=str(name)), ctx=ast.Load()):
+            pass
+        case ast.Call(func=source, args=[ast.Constant(value=str(name)), *_]):
+            pass
+        case ast.Compare(left=ast.Constant(value=str(name)), comparators=[source]):
+            pass
+        case _:
+            return []
+    return [name] if ast.unparse(source).endswith(("environ", "environ.get", "getenv")) else []
