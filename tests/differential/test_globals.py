@@ -302,13 +302,19 @@ def price(rate=None):
     return RATE
 """
 KEPT_CALLS = """
-import kept
+import csv, decimal, sys, kept
+
+def digits(most=None):
+    decimal.getcontext().prec = most or decimal.getcontext().prec
+    return decimal.getcontext().prec
 
 if __name__ == "__main__":
     found = [task(kept.new).submit([1]).result()]
     for rate in (5, None):
         with TitanExecutor(1) as pool:
             found += [pool.submit(kept.new, [1]).result(), pool.submit(kept.price, rate).result()]
+            found += [pool.submit(csv.field_size_limit, 9).result()]
+    found += [task(digits, cache="1h").submit(None if sys.argv[1:] else 3).result()]
     print(json.dumps(found))
 """
 
@@ -318,8 +324,9 @@ async def test_what_calls_keep_in_globals_reaches_no_other_program_or_executor(
 ) -> None:
     (tmp_path / "kept.py").write_text(KEPT)
     (tmp_path / "main.py").write_text(HEAD + KEPT_CALLS)
-    for _ in range(2):
-        assert (await python(shared, tmp_path, "main.py"))[0] == [[1], [1], 5, [1], 1]
+    for arguments, digits in (((), 3), (("later",), 28)):
+        found, _ = await python(shared, tmp_path, "main.py", *arguments)
+        assert found == [[1], [1], 5, 131072, [1], 1, 131072, digits]
 
 
 MODELS = """

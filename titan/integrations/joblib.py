@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import os
+import secrets
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any
+from typing import Any, Final
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
 from titan.integrations.futures import TitanExecutor, cluster_slots
+
+_PROGRAM: Final = secrets.token_hex(8)
 
 
 class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
@@ -23,6 +27,10 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
     def __init__(self, nesting_level: int | None = None, **options: Any) -> None:
         super().__init__(nesting_level=nesting_level)
         self._options = {"name": "joblib", **options}
+        # As with joblib's own back end, a program's loops share processes. Those of a task do in any
+        # case, and must be the same in a retry. A variable would be part of a cache key.
+        if "TITAN_ATTEMPT" not in os.environ and not options.get("cache"):
+            self._options["env"] = {"TITAN_PROCESS_GROUP": _PROGRAM, **(options.get("env") or {})}
         # Nested and concurrent loops share this object, so one may close the executor of another.
         self._executor: TitanExecutor | None = None
         self._limit: int | None = None

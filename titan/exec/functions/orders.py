@@ -8,6 +8,7 @@ from titan.exec.functions.import_path import ONLY_DECLARED
 from titan.exec.functions.protocol import CallOrder
 from titan.ids import Digest
 from titan.spec import editions, environments, fast_paths, traceparent
+from titan.spec.call_marks import GROUP_VARIABLE
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
@@ -20,6 +21,17 @@ def is_shared(spec: JobSpec) -> bool:
 def is_warm(spec: JobSpec) -> bool:
     """Whether the job is a call with `setup` or `keep_warm`."""
     return spec.call is not None and spec.call.keep_warm_ms > 0
+
+
+def is_bound_to_run(spec: JobSpec) -> bool:
+    """Whether the job is a call of a future or an executor, whose process serves no other run.
+
+    A new process pool starts without what earlier ones did to modules, and a call can change any library.
+    """
+    call = spec.call
+    if call is None or call.keep_warm_ms or GROUP_VARIABLE in spec.env:
+        return False
+    return call.keeps_files and bool(call.serializer)
 
 
 def has_only_declared(spec: JobSpec) -> bool:

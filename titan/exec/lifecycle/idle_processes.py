@@ -10,7 +10,7 @@ import logging
 import time
 from collections.abc import Iterable, Mapping
 
-from titan.exec.functions.orders import is_shared, process_env
+from titan.exec.functions.orders import is_bound_to_run, is_shared, process_env
 from titan.exec.lifecycle.function_process import FunctionProcess
 from titan.exec.workspaces.pool import LIKENESS_MIN
 from titan.limits import (
@@ -45,6 +45,7 @@ def key_of(order: RunAttempt) -> Key:
         (spec.environment, call.path) if spec.environment else None,
         spec.setup,
         frozenset(process_env(order).items()),
+        order.run if is_bound_to_run(spec) else None,
     )
     if not call.keep_warm_ms:
         return key

@@ -27,7 +27,6 @@ from titan.spec.call_values import Large, Ref
 if TYPE_CHECKING:
     from titan.ids import Digest
     from titan.sdk.budgets import Budget
-    from titan.sdk.graph.kept_state import ProcessGroup
     from titan.sdk.graph.moments import Moment, Moments
     from titan.sdk.graph.project_layout import ProjectLayout
     from titan.sdk.sync_client import RunHandle, TitanClient
@@ -133,7 +132,6 @@ class Pipeline:
         self._number = 0  # of its only call, in an open run
         self._attempt = attempt_id(os.environ)  # whose children these are; 0 outside of tasks
         self._edges: Callable[[Any], Node[Any]] | None = None  # in an open run: of a future
-        self._group: ProcessGroup | None = None  # in an open run
         self._revise: Revise | None = None
         self._namer: Callable[[str], str] | None = None  # of a task's future: see `call_order.py`
         self._tokens: list[Token[Graph | None]] = []
@@ -281,8 +279,6 @@ class Pipeline:
             job_id = self._child_id(
                 task, spec, _marked(given_here, where.for_fingerprint) if task.is_pickled else None
             )
-        if self._group is not None:
-            spec = self._group.joined(spec, task, args)
         self._specs.append(replace(spec, id=JobId(job_id)))
         for one in stored:
             self._references[one.digest] = None
@@ -477,14 +473,13 @@ def numbered_call(
     snapshots: Snapshots,
     uses: Iterable[FunctionHome],
     edges: Callable[[Any], Node[Any]],
-    group: ProcessGroup | None = None,
     namer: Callable[[str], str] | None = None,
     revise: Revise | None = None,
 ) -> tuple[Pipeline, Node[R]]:
     """A pipeline of one call that joins a run as its `number`th. `uses`: functions in its arguments."""
     graph = Pipeline(task.job_name)
     graph._snapshots, graph._number, graph._edges = snapshots, number, edges
-    graph._group, graph._namer, graph._revise = group, namer, revise
+    graph._namer, graph._revise = namer, revise
     function = graph._function(task)
     if task.is_by_value and (script := next((one.path for one in uses if one.path), "")):
         function = function._replace(home=function.home._replace(path=script))

@@ -24,7 +24,7 @@ from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
 from titan.sdk.graph import main_guard
-from titan.sdk.graph.kept_state import ProcessGroup
+from titan.sdk.graph.kept_state import KeptState
 from titan.sdk.graph.pipeline import Revise, numbered_call
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
 from titan.sdk.graph.projects import FunctionHome, home_in_module, is_installed
@@ -92,7 +92,7 @@ class OpenRun:
         self._thread = _SenderThread(self._sender)
         self._project = CallerProject(project)
         self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)
-        self._group = ProcessGroup()
+        self._kept = KeptState()
         self._serializing = threading.RLock()
         self._count = 0
         self._nested: list[str] = []  # the jobs that it has added to a task's run
@@ -150,7 +150,6 @@ class OpenRun:
                 snapshots=self._snapshots,
                 uses=homes,
                 edges=edges.node_of,
-                group=self._group,
                 namer=namer,
                 revise=revise,
             )
@@ -166,7 +165,7 @@ class OpenRun:
             future.set_exception(error)
         else:
             folder = self._sender.files.note_submitted(node.id, sent)
-            self._group.note_project((*sent[:2], folder), has_setup=known.setup is not None)
+            self._kept.note_call(given, (*sent[:2], folder), has_setup=known.setup is not None)
             self._thread.put(Queued(graph, node, project, future, edges.sources, folder))
 
     def download_files(

@@ -30,7 +30,6 @@ from titan.limits import (
 )
 from titan.project.bundle import Bundle
 from titan.sdk.caller import owner
-from titan.sdk.graph.kept_state import VARIABLE as GROUP
 from titan.sdk.open_runs.echo import Echo
 from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
 from titan.sdk.open_runs.files import CallFiles
@@ -283,8 +282,7 @@ class Sender:
     def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()
         if call.folder and not spec.cache_ms:  # another process has another folder
-            group = f"{spec.env.get(GROUP, '')}-{call.folder}"
-            spec = replace(spec, env={**spec.env, GROUP: group})
+            spec = replace(spec, env={**spec.env, "TITAN_FOLDER_NUMBER": str(call.folder)})
         return spec if project == self._project else self._client._with_project(spec, *project)
 
     async def _start(self, run: RunId, specs: list[JobSpec]) -> None:
