@@ -1,5 +1,6 @@
 """Split bundles: an edit changes few blobs, unchanged files are not read, and nothing is ever stale."""
 
+import argparse
 import hashlib
 import io
 import os
@@ -7,6 +8,7 @@ import random
 import tarfile
 import time
 import zlib
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -285,3 +287,17 @@ async def test_the_parts_of_a_large_project_are_linked_in_commands_that_fit(sect
     parts = SimpleNamespace(sections=indexes, roots=[root], sizes=sizes, probably_new=[], read=str)
     await store_parts(parts, Accepting())
     assert linked == [*indexes, root]
+
+
+async def test_a_large_project_is_packed_fast_unless_only_the_slow_form_fits(tmp_path, monkeypatch):
+    folder, masters = tmp_path / "project", Masters()
+    folder.mkdir()
+    for number, module in enumerate((tarfile, random, argparse)):
+        (folder / f"{number}.py").write_bytes(Path(module.__file__).read_bytes() * 2)
+    small = await masters.upload(folder)
+    monkeypatch.setattr(bundle_split, "_FAST_FROM_BYTES", 1)
+    fast = await masters.upload(folder)  # beside the stat index of the other form
+    assert fast.digest != small.digest
+    assert await masters.members(fast) == await masters.members(small)
+    monkeypatch.setattr("titan.project.bundle.BUNDLE_BYTES_MAX", sum(small.parts.sizes.values()))
+    assert (await masters.upload(folder)).digest == small.digest

@@ -43,7 +43,7 @@ from titan.limits import (
     MIB,
 )
 from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
-from titan.project.bundle_split import Parts, is_worth_splitting
+from titan.project.bundle_split import Parts, is_worth_fast_packing, is_worth_splitting
 from titan.project.git_index import refuse_lfs_pointers
 from titan.project.git_pointers import self_contained
 from titan.project.git_versions import repositories
@@ -62,6 +62,7 @@ _GZIP_LEVEL: Final = 6
 _SAMPLES: Final = 16
 _SAMPLE_BYTES: Final = 64 * KIB
 _SURELY: Final = 1.1  # nearer to the limit only packing tells
+_FAST_GROWTH_MAX: Final = 1.5
 _PAYS_BELOW: Final = 0.8  # of the plain size; less is not worth the worker's time
 
 
@@ -341,9 +342,13 @@ def _pack(found: Iterable[Entry]) -> Bundle:
 def _pack_split(found: list[Entry], *, times: dict[bytes, int], index: StatIndex | None) -> Bundle:
     entries = sorted(found, key=lambda entry: entry.name.encode(*NAME_CODEC))
     _check_limits(entries)
-    parts = Parts()
+    parts = Parts(is_fast=is_worth_fast_packing(entries))
     try:
         parts.pack(entries, index=index)
+        if BUNDLE_BYTES_MAX < sum(parts.sizes.values()) < _FAST_GROWTH_MAX * BUNDLE_BYTES_MAX:
+            parts.close()  # the limit is for the smaller form
+            parts = Parts()
+            parts.pack(entries, index=index)
         if (size := sum(parts.sizes.values())) > BUNDLE_BYTES_MAX:
             _refuse(f"the bundle is {size} bytes packed; at most {BUNDLE_BYTES_MAX}", entries)
         root = parts.roots[0]

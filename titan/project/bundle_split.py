@@ -2,8 +2,8 @@
 
 Files are sorted and cut into groups. Whether a group ends depends on the name and size of its last file
 alone, so an edit leaves the other groups as they are, and the same files give the same digest on every
-machine. Only groups that the stat index does not know, or that the cluster lacks, are read. Everything
-blocks.
+machine, unless a large project meets another version of zlib-ng. Only groups that the stat index does not
+know, or that the cluster lacks, are read. Everything blocks.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 import tempfile
 import threading
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
@@ -21,7 +21,7 @@ import msgspec
 
 from titan import progress
 from titan.ids import Digest
-from titan.limits import KIB, PACKING_THREADS_MAX
+from titan.limits import KIB, MIB, PACKING_THREADS_MAX
 from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
 from titan.project.bundle_parts import PIECE_BYTES, Kind, ListedGroup, Member
 from titan.project.stat_index import Pieces, StatIndex, Status, key_of
@@ -36,6 +36,10 @@ _SECTION_GROUPS: Final = 32
 _SECTION_GROUPS_MAX: Final = 128
 _TIMES_PER_PART: Final = 512
 _LEVEL: Final = 6
+# zlib-ng at this level takes half the time or less, for up to 7 % more bytes. Smaller projects would
+# save too little to be worth new digests, which are part of cache keys.
+_FAST_LEVEL: Final = 3
+_FAST_FROM_BYTES: Final = 8 * MIB
 _SAMPLE_BYTES: Final = 64 * KIB
 _PAYS_BELOW: Final = 0.95
 
@@ -45,15 +49,38 @@ class _Packed(NamedTuple):
     pieces: Pieces
 
 
+class _Compressor(NamedTuple):
+    compress: Callable[[bytearray, int], bytes]
+    level: int
+    name: bytes = b""  # part of the keys in the stat index
+
+
+_STANDARD: Final = _Compressor(zlib.compress, _LEVEL)
+
+
+def _fast_compressor() -> _Compressor:
+    try:
+        from zlib_ng import zlib_ng
+    except ImportError:  # in a job whose Python is not its worker's
+        return _STANDARD
+    return _Compressor(zlib_ng.compress, _FAST_LEVEL, str(zlib_ng.ZLIBNG_VERSION).encode())
+
+
 def is_worth_splitting(entries: Iterable[Entry]) -> bool:
     """Whether one archive would be much more than an edit uploads."""
     return sum(one.size + _ENTRY_BYTES for one in entries) > _SPLIT_FROM_BYTES
 
 
+def is_worth_fast_packing(entries: Iterable[Entry]) -> bool:
+    """Whether compression would be much of the first run's time."""
+    return sum(one.size for one in entries) >= _FAST_FROM_BYTES
+
+
 class Parts:
     """The blobs of a split bundle and of its times. Owns a temporary file: close it."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_fast: bool = False) -> None:
+        self._compressor = _fast_compressor() if is_fast else _STANDARD
         self.sizes: dict[Digest, int] = {}  # of all blobs
         self.sections: list[BlobIndex] = []
         self.roots: list[BlobIndex] = []  # the bundle, then its times if it has any
@@ -122,7 +149,7 @@ class Parts:
         return done
 
     def _known(self, group: list[Entry]) -> _Packed | None:
-        key = _key(group)
+        key = _key(group, self._compressor)
         pieces = self._index.find(key) if key and self._index is not None else None
         if pieces is None:
             return None
@@ -133,7 +160,7 @@ class Parts:
         if self._index is not None:
             self._index.wait_for_tick()
         as_read, pieces = self._read_group(group)
-        if self._index is not None and as_read == group and (key := _key(group)):
+        if self._index is not None and as_read == group and (key := _key(group, self._compressor)):
             self._index.record(key, pieces, files=[one.status for one in group if one.status])
         return _packed(as_read, pieces)
 
@@ -141,7 +168,7 @@ class Parts:
         as_read: list[Entry] = []
         pieces: Pieces = []
         for piece in _cut(chunk for entry in group for chunk in _read(entry, as_read)):
-            data = _compress(piece)
+            data = _compress(piece, self._compressor)
             pieces.append((self._spooled(data), len(data)))
         return as_read, pieces
 
@@ -199,11 +226,11 @@ def _sections(groups: list[_Packed]) -> Iterator[list[_Packed]]:
         yield section
 
 
-def _key(group: list[Entry]) -> bytes:
+def _key(group: list[Entry], compressor: _Compressor) -> bytes:
     """Its key in the stat index; empty if the status of its files does not determine its content."""
     if any(one.source is not None and one.status is None for one in group):
         return b""
-    return key_of([(one.name.encode(*NAME_CODEC), one.status) for one in group])
+    return key_of([(one.name.encode(*NAME_CODEC), one.status) for one in group]) + compressor.name
 
 
 def _packed(group: list[Entry], pieces: Pieces) -> _Packed:
@@ -252,11 +279,11 @@ def _cut(chunks: Iterable[bytes]) -> Iterator[bytearray]:
         yield waiting
 
 
-def _compress(piece: bytearray) -> bytes:
+def _compress(piece: bytearray, compressor: _Compressor) -> bytes:
     """Large pieces whose samples do not shrink, such as images and archives, are only stored."""
     if len(piece) > _GROUP_BYTES_MAX:
         step = len(piece) // 16
         sample = b"".join(piece[at : at + _SAMPLE_BYTES // 16] for at in range(0, len(piece), step))
         if len(zlib.compress(sample, 1)) > _PAYS_BELOW * len(sample):
             return zlib.compress(piece, 0)
-    return zlib.compress(piece, _LEVEL)
+    return compressor.compress(piece, compressor.level)
