@@ -224,6 +224,37 @@ def undoes(way: str):
             raise ConnectionError
         return before + place("table").read_text()
     return place("table").read_text()
+
+@task
+def empties_between():
+    rows = task(str).submit(1)
+    rows.result()
+    time.sleep(0.5 * (current().number - 1))  # for an earlier `insert`, if that were to run again
+    place("table").write_text("")
+    insert.submit(rows).result()
+    return read()
+
+@task
+def clean(row):
+    count(f"row-{row}", fails=row == 2)
+    return row * 10
+
+@task
+def cleaned():
+    return clean.map(task(list).submit([1, 2]))
+
+@task
+def publish(rows):
+    insert(f"{sum(rows)};")
+
+@task
+def etl(way: str):
+    if "steps" in way:
+        step("replays", int)
+    place("table").write_text("")
+    count.options(after=[], id="charge").submit("charge").result()
+    publish.submit(cleaned.submit() if "nested" in way else cleaned.__wrapped__()).result()
+    return [read(), len(read(["row-1"])), len(read(["charge"]))]
 """
 WAYS = ("map", "later-map", "part", "wait", "as_completed", "done", "await", "handle")
 
@@ -306,3 +337,46 @@ async def test_a_repaired_task_gives_what_an_undisturbed_one_gives(start):
 
 async def test_a_task_ends_after_the_calls_that_its_callbacks_submit(start):
     assert await start("after_callbacks") == ["1"]
+
+
+@pytest.mark.usefixtures("start")
+async def test_every_command_gives_the_result_of_a_new_run_or_names_one_that_does(tmp_path):
+    project, mended = tmp_path / "project", tmp_path / "mended"
+    mended.mkdir()
+    (mended / "flows.py").write_text((project / "flows.py").read_text().replace("* 10", "* 100"))
+    assert (await titan("deploy", "flows.py:etl", cwd=project))[0] == 0
+    expected = {  # the table, and how often the completed item and the independent call ran
+        ("plain", "repair --job charge"): ["30;", 2, 2],
+        ("plain", "rerun --code ."): ["300;", 2, 2],
+        ("nested", "repair --keep-completed"): ["30;", 1, 1],
+        ("nested", "retry {bad}"): ["30;", 2, 1],
+        ("steps", "repair --job {good}"): ["30;", 2, 1],
+        ("steps", "skip {bad}"): ["300;", 2, 2],
+    }
+
+    async def outcome(way: str, command: str) -> object:
+        run = await client.pipelines.run("etl", parameters={"way": way})
+        assert await run.wait() == "FAILED"
+        items = {one.state: one.id for one in await client.list_jobs(run.id) if ".clean." in one.id}
+        verb, *rest = command.format(good=items["COMPLETED"], bad=items["FAILED"]).split()
+        code, out, said = await titan(verb, run.id, *rest, cwd=mended)
+        if verb in ("retry", "skip"):
+            code, out, said = await titan(*(out + said).split("`")[1].split()[1:], cwd=mended)
+        assert (code, await run.wait()) == (0, "COMPLETED"), out + said
+        return await client.get_output("etl", run.id)
+
+    async with AsyncClient() as client:
+        found = await asyncio.gather(*(outcome(*case) for case in expected))
+    assert dict(zip(expected, found, strict=True)) == expected
+
+
+@pytest.mark.usefixtures("start")
+async def test_a_rerun_of_a_completed_task_revives_none_of_its_earlier_calls(tmp_path):
+    assert (await titan("deploy", "flows.py:empties_between", cwd=tmp_path / "project"))[0] == 0
+    async with AsyncClient() as client:
+        run = await client.pipelines.run("empties_between")
+        assert await run.wait() == "COMPLETED"
+        await client.runs.rerun(run.id, from_="empties_between")
+        assert await run.wait() == "COMPLETED"
+        assert await client.get_output("empties_between", run.id) == "1"
+        assert [one.attempts for one in await client.list_jobs(run.id)] == [2, 1, 1, 1, 1]

@@ -8,11 +8,13 @@ from msgspec.structs import replace
 from tests.fsm.driver import MachineDriver, job
 from titan.api.calls import EarlierCalls, GetEarlierCalls
 from titan.api.jobs import FinishAttempt
-from titan.api.mutations import MutateRun, Rerun, RerunFailed
+from titan.api.mutations import MutateRun, Rerun, RerunFailed, Skip, UseCode
 from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
 from titan.api.steps import RecordStep
+from titan.fsm.jobs.callers import why_used
 from titan.fsm.views import read
+from titan.spec.call_marks import BY_VALUE
 from titan.spec.model import Call, JobSpec
 from titan.spec.tolerance import ANY, CALLER
 
@@ -262,3 +264,128 @@ def test_the_new_calls_of_a_rerun_task_take_only_what_was_cached_since(machine):
     assert add("middle", "again", key=(b"k",)) == "PENDING"
     machine.run_job(run, "again")
     assert add("top", "equal-again", key=(b"k",)) == "COMPLETED"
+
+
+def fails_in_a_map(machine: MachineDriver, *, has_steps: bool = False, has_gone_on: bool = False):
+    """`top` has failed with `map` and its item `bad`. `good`, `whole` and its `part` have completed."""
+    run = machine.submit([job("top", retries=0)])
+
+    def makes(task: str, *names: str, **options: bool) -> int:
+        attempt = machine.assign(run, task)
+        call = Call(BY_VALUE, "f", serializer="pickle")
+        specs = (JobSpec(id=one, call=call, allow_failure=CALLER, retries=0) for one in names)
+        machine.do(AddJobs(run=run, jobs=tuple(specs), **options), attempt=attempt)
+        return attempt
+
+    top = makes("top", "whole", "map", follows_failure=has_gone_on)
+    if has_steps:
+        records_a_step(machine, run, "top")
+    whole, mapping = makes("whole", "part", replays=True), makes("map", "good", "bad", replays=True)
+    for name, code in (("part", 0), ("good", 0), ("bad", 1)):
+        machine.run_job(run, name, code)
+    for attempt, code in ((whole, 0), (mapping, 1), (top, 1)):
+        machine.wait(5)
+        machine.do(FinishAttempt(attempt=attempt, exit_code=code))
+    machine.wait(5)
+    return run
+
+
+def pending(machine: MachineDriver, run) -> set[str]:
+    return {name for name, state in machine.states(run).items() if state == "PENDING"}
+
+
+@pytest.mark.parametrize(
+    ("has_steps", "has_gone_on", "named", "expected"),
+    [
+        (False, False, "good", {"top"}),
+        (False, False, "part", {"top"}),
+        (True, False, "good", {"top", "good"}),
+        (True, False, "bad", {"top"}),
+        (True, False, "part", {"top", "whole"}),
+        (True, True, "good", {"top"}),
+    ],
+)
+def test_a_named_call_runs_by_itself_only_if_its_tasks_would_reuse_it(
+    machine, has_steps, has_gone_on, named, expected
+):
+    run = fails_in_a_map(machine, has_steps=has_steps, has_gone_on=has_gone_on)
+    (plan,) = read(machine.state, PlanRepair(repair=Repair(runs=(run,), jobs=(named,)))).runs
+    machine.do(RepairRun(run=run, jobs=plan.selected))
+    assert pending(machine, run) == expected
+
+
+@pytest.mark.parametrize(
+    ("has_steps", "has_gone_on", "name"),
+    [
+        *((both, both, name) for both in (False, True) for name in ("good", "bad", "map", "part")),
+        *((True, False, "bad"), (True, False, "map")),
+    ],
+)
+def test_a_refusal_names_the_command_that_works(machine, has_steps, has_gone_on, name):
+    run = fails_in_a_map(machine, has_steps=has_steps, has_gone_on=has_gone_on)
+    refusal = why_used(machine.state, machine.state.runs[run], machine.state.runs[run].jobs[name])
+    assert refusal.why.endswith(f"; use `titan rerun {run} --from top`")
+    for command in (rerun(run, name), RetryJob(run=run, job=name)):
+        assert machine.refuse(command) == "not_ready"
+    machine.do(rerun(run, "top"))
+    assert machine.refuse(rerun(run, name)) == "not_ready"  # nor before the task starts
+
+
+def test_a_future_of_a_cancelled_task_runs_again_only_through_that_task(machine):
+    run = machine.submit([job("top")])
+    adds(machine, run, "top", "leaf")
+    machine.do(CancelRun(run=run))
+    assert machine.refuse(RetryJob(run=run, job="leaf")) == "not_ready"
+    machine.do(MutateRun(run=run, edits=(Skip(job="top"),)))
+    assert machine.run_view(run).state == "COMPLETED"
+
+
+def test_a_task_does_not_reuse_a_named_call_whatever_its_name(machine):
+    run = fails_in_a_map(machine)
+    machine.do(rerun(run, "top"))
+    assert not earlier(machine, run).calls["whole"].runs_again  # so it is kept with `after=[]`
+    machine.run_job(run, "top", 1)
+    machine.do(rerun(run, "part", "top"))
+    assert earlier(machine, run).calls["whole"].runs_again
+
+
+@pytest.mark.parametrize(
+    ("has_steps", "has_gone_on", "keeps", "counts"),
+    [
+        *((False, False, False, (3, 0)), (False, False, True, (0, 3))),
+        *((True, False, False, (0, 0)), (True, True, False, (3, 0)), (False, True, True, (3, 0))),
+    ],
+)
+def test_a_repair_counts_the_calls_at_every_depth(machine, has_steps, has_gone_on, keeps, counts):
+    run = fails_in_a_map(machine, has_steps=has_steps, has_gone_on=has_gone_on)
+    (plan,) = read(machine.state, PlanRepair(repair=Repair(runs=(run,), keep_completed=keeps))).runs
+    assert (plan.repeated_calls, plan.kept_calls) == counts
+
+
+@pytest.mark.parametrize("has_steps", [False, True])
+@pytest.mark.parametrize("again", [RerunFailed(), Rerun(job="top")])
+def test_futures_get_new_code_from_their_task(machine, has_steps, again):
+    run, code = fails_in_a_map(machine, has_steps=has_steps), UseCode(bundle="b" * 64)
+    for name in ("good", "bad"):
+        assert machine.refuse(MutateRun(run=run, edits=(code, Rerun(job=name)))) == "not_ready"
+    machine.do(MutateRun(run=run, edits=(code, again)))
+    assert pending(machine, run) == {"top"}
+    machine.assign(run, "top")
+    assert earlier(machine, run).first_attempt == 2
+
+
+def test_a_call_that_was_rerun_for_a_replay_is_replaced_if_its_task_starts_over(machine):
+    run = fails_in_a_map(machine, has_steps=True)
+    machine.do(rerun(run, "whole"))
+    machine.do(MutateRun(run=run, edits=(UseCode(bundle="b" * 64), Rerun(job="top"))))
+    machine.assign(run, "top")
+    machine.wait(5)
+    assert machine.states(run)["whole"] == "CANCELLED"
+
+
+@pytest.mark.parametrize("jobs", [(), ("top",), ("bad", "top")])
+def test_a_future_is_skipped_only_with_its_task(machine, jobs):
+    run = fails_in_a_map(machine)
+    assert machine.refuse(MutateRun(run=run, edits=(Skip(job="bad"),))) == "cannot_mark"
+    machine.do(RepairRun(run=run, action="skip", jobs=jobs))
+    assert (machine.run_view(run).state, machine.states(run)["bad"]) == ("COMPLETED", "FAILED")

@@ -405,7 +405,7 @@ class MutationsApi(CodeApi):
                         await self.mutate(run_id, edits)
                         replayed += len(part)
                 except Conflict as error:
-                    if error.reason not in CLOSED_RUN or len(by_run) == 1:
+                    if error.reason not in (*CLOSED_RUN, "not_ready") or len(by_run) == 1:
                         raise
                     _log.warning("not replayed: %s", error)
         return replayed

@@ -6,6 +6,7 @@ Each later attempt is checked against it as it is assigned, so nothing that chan
 
 from __future__ import annotations
 
+from collections.abc import Container
 from typing import Final
 
 from msgspec.structs import replace
@@ -18,13 +19,13 @@ from titan.api.mutations import MutateRun
 from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
-from titan.api.states import SUSPENDED, JobState
+from titan.api.states import JobState
 from titan.api.steps import RecordStep
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
 from titan.fsm.inputs.identity import input_identity
 from titan.fsm.jobs import steps
-from titan.fsm.jobs.callers import is_below_submit
+from titan.fsm.jobs.callers import has_futures, is_below_submit, starts_over, tasks_above
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import Identity, Progress
@@ -34,7 +35,6 @@ from titan.ids import AttemptId, JobId
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
 
-_SIGNALLED: Final = 128  # exit codes from here on
 _ANY_CODE: Final = b""  # in place of `Identity.declared`, which it never equals
 # A cache hit would not repeat these, and a signal is an input that no key can contain.
 _UNCACHEABLE: Final = (
@@ -72,13 +72,25 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
         now.is_cacheable = not keeps_calls
     if before is not None and turn.state.version >= Since.ORDERED_CALLS:
         now.has_futures, now.replays = before.has_futures, before.replays
-        if now.reset_ms != before.reset_ms or _starts_over(turn.state, run, job, before):
+        is_rerun = inputs_of(run).reruns.get(job.id, 0) > before.attempt
+        if now.reset_ms != before.reset_ms or starts_over(turn.state, run, job, is_rerun=is_rerun):
             now.first_attempt = attempt.number
+            if now.has_futures:
+                _leave_behind(run, job, attempt)
         else:
             now.first_attempt = before.first_attempt
             now.went_on_ms = now.replays_ms = before.went_on_ms
     inputs_of(run).progress[job.id] = now
     return now.has_futures and now.first_attempt == attempt.number
+
+
+def complete(run: Run, job: Job) -> Progress | None:
+    """Return the record of a job that has completed. Only a task with futures keeps it, since a rerun
+    must replace them: rerunning one in place would revive those that take its result."""
+    if run.inputs is None:
+        return None
+    known = run.inputs.progress
+    return known.get(job.id) if has_futures(run, job) else known.pop(job.id, None)
 
 
 def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
@@ -89,21 +101,21 @@ def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
         known[task] = replace(before, identity=identity, keeps_calls=True)
 
 
-def _starts_over(state: State, run: Run, job: Job, before: Progress) -> bool:
-    """A task does, unless it is written to be replayed or was told to keep its calls.
+def outdate(run: Run, call: Job, *, rerun: Container[JobId]) -> None:
+    """Its task is not to reuse it, even if it has `after=[]`. Nor the tasks between it and `rerun`."""
+    for one, task in tasks_above(run, call):
+        assert one.added is not None
+        run.jobs[one.id].added = replace(one.added, is_outdated=True)
+        if task.id in rerun:
+            break
 
-    Even then it does if it has completed, or has failed after futures that may have undone earlier ones.
-    After an interruption it goes on instead, and finds the failures that it had seen.
-    """
-    last = job.history[-1] if job.history else None
-    if last is None or not (last.cause or last.exit_code):
-        return last is not None
-    has_steps = job.id in state.steps.get(run.id, ())
-    if not (has_steps or before.replays or before.keeps_calls or last.cause == SUSPENDED):
-        return True
-    has_raised = not last.cause and 0 < last.exit_code < _SIGNALLED
-    is_rerun = inputs_of(run).reruns.get(job.id, 0) > before.attempt
-    return bool(before.went_on_ms) and (has_raised or is_rerun)
+
+def _leave_behind(run: Run, task: Job, attempt: Attempt) -> None:
+    """Calls that were rerun for this attempt to replay are replaced like the others."""
+    for job in map(read_only(run.jobs).get, inputs_of(run).reruns):
+        added = job and job.added
+        if job and added and added.by == task.id and added.reopened_in >= attempt.number:
+            run.jobs[job.id].added = replace(added, reopened_in=attempt.number - 1)
 
 
 def _is_valid(run: Run, job: Job, before: Progress, now: Identity) -> bool:
@@ -190,7 +202,8 @@ def job_is_reopened(turn: Turn, run: Run, job: Job) -> None:
     note_rerun(turn, run, job)
     if job.added is not None and turn.state.version >= Since.ORDERED_CALLS:
         task = read_only(run.jobs)[job.added.by]
-        job.added = replace(job.added, reopened_in=task.attempts + (not task.live))
+        reopened_in = task.attempts + (not task.live)
+        job.added = replace(job.added, reopened_in=reopened_in, is_outdated=False)
     if job.state is JobState.COMPLETED:
         checkpoints.discard(turn, run.id, job.id)
     elif turn.state.steps:

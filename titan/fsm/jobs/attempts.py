@@ -232,7 +232,7 @@ def _open(
     if not rank and (job.attempts or job.features & Feature.CACHED):
         if progress.check(turn, run, job, attempt=attempt):
             added.abandon(turn, run, job)
-            tolerance.caller_starts_over(turn, run, job)
+            tolerance.tolerate_calls(turn, run, job)
         elif run.is_grown and job.id in run.reopened:
             tolerance.caller_reruns(turn, run, job)
     if job.features & Feature.VOLUME:
@@ -403,7 +403,7 @@ def _complete(
             held.record(state, run, attempt)
     remark = detail if state.version >= Since.COMPLETION_REMARKS else ""
     jobs.end(turn, run, job, to=JobState.COMPLETED, reason=remark)
-    made = None if run.inputs is None else run.inputs.progress.pop(job.id, None)
+    made = progress.complete(run, job)
     if job.features & Feature.CACHED:
         cache.remember(turn, run, job, progress=made)
     jobs.settle(turn, run, [job])

@@ -1,22 +1,27 @@
-"""Which tasks have gone on with the outcome of a call. No edge says so: they read it while they ran.
+"""Which calls belong to their tasks: a task has gone on with the outcome, or will make the call anew.
 
-Such a call cannot run again by itself, because their results would remain those of the old outcome.
-Changes nothing.
+No edge says so. Such a call cannot run again by itself, because the task's result would remain that of the
+old outcome, or the call would run beside its replacement. Changes nothing.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterator
+from typing import Final
 
 from titan.api.states import SUSPENDED, JobState
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.tolerance import FAILURES
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state.inputs import Progress
 from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import Added
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
+
+_SIGNALLED: Final = 128  # exit codes from here on
 
 
 def is_future(job: Job) -> bool:
@@ -26,8 +31,50 @@ def is_future(job: Job) -> bool:
 
 def has_futures(run: Run, task: Job) -> bool:
     """Whether it has made calls, in a program that does not rely on them never running twice."""
-    progress = None if run.inputs is None else run.inputs.progress.get(task.id)
+    progress = progress_of(run, task)
     return progress is not None and progress.has_futures
+
+
+def progress_of(run: Run, task: Job) -> Progress | None:
+    """Its record, if it has one."""
+    return None if run.inputs is None else run.inputs.progress.get(task.id)
+
+
+def starts_over(
+    state: State, run: Run, task: Job, *, is_rerun: bool = True, keeps_calls: bool = False
+) -> bool:
+    """Whether its next attempt makes its calls anew although its inputs are the same.
+
+    It does, unless it is written to be replayed or is told to keep its calls. Even then it does if it
+    has completed, or has failed after futures that may have undone earlier ones. After an interruption
+    it goes on instead, and finds the failures that it had seen.
+    """
+    progress = progress_of(run, task)
+    if progress is None or not task.history:
+        return False
+    last = task.history[-1]
+    if not (last.cause or last.exit_code):
+        return True
+    is_replayable = task.id in state.steps.get(run.id, ()) or progress.replays
+    if not (is_replayable or keeps_calls or progress.keeps_calls or last.cause == SUSPENDED):
+        return True
+    has_raised = not last.cause and 0 < last.exit_code < _SIGNALLED
+    return bool(progress.went_on_ms) and (has_raised or is_rerun)
+
+
+def tasks_above(run: Run, job: Job) -> Iterator[tuple[Job, Job]]:
+    """The call with its task, then that task with its own and so on, as far as they have futures."""
+    while job.added is not None:
+        task = read_only(run.jobs)[job.added.by]
+        if not has_futures(run, task) or decode_spec(job).call is None:
+            return
+        yield job, task
+        job = task
+
+
+def attempt_of(added: Added) -> int:
+    """The attempt of its task that a job's outcome belongs to."""
+    return max(added.attempt, added.reopened_in)
 
 
 def is_below_submit(run: Run, job: Job) -> bool:
@@ -46,49 +93,64 @@ def is_left_behind(run: Run, job: Job) -> bool:
     if job.added is None or run.inputs is None:
         return False
     progress = run.inputs.progress.get(job.added.by)
-    made_in = max(job.added.attempt, job.added.reopened_in)
-    is_earlier = progress is not None and progress.has_futures and made_in < progress.first_attempt
-    return is_earlier and decode_spec(job).call is not None
+    if progress is None or not progress.has_futures:
+        return False
+    return attempt_of(job.added) < progress.first_attempt and decode_spec(job).call is not None
 
 
 def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) -> Rejected | None:
     """Why the job cannot run again. `rerun`: the jobs that would with it."""
     if state.version < Since.USED_CALLS:
         return None
-    if job.added is not None and is_future(job):
-        task = read_only(run.jobs)[job.added.by]
-        has_steps = task.id in state.steps.get(run.id, ())
-        if task.state in FAILURES and task.id not in rerun and not has_steps:
-            why = f"job '{task.id}' has failed, and would make '{job.id}' anew; rerun '{task.id}'"
-            return Rejected("not_ready", why)
-    top, is_covered = job, True
-    while (caller := _user_of(run, top)) is not None:
+    top, is_covered, how = job, True, ""
+    while True:
+        if (caller := _user_of(run, top)) is not None:
+            how = "used the result of" if job.state is JobState.COMPLETED else "gone on without"
+            how = f"has {how} '{job.id}'"
+        elif (caller := _replacer_of(state, run, top)) is not None:
+            how = f"repeats '{job.id}' when it runs again"
+        else:
+            break
         top, is_covered = caller, is_covered and caller.id in rerun
     if is_covered:
         return None
-    how = "has used the result of" if job.state is JobState.COMPLETED else "has gone on without"
-    return Rejected("not_ready", f"job '{top.id}' {how} '{job.id}'; rerun '{top.id}' instead")
+    return Rejected("not_ready", f"job '{top.id}' {how}; {how_to_rerun(run, top)}")
 
 
-def without_futures(state: State, run: Run, rerun: list[JobId]) -> list[JobId]:
-    """The jobs to rerun, less those that a task among them submits again when their turn has come."""
-    if state.version < Since.ORDERED_CALLS or not run.is_grown:
-        return rerun
-    jobs, names = read_only(run.jobs), dict.fromkeys(rerun)
-    return [
-        name
-        for name in rerun
-        if (added := jobs[name].added) is None
-        or added.by not in names
-        or not (has_futures(run, jobs[added.by]) and decode_spec(jobs[name]).call is not None)
-    ]
+def how_to_rerun(run: Run, task: Job, *, options: str = "") -> str:
+    """The remedy in a refusal."""
+    first = "" if task.state.is_over else "once it has ended, "
+    return f"{first}use `titan rerun {run.id} --from {task.id}{options}`"
 
 
-def is_made_anew(state: State, run: Run, job: Job, *, rerun: Container[JobId]) -> bool:
-    """Whether it is a call below a task that is rerun, and that has no steps to replay."""
-    while job.added is not None and decode_spec(job).call is not None:
-        job = read_only(run.jobs)[job.added.by]
-        if job.id in rerun and has_futures(run, job) and job.id not in state.steps.get(run.id, ()):
+def top_task(run: Run, job: Job) -> Job:
+    """The outermost of `tasks_above`, or else the job."""
+    return [job, *(task for _, task in tasks_above(run, job))][-1]
+
+
+def _replacer_of(state: State, run: Run, job: Job) -> Job | None:
+    """The nearest task above it that has replaced it, or is unfinished and will repeat it."""
+    for call, task in tasks_above(run, job):
+        is_between_attempts = not task.live and task.state is not JobState.COMPLETED
+        if is_left_behind(run, call) or (
+            is_between_attempts and is_made_again(state, run, job, rerun=(task.id,))
+        ):
+            return task
+    return None
+
+
+def is_made_again(
+    state: State, run: Run, job: Job, *, rerun: Container[JobId], keeps_calls: bool = False
+) -> bool:
+    """Whether a task in `rerun` gets to this call by itself: it starts over, or replays up to it."""
+    is_reached = True
+    for call, task in tasks_above(run, job):
+        is_reached = (
+            (is_reached and call.state is not JobState.COMPLETED)
+            or is_left_behind(run, call)
+            or starts_over(state, run, task, keeps_calls=keeps_calls)
+        )
+        if is_reached and task.id in rerun:
             return True
     return False
 
@@ -99,7 +161,7 @@ def is_dropped(run: Run, job: Job) -> bool:
     while job.added is not None:
         caller = jobs[job.added.by]
         if caller.state is not JobState.CANCELLED:
-            return _has_outcome(run, caller) and is_future(job)
+            return (_has_outcome(run, caller) or caller.id in run.marks) and is_future(job)
         job = caller
     return False
 

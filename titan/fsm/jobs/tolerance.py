@@ -13,7 +13,7 @@ A job is *partial* if it has completed without some of its items, or of the jobs
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from titan.api.states import JobState
@@ -93,31 +93,29 @@ def caller_fails(turn: Turn, run: Run, caller: Job) -> None:
 
 def caller_reruns(turn: Turn, run: Run, caller: Job) -> None:
     """A reopened job starts. As before `caller_fails`, it is to handle the failures of its futures."""
-    if caller.history and caller.history[-1].assigned_ms > run.reopened[caller.id]:
+    reopened_ms = run.reopened[caller.id]
+    if caller.history and caller.history[-1].assigned_ms > reopened_ms:
         return
-    failures = sum(run.counts.get(state, 0) for state in FAILURES)
+
+    def is_left(job: Job) -> bool:
+        return job.ended_ms <= reopened_ms and decode_spec(job).allow_failure == tolerance.CALLER
+
     has_added = run.inputs is not None and caller.id in run.inputs.progress
-    if turn.state.version < Since.ORDERED_CALLS or failures <= len(run.tolerated) or not has_added:
-        return
-    callers = {caller.id: None}
-    for job in read_only(run.jobs).values():  # a call comes after its caller
-        if job.added is None or job.added.by not in callers or not has_failed(run, job):
-            continue
-        is_left = job.ended_ms <= run.reopened[caller.id]
-        if is_left and decode_spec(job).allow_failure == tolerance.CALLER:
-            callers[job.id], run.tolerated[job.id] = None, job.added.by
-            turn.events.append(JobChanged(run.id, job.id, job.state))
+    if has_added and turn.state.version >= Since.ORDERED_CALLS:
+        tolerate_calls(turn, run, caller, only_if=is_left)
 
 
-def caller_starts_over(turn: Turn, run: Run, caller: Job) -> None:
-    """It makes its calls anew, so the failures of its earlier ones no longer fail the run."""
+def tolerate_calls(
+    turn: Turn, run: Run, caller: Job, *, only_if: Callable[[Job], bool] | None = None
+) -> None:
+    """The failures of its calls so far no longer fail the run, as when it starts over or is skipped."""
     if sum(run.counts.get(state, 0) for state in FAILURES) <= len(run.tolerated):
         return
     callers = {caller.id: None}
     for job in read_only(run.jobs).values():  # a call comes after its caller
         if job.added is None or job.added.by not in callers or not has_failed(run, job):
             continue
-        if decode_spec(job).call is not None:
+        if decode_spec(job).call is not None if only_if is None else only_if(job):
             callers[job.id], run.tolerated[job.id] = None, job.added.by
             turn.events.append(JobChanged(run.id, job.id, job.state))
 

@@ -162,6 +162,8 @@ def _carry_out(turn: Turn, draft: Draft, revision: Revision) -> None:
         _redeclare(turn, run, run.jobs[name], made, is_back=is_back)
     if draft.code is not None:
         new_code.replace_code(turn, run, draft.code, revision=revision.number)
+    for name in draft.left_to_tasks:
+        progress.outdate(run, run.jobs[name], rerun=draft.fates)
     grow(turn.state, run, draft.new)
     turn.events.extend(JobChanged(run.id, job.id, job.state) for job in draft.new)
     edges.relink(run, draft.parents)

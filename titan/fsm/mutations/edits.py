@@ -64,6 +64,7 @@ class Draft:
         ] = {}  # skip | remove | cancel | rerun | restart | `marks.FATES`
         self.failed: list[JobId] = []  # these run again as far as they can, in this order
         self.resumed: list[JobId] = []  # cancelled by `fail_fast` for a failure that is repaired
+        self.left_to_tasks: list[JobId] = []  # calls that were named, and that their tasks repeat
         self.undone = 0
         self.code: UseCode | None = None
         # With another version of the saved pipeline: see `repairs/versions.py`.
@@ -173,7 +174,7 @@ class Draft:
                 return refusal
         if not failed:
             return Rejected("nothing_failed", f"no job of run {self.run.id} has failed")
-        self.failed = callers.without_futures(self.state, self.run, failed)
+        self.failed = failed
         return None
 
     # --- what edits come down to ----------------------------------------------------------------
@@ -199,8 +200,9 @@ class Draft:
         run, ended = self.run, foreach.to_retry(self.run, job)
         failed = [name for name in ended if not tolerance.is_stopped(run, run.jobs[name])]
         for name in failed or [job.id]:
-            one = self.run.jobs[name]
-            refusal = marking.why_not_job(self.state, self.run, one, action=action)
+            one, refusal = self.run.jobs[name], None
+            if one.state not in marking.MARKABLE or not callers.is_future(one):
+                refusal = marking.why_not_job(self.state, self.run, one, action=action)
             if refusal := refusal or self.decide(one, marks.FATES[action]):
                 return refusal
         return None
@@ -226,6 +228,8 @@ class Draft:
     def finish(self, budget: Budget) -> Rejected | None:
         """Check the whole."""
         self._leave_calls_to_tasks()
+        if refusal := self._leave_marks_to_tasks():
+            return refusal
         self._find_resumed()
         return (
             self._make_changed()
@@ -247,12 +251,34 @@ class Draft:
 
     def _leave_calls_to_tasks(self) -> None:
         """A call that ran again by itself would run beside the one that its task makes."""
-        run, asked = self.run, self._by_fate.get("rerun", [])
+        state, run, asked = self.state, self.run, self.having("rerun")
         rerun = dict.fromkeys((*asked, *self.failed)) if run.is_grown else {}
-        for name in asked if rerun else ():
-            if callers.is_made_anew(self.state, run, run.jobs[name], rerun=rerun):
-                del self.fates[name]
-        asked[:] = [name for name in asked if name in self.fates]
+        left = {
+            name: None
+            for name in rerun
+            if callers.is_made_again(state, run, run.jobs[name], rerun=rerun)
+        }
+        self.left_to_tasks = [name for name in asked if name in left]
+        self.failed = [name for name in self.failed if name not in left]
+        self._drop(self.left_to_tasks, fate="rerun")
+
+    def _leave_marks_to_tasks(self) -> Rejected | None:
+        """Only its task could go on without a future, and that one does not run."""
+        run = self.run
+        for fate in marks.ACTION_OF if run.is_grown else ():
+            futures = [name for name in self.having(fate) if callers.is_future(run.jobs[name])]
+            for job in map(run.jobs.__getitem__, futures):
+                tasks = (task for _, task in callers.tasks_above(run, job))
+                if not any(self.fates.get(task.id) in marks.ACTION_OF for task in tasks):
+                    return marking.why_not_future(run, job)
+            self._drop(futures, fate=fate)
+        return None
+
+    def _drop(self, names: list[JobId], *, fate: str) -> None:
+        for name in names:
+            del self.fates[name]
+        if names:
+            self._by_fate[fate] = [name for name in self._by_fate[fate] if name in self.fates]
 
     def _find_resumed(self) -> None:
         run = self.run
@@ -310,7 +336,8 @@ class Draft:
             return Rejected(
                 "invalid", "new code must come with one kind of rerun, and nothing else"
             )
-        made = new_code.redeclared(self.state, self.run, self.code)
+        rerun = dict.fromkeys((*self.having("rerun"), *self.failed))
+        made = new_code.redeclared(self.state, self.run, self.code, rerun=rerun)
         if isinstance(made, Rejected):
             return made
         self.made = made

@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from msgspec.structs import replace
 
 from titan.api.states import JobState, Mark
-from titan.fsm.jobs import lifecycle, marks
+from titan.fsm.jobs import callers, lifecycle, marks, tolerance
 from titan.fsm.jobs.triggers import TriggerVerdict, assess
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.mutations.marking import MARKABLE
@@ -121,6 +121,8 @@ def _end_blocked(turn: Turn, run: Run, job: Job, work: Mutating) -> None:
     if culprit is None:  # only descendants have changed since, so it is one to mark
         mark = run.marks[job.id] = _mark(work)
         lifecycle.withdraw(turn, run, job)
+        if callers.has_futures(run, job):
+            tolerance.tolerate_calls(turn, run, job)
         job.output = job.output_notes = b""
         lifecycle.end(turn, run, job, to=marks.STATE_OF[mark.action], reason=marks.reason_of(mark))
     else:

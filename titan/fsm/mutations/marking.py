@@ -11,6 +11,7 @@ from typing import Final
 
 from titan.api.states import JobState
 from titan.fsm.gates.handlers import is_gate
+from titan.fsm.jobs.callers import how_to_rerun, top_task
 from titan.fsm.jobs.marks import SKIP, SUCCEED, files_of, is_left_out, place_of
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.triggers import TriggerVerdict, assess, is_ruled_out, why_never
@@ -53,6 +54,18 @@ def why_not_job(state: State, run: Run, job: Job, *, action: str) -> Rejected | 
     if action == SUCCEED and decode_spec(job).call is not None:
         return Rejected("result_needed", f"{cannot}: its caller would get no return value; skip it")
     return None
+
+
+def why_not_future(run: Run, job: Job) -> Rejected:
+    """Why a future gets no mark without its task."""
+    task = top_task(run, job)
+    why = f"only the code of job '{task.id}' can go on without its call '{job.id}'"
+    remedy = f"catch the error there and {how_to_rerun(run, task, options=' --code .')}"
+    if task.state in MARKABLE:
+        remedy += f", or skip the whole task with `titan skip {run.id} {task.id}`"
+    elif task.state is JobState.COMPLETED:
+        why, remedy = f"job '{task.id}' has gone on without '{job.id}'", "there is nothing to skip"
+    return Rejected("cannot_mark", f"{why}; {remedy}")
 
 
 def _has_shut_gate(state: State, run: Run, job: Job) -> bool:

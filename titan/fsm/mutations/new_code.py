@@ -21,7 +21,7 @@ from titan.api.states import JobState
 from titan.fsm.files import blob_refs
 from titan.fsm.inputs import code
 from titan.fsm.jobs import foreach
-from titan.fsm.jobs.callers import is_future
+from titan.fsm.jobs.callers import how_to_rerun, top_task
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
@@ -57,11 +57,11 @@ _EVALUATED: Final = (
 
 
 def redeclared(
-    state: State, run: Run, edit: UseCode, *, leaves_futures: bool = False
+    state: State, run: Run, edit: UseCode, *, rerun: Container[JobId] = ()
 ) -> dict[JobId, Job] | Rejected:
     """Return the changed jobs as they would be, or why the run cannot take this code.
 
-    `leaves_futures`: they run again only when their tasks submit them with the new code.
+    `rerun`: the jobs that are to run with it.
     """
     if not all(map(is_digest, _digests(edit))):
         return Rejected("invalid", "the code must be named by SHA-256 digests")
@@ -70,7 +70,7 @@ def redeclared(
             f"the code of run {run.id} was replaced {len(run.replaced_code)} times; start a new run"
         )
         return Rejected("limit", why)
-    if refusal := _why_not_pickled(run, leaves_futures=leaves_futures):
+    if refusal := _why_not_pickled(run, rerun):
         return refusal
     made: dict[JobId, Job] = {}
     for new in edit.jobs:
@@ -106,11 +106,17 @@ def _digests(edit: UseCode) -> list[Digest]:
     return [one for one in (edit.bundle, edit.bundle_times, edit.source_file) if one]
 
 
-def _why_not_pickled(run: Run, *, leaves_futures: bool) -> Rejected | None:
-    """A function that was sent by value would silently stay as it is."""
+def _why_not_pickled(run: Run, rerun: Container[JobId]) -> Rejected | None:
+    """A function that was sent by value would silently stay as it is, unless its task sends it anew."""
     for job in read_only(run.jobs).values():
-        call = None if job.state is JobState.COMPLETED else _call_module(job.spec).call
-        if call is not None and call.module == BY_VALUE and not (leaves_futures and is_future(job)):
+        if job.state is JobState.COMPLETED and (job.added is None or job.id not in rerun):
+            continue
+        if (call := _call_module(job.spec).call) is None or call.module != BY_VALUE:
+            continue
+        if (task := top_task(run, job)) is not job and job.id in rerun:
+            remedy = how_to_rerun(run, task, options=" --code .")
+            return Rejected("not_ready", f"'{job.id}' gets new code only from its task; {remedy}")
+        if task is job and job.state is not JobState.COMPLETED:
             why = f"the function of job '{job.id}' was serialized with cloudpickle"
             return Rejected("invalid", f"{why}, so its code cannot be replaced; submit it again")
     return None
@@ -224,6 +230,6 @@ def _code_elsewhere(run: Run, job: Job) -> str:
     spec = decode_spec(job)
     if spec.pipeline:
         return f"it runs the saved pipeline '{spec.pipeline}'"
-    if not code.follows_run(run, job, spec):
+    if not code.follows_run(run, job, spec) and top_task(run, job) is job:
         return "it was added with its own files"
     return "its script was submitted as text" if spec.file.startswith(".titan/") else ""

@@ -16,7 +16,8 @@ from titan.api.states import JobState
 from titan.fsm.gates import ways_around
 from titan.fsm.inputs import progress
 from titan.fsm.jobs import foreach, marks
-from titan.fsm.jobs.callers import has_futures, is_future, is_left_behind
+from titan.fsm.jobs.callers import has_futures, is_future, is_left_behind, is_made_again
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.tolerance import has_failed
 from titan.fsm.jobs.triggers import assess
 from titan.fsm.kernel.handlers import Budget, Stamp, Turn, handles
@@ -123,7 +124,7 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
         return Checked(draft, upgrade, result)
     futures = (name for name in cmd.jobs if name in run.jobs and is_future(run.jobs[name]))
     if upgrade is not None and keep and (name := next(futures, "")):
-        return Rejected("not_ready", f"'{name}' gets new code only from its task; repair that")
+        return Rejected("not_ready", f"'{name}' gets new code only from its task; omit --job")
     done = (one for one in map(run.jobs.get, cmd.jobs) if one and one.state is JobState.COMPLETED)
     if keep and (call := next(filter(is_future, done), None)):
         return Rejected("invalid", f"'{call.id}' has completed, and cannot be both rerun and kept")
@@ -143,29 +144,47 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     again = dict.fromkeys((*names, *following))
     kept = [name for name in (run.kept if upgrade is None else upgrade.kept) if name not in again]
     tasks, calls = _tasks_and_calls(state, run, again)
+    spared: list[JobId] = []
     if keep:
-        kept = list(dict.fromkeys((*kept, *calls)))
-    result = _result(run, cmd, names, following, kept)
-    if keep:
-        return Checked(draft, upgrade, result._replace(kept_calls=len(calls)), tasks)
-    return Checked(draft, upgrade, result._replace(repeated_calls=len(calls)))
+        repeated = {*draft.left_to_tasks, *_repeated(state, run, calls, again, keeps_calls=True)}
+        spared = [name for name in calls if name not in repeated]
+    result = _result(run, cmd, names, following, list(dict.fromkeys((*kept, *spared))))
+    result = result._replace(kept_calls=len(spared), repeated_calls=len(calls) - len(spared))
+    return Checked(draft, upgrade, result, tasks if keep else ())
 
 
 def _tasks_and_calls(
     state: State, run: Run, rerun: Container[JobId]
 ) -> tuple[tuple[JobId, ...], list[JobId]]:
-    """The unfinished tasks that would start over, also below others, and their completed calls."""
-    tasks: dict[JobId, None] = {}
+    """The unfinished tasks that would run again, also below others, and the completed calls that would."""
+    tasks: list[JobId] = []
     calls: list[JobId] = []
+    replaced: dict[JobId, None] = {}
     for job in read_only(run.jobs).values() if run.is_grown else ():  # a task precedes its calls
-        is_call = job.added is not None and job.added.by in tasks and not is_left_behind(run, job)
-        if job.state is JobState.COMPLETED:
-            calls += [job.id] * (is_call and job.id not in rerun)
-        elif (is_call or job.id in rerun) and has_futures(run, job):
-            tasks[job.id] = None
-    with_steps = state.steps.get(run.id, ())
-    made = [name for name in calls if (it := run.jobs[name].added) and it.by not in with_steps]
-    return tuple(tasks), made
+        if job.added is not None and (job.added.by in replaced or is_left_behind(run, job)):
+            replaced[job.id] = None
+        elif job.state is JobState.COMPLETED:
+            calls += [job.id] * (job.id not in rerun)
+        elif has_futures(run, job) and (
+            job.id in rerun or is_made_again(state, run, job, rerun=rerun)
+        ):
+            tasks.append(job.id)
+    return tuple(tasks), _repeated(state, run, calls, rerun)
+
+
+def _repeated(
+    state: State, run: Run, done: list[JobId], rerun: Container[JobId], *, keeps_calls: bool = False
+) -> list[JobId]:
+    """Of these completed jobs. The calls of one task, which may be many, share their fate."""
+    fates: dict[JobId, bool] = {}
+    found: list[JobId] = []
+    for job in map(read_only(run.jobs).__getitem__, done):
+        if job.added is None or decode_spec(job).call is None:
+            continue
+        if (task := job.added.by) not in fates:
+            fates[task] = is_made_again(state, run, job, rerun=rerun, keeps_calls=keeps_calls)
+        found += [job.id] * fates[task]
+    return found
 
 
 def _why_not(run: Run, cmd: RepairRun) -> Rejected | None:

@@ -129,7 +129,7 @@ def _in_place(
     calls = (read_only(run.jobs).get(name) for name in run.kept)
     if not keep_completed and (by := next((it.added.by for it in calls if it and it.added), "")):
         return f"job '{by}' must make its calls again"
-    made = {} if is_same else new_code.redeclared(state, run, edit, leaves_futures=keep_completed)
+    made = {} if is_same else new_code.redeclared(state, run, edit)
     if isinstance(made, Rejected):
         return made.why.partition(";")[0]  # without the remedy, which is for `rerun --code`
     outdated: dict[JobId, None] = {}

@@ -14,8 +14,7 @@ from titan.api.states import RunState
 from titan.errors import LimitExceeded, NotFound, UserError
 from titan.fsm.activity.search import narrowed
 from titan.fsm.jobs import foreach, items
-from titan.fsm.jobs.callers import is_future
-from titan.fsm.jobs.tolerance import has_failed
+from titan.fsm.jobs.callers import tasks_above
 from titan.fsm.kernel.handlers import Budget
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.mutations.marking import MARKABLE
@@ -223,7 +222,7 @@ def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
 
 
 def _named(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
-    """A name may stand for the calls of a function. A task that has failed is rerun with its future."""
+    """A name may stand for the calls of a function. An unfinished task is rerun with its call."""
     found: dict[JobId, None] = {}
     for name in map(JobId, repair.jobs):
         calls = [] if name in run.jobs else _calls_named(run, name)
@@ -234,10 +233,10 @@ def _named(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
             return Rejected("invalid", why)
         found |= dict.fromkeys([one.id for one in calls] or [name])
     for name in list(found) if repair.action == "rerun" else ():
-        job = run.jobs.get(name)
-        while job and job.added and is_future(job) and has_failed(run, run.jobs[job.added.by]):
-            job = run.jobs[job.added.by]
-            found[job.id] = None
+        tasks = [task for _, task in tasks_above(run, run.jobs[name])] if name in run.jobs else []
+        while tasks and not (tasks[-1].state in MARKABLE and tasks[-1].id not in run.tolerated):
+            tasks.pop()
+        found |= dict.fromkeys(task.id for task in tasks)
     return tuple(found)
 
 

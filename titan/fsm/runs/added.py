@@ -15,13 +15,19 @@ from titan.api.calls import EarlierCall, EarlierCalls
 from titan.api.states import SUSPENDED, JobState
 from titan.fsm.inputs.code import follows_run
 from titan.fsm.inputs.progress import reset_ms
-from titan.fsm.jobs.callers import has_futures, is_below_submit, is_future, is_left_behind
+from titan.fsm.jobs.callers import (
+    attempt_of,
+    has_futures,
+    is_below_submit,
+    is_future,
+    is_left_behind,
+    progress_of,
+)
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.state.inputs import Progress
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import Added
 from titan.fsm.state.watched import read_only
@@ -92,14 +98,14 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
 
     calls = {
         job.id: EarlierCall(
-            _attempt_of(job.added),
+            attempt_of(job.added),
             runs_again(job),
             not (job.state.is_over or job.added.is_detached or decode_spec(job).call is None),
         )
         for job in read_only(run.jobs).values()
         if job.added is not None and job.added.by == task.id
     }
-    progress = _progress(run, task)
+    progress = progress_of(run, task)
     return EarlierCalls(
         first_attempt=(progress and progress.first_attempt) or 1,
         calls=calls,
@@ -191,6 +197,8 @@ def _runs_again(run: Run, job: Job, task: Job) -> bool:
     """Whether it has failed, was cancelled with the task, or has ended before the task completed."""
     if not job.state.is_over or not asks_for_worker(job):
         return False
+    if job.added is not None and job.added.is_outdated:
+        return True
     if _is_resumed_for(job, task) or _is_replayed(run, job, task):
         return False
     if job.state is JobState.CANCELLED:  # while the task ran it was meant by itself
@@ -201,23 +209,13 @@ def _runs_again(run: Run, job: Job, task: Job) -> bool:
 
 def _is_replayed(run: Run, job: Job, task: Job) -> bool:
     """Whether the task had gone on after this future failed, and has only been interrupted since."""
-    progress = _progress(run, task)
+    progress = progress_of(run, task)
     has_failed = job.state in _FAILED or job.state is JobState.SKIPPED
     if progress is None or not has_failed or job.ended_ms > progress.replays_ms:
         return False
     return (
-        job.added is not None
-        and _attempt_of(job.added) >= progress.first_attempt
-        and is_future(job)
+        job.added is not None and attempt_of(job.added) >= progress.first_attempt and is_future(job)
     )
-
-
-def _progress(run: Run, task: Job) -> Progress | None:
-    return None if run.inputs is None else run.inputs.progress.get(task.id)
-
-
-def _attempt_of(added: Added) -> int:
-    return max(added.attempt, added.reopened_in)
 
 
 def _is_resumed_for(job: Job, task: Job) -> bool:

@@ -148,6 +148,7 @@ class Added(msgspec.Struct, frozen=True, array_like=True, gc=False):
     declared: bytes
     is_detached: bool = False  # it goes on when that task is cancelled
     reopened_in: Since8[int] = 0  # that task's attempt then, or its next one if none was live
+    is_outdated: Since8[bool] = False  # a rerun has named it, and left it to that task
 
 
 class Spell(msgspec.Struct, frozen=True, array_like=True, gc=False):
