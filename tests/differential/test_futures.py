@@ -256,19 +256,48 @@ def test_a_task_submits_calls_and_may_return_their_futures(cluster):
     session.finish()
     call = next(one.id for one in cluster.jobs.list(future.run_id) if ".add." in one.id)
     code, out, said = asyncio.run(titan("repair", future.run_id, "--job", call))
-    assert (code, f"rerun '{future.job_id}' instead" in out + said) == (2, True), out + said
+    assert (code, f"--from {future.job_id}`" in out + said) == (2, True), out + said
+
+
+@pytest.mark.parametrize("is_later", [False, True])
+def test_a_map_whose_futures_were_taken_for_values_is_reported(cluster, caplog, is_later):
+    double = task(lambda x: 2 * x)
+    uses = {
+        "as-values": lambda futures: len(set(futures)),
+        "results": lambda futures: [one.result() for one in list(futures)[1:]],
+        "wait": concurrent.futures.wait,
+        "arguments": lambda futures: task(sum).submit(list(futures)).result(),
+        "after": lambda futures: double.options(after=list(futures)).submit(1).result(),
+        "twice": lambda futures: (list(futures), [one.result() for one in futures]),
+    }
+    session.finish()
+    reported = []
+    for name, use in uses.items():
+        caplog.clear()
+        use(double.map(task(list).submit([1, 1]) if is_later else [1, 1]))
+        session.finish()
+        reported += [name] * ("gave futures, not results" in caplog.text)
+    assert reported == ["as-values"]
+
+
+@pytest.mark.parametrize("option", [{"cache": "1d"}, {"retries": 2}, {"retries": 0}])
+def test_a_direct_call_warns_once_of_the_options_that_it_ignores(caplog, option):
+    direct = task(**option)(lambda: 1)
+    assert (direct(), direct()) == (1, 1)
+    assert len(caplog.records) == any(option.values())
 
 
 SCRIPT = """
-from titan.sdk import task
+from titan.sdk import TitanClient, task
 SCALE = 1
 
 @task
 def scaled(x):
     return SCALE / x
 
+early, two = TitanClient(), TitanClient().put(2)
 for SCALE in (2, 4):
-    print(scaled.submit(2).result())
+    print(scaled.submit(two if SCALE == 2 else early.put(2.0)).result())
 scaled.submit(0).result()
 """
 

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, ove
 
 from titan.api.jobs import ResultView
 from titan.sdk.futures.signatures import no_attribute
+from titan.sdk.futures.unread_maps import MapUse
 from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
 from titan.sdk.open_runs.edges import CallFuture, error_of
 from titan.sdk.task.call_order import AskedFuture
@@ -58,6 +59,8 @@ class TaskFuture(AskedFuture[R]):
     inside a container or object: that call waits for it and receives the value. `future[key]` is the
     future of a part of the result, and iterating gives a future for each item.
     """
+
+    _use: MapUse | None = None  # of the map that it is, or is an item of
 
     def __init__(self) -> None:
         super().__init__()
@@ -97,6 +100,14 @@ class TaskFuture(AskedFuture[R]):
         if error is not None:
             _note_seen(self._calls())
         return error
+
+    def _note_asked(self, *, has_timed_out: bool = False) -> None:
+        self._note_used()
+        super()._note_asked(has_timed_out=has_timed_out)
+
+    def _note_used(self) -> None:
+        if self._use is not None:
+            self._use.is_used = True
 
     def add_done_callback(self, fn: Callable[[Future[R]], object]) -> None:
         """Calls `fn` with the future once it has ended. That of `asyncio.wait` runs in its event loop."""
@@ -271,6 +282,10 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         )
         return f"<future {self.job_id}: {'cancelled' if self.cancelled() else state}>"
 
+    def __reduce__(self) -> Any:
+        self._note_used()
+        return super().__reduce__()
+
     @property
     def run_id(self) -> str:
         """The run of its job. Waits until the cluster has the job; "" if it was never sent."""
@@ -336,6 +351,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         return self._made_by
 
     def _calls(self) -> Iterator[JobFuture[Any]]:
+        self._note_used()
         yield self
 
 
@@ -394,6 +410,9 @@ class ListFuture(TaskFuture[list[T]]):
     def __init__(self, task: Task[..., Any], items: Sequence[TaskFuture[T]]) -> None:
         super().__init__()
         self._made_by, self._items = task, items
+        self._use = (items[0]._use if items else None) or MapUse(task.__qualname__)
+        for one in items:
+            one._use = self._use
         _when_all(items, self._end_like)
 
     def __repr__(self) -> str:
@@ -411,7 +430,7 @@ class ListFuture(TaskFuture[list[T]]):
         return PartFuture(self, key) if isinstance(key, TaskFuture) else self._items[key]
 
     def __iter__(self) -> Iterator[TaskFuture[Any]]:
-        return iter(self._items)
+        return _handed_out(self._items, self._use)
 
     def __add__(self, other: Iterable[Any]) -> list[Any]:
         return [*self._items, *other] if isinstance(other, list | ListFuture) else NotImplemented
@@ -478,8 +497,15 @@ class MapFuture(JobFuture[list[T]]):
         return self._items[key]
 
     def __iter__(self) -> Iterator[TaskFuture[Any]]:
+        use, self._use = self._use or MapUse(self._mapped.__qualname__), None  # reading is no use
         concurrent.futures.wait([self])
-        return super().__iter__() if self._items is None else iter(self._items)
+        if self._items is not None:
+            return iter(self._items)
+        items = list(super().__iter__())
+        self._use = use
+        for one in items:
+            one._use = use
+        return _handed_out(items, use)
 
     async def _explain(self, error: BaseException, client: AsyncClient) -> BaseException:
         earlier = self._follows
@@ -548,6 +574,14 @@ class _Item(PartFuture):
 
     def _job_ids(self) -> Iterable[str]:
         return self._whole._job_ids()
+
+
+def _handed_out(items: Sequence[TaskFuture[Any]], use: MapUse | None) -> Iterator[TaskFuture[Any]]:
+    if items and use is not None and not use.is_used:
+        use.note_iterated()
+        for one in items:
+            one._hook_waits()
+    return iter(items)
 
 
 def _note_seen(calls: Iterable[CallFuture[Any]]) -> None:

@@ -14,7 +14,9 @@ from pathlib import Path
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
-from titan.sdk.futures import temporary_cluster
+from titan.errors import LimitExceeded
+from titan.limits import CALL_RUNS_TRIED_MAX, CALLBACK_ROUNDS_MAX
+from titan.sdk.futures import temporary_cluster, unread_maps
 from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen_failures
 from titan.sdk.futures.holders import Resolved
 from titan.sdk.graph import main_guard
@@ -55,7 +57,7 @@ def submit(
     revise: Revise | None = None,
 ) -> JobFuture[Any]:
     """Add a call."""
-    while True:
+    for _ in range(CALL_RUNS_TRIED_MAX):
         run = _current()
         made = future(task, run.reader, cancel=run._thread.cancel_call)
         try:
@@ -65,6 +67,7 @@ def submit(
                 raise
         else:
             return made
+    raise LimitExceeded(f"{CALL_RUNS_TRIED_MAX} runs in a row closed before they took the call")
 
 
 def _key() -> tuple[object, ...]:
@@ -154,15 +157,25 @@ def finish(*, cancels: bool = False) -> list[JobFuture[Any]]:
 
     Returns the calls that failed without anything asking for their result.
     """
-    while True:  # a future's callback may submit further calls
-        with _lock:
-            runs = [run for key, run in _runs.items() if key[0] == os.getpid()]
-            _runs.clear()
-        if not runs:
-            break
-        for run in runs:
-            run.cancel() if cancels else run.close()
-    return _take_unseen()
+    for _ in range(CALLBACK_ROUNDS_MAX):  # a future's callback may submit further calls
+        if not _close_runs(cancels=cancels):
+            unread_maps.report()
+            return _take_unseen()
+    _close_runs(cancels=True)
+    raise LimitExceeded(
+        f"callbacks still submit calls after {CALLBACK_ROUNDS_MAX} rounds",
+        hint="wait for the last call before the task returns",
+    )
+
+
+def _close_runs(*, cancels: bool) -> bool:
+    """Returns whether there were any."""
+    with _lock:
+        runs = [run for key, run in _runs.items() if key[0] == os.getpid()]
+        _runs.clear()
+    for run in runs:
+        run.cancel() if cancels else run.close()
+    return bool(runs)
 
 
 def finish_task() -> None:
@@ -181,6 +194,7 @@ def _take_unseen() -> list[JobFuture[Any]]:
 @atexit.register
 def report_unseen() -> None:
     """A program that never looks at a future would otherwise end as if the call had succeeded."""
+    unread_maps.report()
     if unseen := _take_unseen():
         job, error = unseen[0].job_id, unseen[0]._failure()
         text = str(error) if getattr(error, "job", "") else f"{job}: {error!r}"

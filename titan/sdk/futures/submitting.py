@@ -6,7 +6,6 @@ sent by name if workers can import it, and otherwise by value.
 
 from __future__ import annotations
 
-import contextlib
 import copy
 import functools
 import inspect
@@ -430,14 +429,22 @@ def _warn_of_shared(task: Task[..., Any], kwargs: Mapping[str, Any], *, count: i
     """Prefect maps over keyword arguments too. A future is looked at once it has a small result."""
 
     def check(name: str, value: Any) -> None:
-        with contextlib.suppress(Exception):  # the calls report a result that cannot be read
-            if isinstance(value, JobFuture):
-                value = value._decoded() if value._is_at_hand() else None
-            if not isinstance(value, str | bytes | Mapping) and len(value) == count:
-                say(
-                    f"every call of {task.__qualname__}.map gets all of `{name}`; to map over it, "
-                    "pass it by position"
-                )
+        if isinstance(value, JobFuture):
+            if value._failure() is not None or not value._is_at_hand():
+                return
+            try:
+                value = value._decoded()
+            except Exception:  # such as a class that only workers can import
+                return
+        try:
+            is_as_long = not isinstance(value, str | bytes | Mapping) and len(value) == count
+        except (TypeError, ValueError, OverflowError, NotImplementedError):  # it has no length
+            return
+        if is_as_long:
+            say(
+                f"every call of {task.__qualname__}.map gets all of `{name}`; to map over it, "
+                "pass it by position"
+            )
 
     for name, one in kwargs.items():
         if isinstance(one, JobFuture):

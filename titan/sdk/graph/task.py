@@ -64,7 +64,16 @@ _SHAPES_MAX: Final = 64
 _WALKED: Final = _CONTAINERS | {Node, ValueRef}
 
 _DERIVED: Final = ("_parameters", "_sent_form", "_shapes")
-_OF_A_JOB: Final = ("env", "secrets", "timeout", "retries", "concurrency", "rate")
+_OF_A_JOB: Final = (
+    "env",
+    "secrets",
+    "timeout",
+    "retries",
+    "retry_on",
+    "cache",
+    "concurrency",
+    "rate",
+)
 # What Ray, Dask, Prefect and Modal call an option.
 OPTIONS_ELSEWHERE: Final = {
     **dict.fromkeys(("num_cpus", "cpus", "cpu"), "resources={'cpus': 2}"),
@@ -204,8 +213,8 @@ class Task(Submits[P, R]):
                 run_once(self.setup)
             if "TITAN_ATTEMPT_NUMBER" in os.environ:
                 self._note_direct_call()
-            elif "env" in self.task_options:
-                self._warn_of_ignored(["env"])
+            if self.task_options:
+                self._warn_of_ignored()
             if (session := sys.modules.get("titan.sdk.futures.session")) is not None:
                 return cast("R", session.call_directly(self, args, kwargs))
             return self.__wrapped__(*args, **kwargs)
@@ -217,21 +226,20 @@ class Task(Submits[P, R]):
         is_independent = self.task_options.get("after") == [] or self.task_options.get("cache")
         if not is_independent and (order := current_order()) is not None:
             order.note_direct(self.__qualname__)
-        self._warn_of_ignored(_OF_A_JOB)
 
-    def _warn_of_ignored(self, names: Iterable[str]) -> None:
+    def _warn_of_ignored(self) -> None:
         """At the first direct call, of the options that only a job has."""
         if self in _called_directly:
             return
-        from titan.calls.arrival import warn_once
-
         _called_directly.add(self)
         options: Mapping[str, Any] = self.task_options
         met = {
             "env": all(os.environ.get(k) == str(v) for k, v in (options.get("env") or {}).items()),
             "secrets": all(one in os.environ for one in options.get("secrets") or ()),
         }
-        if ignored := [one for one in names if options.get(one) and not met.get(one)]:
+        if ignored := [one for one in _OF_A_JOB if options.get(one) and not met.get(one)]:
+            from titan.calls.arrival import warn_once
+
             warn_once(
                 f"a direct call of {self.__qualname__} runs in this process, without its "
                 f"{' and '.join(ignored)}; to run it as a job, write {self.__qualname__}.submit(…).result()"

@@ -1,7 +1,7 @@
 """Which calls of its earlier attempts a task reuses.
 
 Usually none: its own code runs again and may undo what they wrote, so it *starts over*, and its calls get
-other names. The cluster decides that (`titan/fsm/inputs/progress.py`). Calls of an earlier attempt that are
+other names. The cluster decides that (`titan/fsm/jobs/callers.py`). Calls of an earlier attempt that are
 about to be replaced must end first, or they could write after their replacements.
 
 A task *replays* instead if it has steps, is resumed, or was told by a repair to keep its calls. Waiting
@@ -14,6 +14,7 @@ Released programs, which have no `task.submit`, rely on a call never running twi
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import itertools
@@ -27,7 +28,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from titan.api.calls import EarlierCalls, GetEarlierCalls
 from titan.api.waits import Wait
+from titan.errors import TimedOut
 from titan.ids import JobId, RunId
+from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.sdk.graph.children import variant_of
 from titan.sdk.task.context import attempt_id, identity, shared_by
 from titan.user_log import UserLog
@@ -196,13 +199,9 @@ class CallOrder:
         if not (jobs := self._replaced()):
             return earlier
         _log.warning("titan: waiting for %s, which an earlier attempt has submitted", jobs[0])
+        deadline = asyncio.get_running_loop().time() + REPLACED_CALLS_WAIT_S
         for job in map(JobId, reversed(jobs)):
-            updates = client._watch_run(run, jobs=True, only=(job,))
-            waiting = client._waits.unrecorded(Wait(run=run, jobs=(job,)))
-            async with waiting.lending(), contextlib.aclosing(updates):
-                async for change, _ in updates:
-                    if any(one.id == job and one.ended_ms for one in change.jobs):
-                        break
+            await _await_end(client, run, job, deadline=deadline)
         ended = (await read_earlier(client)).calls
         with self._lock:
             for job in map(JobId, jobs):
@@ -239,14 +238,32 @@ class CallOrder:
                 return
 
 
+async def _await_end(client: RunsApi, run: RunId, job: JobId, *, deadline: float) -> None:
+    updates = client._watch_run(run, jobs=True, only=(job,))
+    waiting = client._waits.unrecorded(Wait(run=run, jobs=(job,)))
+    limit = asyncio.timeout_at(deadline)
+    try:
+        async with waiting.lending(), limit, contextlib.aclosing(updates):
+            async for change, _ in updates:
+                if any(one.id == job and one.ended_ms for one in change.jobs):
+                    break
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        why = f"call {job}, which an earlier attempt has submitted, still runs"
+        raise TimedOut(why, hint=f"titan cancel {run} {job}") from None
+
+
 class AskedFuture(Future[R]):
     """Tells the order when its task looks at it."""
+
+    _is_hooked = False
 
     def __init__(self) -> None:
         super().__init__()
         self._order, self._is_asked = current_order(), False
         if self._order is not None:
-            _hook_waits(self)
+            self._hook_waits()
 
     def done(self) -> bool:
         """Whether it has ended in any way."""
@@ -268,18 +285,19 @@ class AskedFuture(Future[R]):
         """Of the calls that this process has submitted for it."""
         raise NotImplementedError
 
+    def _hook_waits(self) -> None:
+        """`concurrent.futures.wait` and `as_completed` call no method of a future. Only they take its
+        lock with `acquire`."""
+        if self._is_hooked:
+            return
+        acquire, weak, self._is_hooked = self._condition.acquire, weakref.ref(self), True
 
-def _hook_waits(future: AskedFuture[Any]) -> None:
-    """`concurrent.futures.wait` and `as_completed` call no method of a future. Only they take its lock
-    with `acquire`."""
-    acquire, weak = future._condition.acquire, weakref.ref(future)
+        def noting(*args: Any, **kwargs: Any) -> bool:
+            if (alive := weak()) is not None:
+                alive._note_asked()
+            return acquire(*args, **kwargs)
 
-    def noting(*args: Any, **kwargs: Any) -> bool:
-        if (alive := weak()) is not None:
-            alive._note_asked()
-        return acquire(*args, **kwargs)
-
-    future._condition.acquire = noting  # type: ignore[method-assign]
+        self._condition.acquire = noting  # type: ignore[method-assign]
 
 
 def await_replaced_calls() -> None:

@@ -1,0 +1,46 @@
+"""A warning for programs that take the items of a `map` for values, as they are in Modal or an executor.
+
+Most such uses raise. `set(futures)`, `None in futures` and a loop that only means to wait cannot, since
+`concurrent.futures.wait` does the same with futures. They show in that nothing uses any of the futures.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Final
+
+from titan.user_log import UserLog
+
+_log = UserLog(__name__)
+
+
+class MapUse:
+    """Shared by the futures of one map."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.is_used = False
+
+    def note_iterated(self) -> None:
+        """The program has got the futures of the items."""
+        if (known := _iterated.get(self.name)) is None or known.is_used:
+            _iterated[self.name] = self
+
+
+_iterated: Final[dict[str, MapUse]] = {}  # one for each function
+
+
+def report() -> None:
+    """The program or task ends."""
+    unread = [name for name, one in _iterated.copy().items() if not one.is_used]
+    _iterated.clear()
+    for name in unread:
+        _log.warning(
+            "titan: iterating over %s.map(…) gave futures, not results, and nothing has used them; "
+            "to wait for the results, write %s.map(…).result()",
+            name,
+            name,
+        )
+
+
+os.register_at_fork(after_in_child=_iterated.clear)
