@@ -89,7 +89,9 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     for name in [name for name in os.environ if name.startswith("TITAN_")]:
         del os.environ[name]
     os.environ.__class__ = _Environ
-    titan.sdk.graph.projects.is_installed = lambda _path: True  # or this repository is uploaded
+    # Or this repository is the user's project: it is uploaded, and its source is searched for globals.
+    titan.sdk.graph.projects.is_installed = lambda _path: True
+    titan.sdk.graph.projects._is_users_folder.cache_clear()  # imports have asked already
 
     _Threads.loop = SimWarden.loop = loop
     SimWarden.executions = executions

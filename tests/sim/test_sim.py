@@ -30,8 +30,9 @@ def simulate(*arguments: str, **environment: str) -> subprocess.CompletedProcess
 
 
 def reports(*arguments: str, **environment: str) -> list[dict[str, Any]]:
-    lines = simulate("--json", *arguments, **environment).stdout.splitlines()
-    found = [json.loads(line) for line in lines if line.startswith("{")]
+    done = simulate("--json", *arguments, **environment)
+    assert "tests.sim.calls.Calls" not in done.stderr, "the SDK searches the simulation's source"
+    found = [json.loads(line) for line in done.stdout.splitlines() if line.startswith("{")]
     for report in found:
         del report["real_s"]
     return found
