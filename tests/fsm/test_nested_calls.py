@@ -387,5 +387,7 @@ def test_a_call_that_was_rerun_for_a_replay_is_replaced_if_its_task_starts_over(
 def test_a_future_is_skipped_only_with_its_task(machine, jobs):
     run = fails_in_a_map(machine)
     assert machine.refuse(MutateRun(run=run, edits=(Skip(job="bad"),))) == "cannot_mark"
+    query = PlanRepair(repair=Repair(runs=(run,), action="skip", jobs=jobs))
+    assert read(machine.state, query).runs[0].repeated_calls == 0
     machine.do(RepairRun(run=run, action="skip", jobs=jobs))
     assert (machine.run_view(run).state, machine.states(run)["bad"]) == ("COMPLETED", "FAILED")

@@ -143,6 +143,8 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     names, following = _affected(draft)
     again = dict.fromkeys((*names, *following))
     kept = [name for name in (run.kept if upgrade is None else upgrade.kept) if name not in again]
+    if cmd.action != "rerun":  # the named jobs do not run
+        again = dict.fromkeys(following)
     tasks, calls = _tasks_and_calls(state, run, again)
     spared: list[JobId] = []
     if keep:

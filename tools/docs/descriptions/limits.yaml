@@ -222,6 +222,7 @@ Workers, pools and services:
   CALL_PROCESSES_IDLE_MAX: Idle function processes
   CALL_PROCESSES_WARM_MAX: Idle processes of tasks with `setup` or `keep_warm`
   SUSPENDING_KINDS_MAX: Tasks that a worker remembers as suspended, so that it forks their processes
+  REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
   CALL_KEEP_WARM_S_MAX: Longest `keep_warm`
   POOLS_MAX: Number of pools
   POOL_WORKERS_MAX: Workers per pool
@@ -783,6 +784,8 @@ Worker and SDK internals:
   CALL_MAPPINGS_MAX: Mapped values per function process; further ones are read
   CALL_SNAPSHOTS_BYTES_MAX: Recent arguments that a client keeps, to avoid hashing them again
   CALL_BLOB_BYTES_MIN: Smallest argument uploaded separately
+  CALL_RUNS_TRIED_MAX: Open runs that may close before one takes a submitted call
+  CALLBACK_ROUNDS_MAX: Rounds of calls that callbacks submit after their task has returned
   CALL_UPLOADS_AT_ONCE: Concurrent argument uploads
   CALL_INPUTS_BYTES_MAX: Upstream results sent with an attempt
   CALL_INPUT_NOTES_BYTES_MAX: Type information of those results
