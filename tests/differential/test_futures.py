@@ -280,13 +280,6 @@ def test_a_map_whose_futures_were_taken_for_values_is_reported(cluster, caplog, 
     assert reported == ["as-values"]
 
 
-@pytest.mark.parametrize("option", [{"cache": "1d"}, {"retries": 2}, {"retries": 0}])
-def test_a_direct_call_warns_once_of_the_options_that_it_ignores(caplog, option):
-    direct = task(**option)(lambda: 1)
-    assert (direct(), direct()) == (1, 1)
-    assert len(caplog.records) == any(option.values())
-
-
 SCRIPT = """
 from titan.sdk import TitanClient, task
 SCALE = 1

@@ -16,7 +16,8 @@ from titan.shared_memory import warn_if_shared
     [
         ({"env": {"MODE": "prod"}}, False, 1),
         ({"env": {"MODE": "dev"}}, True, 0),
-        ({"retries": 2}, False, 0),
+        ({"retries": 3}, False, 1),
+        ({"cache": "1d"}, False, 1),
         ({"retries": 2}, True, 1),
         ({"retries": 0}, True, 0),
     ],

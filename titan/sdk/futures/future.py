@@ -433,7 +433,9 @@ class ListFuture(TaskFuture[list[T]]):
         return _handed_out(self._items, self._use)
 
     def __add__(self, other: Iterable[Any]) -> list[Any]:
-        return [*self._items, *other] if isinstance(other, list | ListFuture) else NotImplemented
+        if isinstance(other, ListFuture):
+            return [*self._items, *other._items]
+        return [*self._items, *other] if isinstance(other, list) else NotImplemented
 
     def __radd__(self, other: list[Any]) -> list[Any]:
         return [*other, *self._items] if isinstance(other, list) else NotImplemented
