@@ -281,16 +281,15 @@ def test_a_map_whose_futures_were_taken_for_values_is_reported(cluster, caplog, 
 
 
 SCRIPT = """
-from titan.sdk import TitanClient, task
+from titan.sdk import task
 SCALE = 1
 
 @task
 def scaled(x):
     return SCALE / x
 
-early, two = TitanClient(), TitanClient().put(2)
 for SCALE in (2, 4):
-    print(scaled.submit(two if SCALE == 2 else early.put(2.0)).result())
+    print(scaled.submit(2).result())
 scaled.submit(0).result()
 """
 

@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.node import Node
-    from titan.sdk.graph.values import ValueRef
     from titan.sdk.locks import AsyncLock
     from titan.sdk.sync_client import RunHandle, TitanClient
     from titan.sdk.task.async_context import AsyncTaskContext
@@ -63,7 +62,6 @@ class ClientBase(Nouns):
         from titan.sdk.transport.session import deadline_of
 
         self._masters = first_masters(masters)
-        self._may_choose = masters is None  # its cluster, until it is first used
         self._deadline_s = deadline_of(deadline, deadline_s)
         self._who = who
         self._namespace = namespace
@@ -89,23 +87,7 @@ class ClientBase(Nouns):
         if os.getpid() != self._pid:
             self._closer.detach()
             self._open()
-        self._may_choose = False
         return self._client
-
-    def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
-        """Stores a value once and returns a reference that any number of calls can take in its place.
-
-        See `AsyncClient.put`. With no cluster configured or running, a new client stores it in the
-        temporary one of `task.submit`.
-        """
-        if self._may_choose and self._closer.alive:
-            from titan.sdk.futures.temporary_cluster import in_place_of
-
-            if masters := in_place_of(self._masters):
-                self.close()
-                self._masters = masters
-                self._open()
-        return self._call(self._there().put(value, serializer=serializer))
 
     def _call(self, work: Coroutine[Any, Any, T]) -> T:
         return self._thread_loop.call(work)

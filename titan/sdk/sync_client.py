@@ -65,6 +65,7 @@ if TYPE_CHECKING:
     from titan.sdk.graph.node import Node
     from titan.sdk.graph.pipeline import Pipeline
     from titan.sdk.graph.task import Task
+    from titan.sdk.graph.values import ValueRef
     from titan.sdk.jobs.job import TitanJob
     from titan.sdk.logs import LogLine
     from titan.sdk.mutations import Graph
@@ -1608,6 +1609,19 @@ class TitanClient(ClientBase):
         return self._call(
             self._there().download_artifacts(run, job, pattern, to, together=together)
         )
+
+    # --- values.py --------------------------------------------------------------------------------
+
+    def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
+        """Stores a value once and returns a reference that any number of calls can take in its place.
+
+        Later changes to the object do not affect the stored value. It is kept while a retained run uses
+        it, and by default for at least half an hour after it was stored or submitted. `serializer` is
+        as in `task`. By default, only a value that has no other form is pickled, which `task.submit`
+        and tasks with a serializer can take. Raises `TypeError` if the value cannot be serialized, and
+        `LimitExceeded` if it is too large.
+        """
+        return self._call(self._there().put(value, serializer=serializer))
 
     # --- views.py ---------------------------------------------------------------------------------
 

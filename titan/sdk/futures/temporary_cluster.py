@@ -8,28 +8,16 @@ import os
 import socket
 import subprocess
 import sys
-import threading
 from typing import Final
 
 from titan.config import split_address
 from titan.errors import Unavailable
-from titan.sdk.graph import main_guard
 from titan.sdk.graph.pipeline import default_client
 from titan.sdk.transport.discovery import first_masters
 
 _CHOICES: Final = ("TITAN_MASTERS", "TITAN_HOST", "TITAN_PORT")
 _CONNECT_S: Final = 2.0
 _STOP_S: Final = 20.0
-_lock = threading.Lock()
-_started: list[str] = []  # its masters
-
-
-def in_place_of(masters: tuple[str, ...]) -> tuple[str, ...]:
-    """The masters of the temporary cluster, for a client that got the default ones; () if it needs none."""
-    if masters != first_masters(None, environment={}):
-        return ()
-    start_if_needed()
-    return first_masters(None) if os.environ.get("TITAN_MASTERS") in _started else ()
 
 
 def start_if_needed() -> None:
@@ -37,14 +25,8 @@ def start_if_needed() -> None:
 
     `TITAN_MASTERS` is set, so that clients and child processes use it too.
     """
-    with _lock:
-        is_chosen = any(os.environ.get(name, "").strip(" ,") for name in _CHOICES)
-        if not is_chosen and not _is_default_up():
-            main_guard.refuse_while_importing()
-            _start()
-
-
-def _start() -> None:
+    if any(os.environ.get(name, "").strip(" ,") for name in _CHOICES) or _is_default_up():
+        return
     # It stops when its standard input closes, so also if this process is killed.
     process = subprocess.Popen(
         [sys.executable, "-P", "-m", "titan.cli.submit.embedded"],
@@ -64,7 +46,6 @@ def _start() -> None:
             hint="start one with `titan up`, or set TITAN_MASTERS",
         )
     os.environ["TITAN_MASTERS"] = masters
-    _started.append(masters)
     default_client.cache_clear()
     sys.stderr.write(
         f"titan: no cluster is reachable, so a temporary one runs at {masters} until this process "

@@ -66,7 +66,8 @@ Internal:
   TITAN_EACH_: Job array values passed to a shell command.
   TITAN_CALL_BUNDLE: Digest of a function process's project.
   TITAN_CALL_FOLDER: Directory of that project.
-  TITAN_PROCESS_GROUP: Keeps calls that may change module globals in processes of their own run.
+  TITAN_PROCESS_GROUP: Lets the joblib loops of one program share processes.
+  TITAN_FOLDER_NUMBER: Gives calls a new copy of the project after a download was undone.
   TITAN_CALL_LOADED_NS: When a function process finished its imports and setup.
   TITAN_CALL_STARTED_NS: When its current call started.
   TITAN_CALL_GIVEN: File that lists the paths of its project.
