@@ -1,4 +1,4 @@
-"""After a task was suspended its processes are forks with the client loaded, and otherwise alike."""
+"""After a task has waited its processes are forks with the client loaded, and otherwise alike."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.exec.support import is_alive, until
 from tests.exec.test_functions import Caller
 from titan.api.states import SUSPENDED
 from titan.calls.values import decode_result
-from titan.wire.messages import KillAttempt
+from titan.wire.messages import KillAttempt, SlotsLent
 
 CODE = """
 import os, signal, sys, threading, time
@@ -49,15 +49,17 @@ async def look(do):
     return decode_result(ended.output)
 
 
-async def suspend(do, flag):
+async def wait(do, flag, *, is_suspended):
     attempt = do.give("look", str(flag))
     await until(lambda: flag.exists() and flag.read_text())
-    do.master.say(KillAttempt(attempt=attempt, epoch=1, reason=SUSPENDED))
+    if not is_suspended:
+        do.master.say(SlotsLent(attempt=attempt, epoch=1, is_lent=True))
+    do.master.say(KillAttempt(attempt=attempt, epoch=1, reason=SUSPENDED if is_suspended else "x"))
     await until(lambda: not is_alive(int(flag.read_text())))
 
 
 @pytest.mark.parametrize("files", [{}, {"secrets_py": "OWN = True"}], ids=["plain", "namesake"])
-async def test_a_task_that_was_suspended_sees_the_same_in_a_fork(
+async def test_a_task_that_has_waited_sees_the_same_in_a_fork(
     files, start, master, tmp_path, monkeypatch
 ):
     for name in [one for one in os.environ if one.startswith("PYTHON")]:
@@ -68,7 +70,7 @@ async def test_a_task_that_was_suspended_sees_the_same_in_a_fork(
     is_fork, _, expected = await look(do)
     assert not is_fork
     assert expected["own"] == repr(bool(files))
-    await suspend(do, tmp_path / "flag")
+    await wait(do, tmp_path / "flag", is_suspended=bool(files))
     while not warden.warm_starts:
         assert do.last < 30, "no warm interpreter came up"
         await look(do)

@@ -226,8 +226,10 @@ class LeaderHandler:
             raise ProtocolError(f"unexpected note {type(message).__name__}")
         if isinstance(message, SlotsLent):
             self._parts.cards.lend(message.attempt, is_lent=message.is_lent)
-        if isinstance(message, KillAttempt) and message.reason == SUSPENDED:
-            self._parts.functions.note_suspended(message.attempt)
+        if isinstance(message, SlotsLent) or (
+            isinstance(message, KillAttempt) and message.reason == SUSPENDED
+        ):
+            self._parts.functions.note_waiting(message.attempt)
         if isinstance(message, LeaveNow) and message.is_taken_back:
             self._stay()
         else:

@@ -24,7 +24,7 @@ class Fast(enum.Flag):
     LOCAL_RESULT = enum.auto()  # a transient result is not stored, and is recomputed when lost
     SHARED_PROCESS = enum.auto()  # a call reuses the process and folder of earlier calls
     STANDBY = enum.auto()  # prepared early, and spawned by the warden when another job ends
-    WARM_PYTHON = enum.auto()  # a script, or a task that suspends, is forked from a warm Python
+    WARM_PYTHON = enum.auto()  # a script, or a task that waits, is forked from a warm Python
     CARRIED_RESULT = (
         enum.auto()
     )  # a distant worker sends small files with the result, not before it

@@ -1,6 +1,6 @@
 """What a warm interpreter of function processes (`titan/exec/warden/warm_server.py`) imports.
 
-Only tasks that have been suspended use it. They load the client in any case, which is most of their start.
+Only tasks that have waited use it. They load the client in any case, which is most of their start.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ _CLIENT: Final = (
     "titan.sdk.task.async_context",
     "titan.sdk.task.steps",
     "titan.spec.fields",  # `@task` checks its options
+    "titan.project.requirements",
     "encodings.idna",
 )
 

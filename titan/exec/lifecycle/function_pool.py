@@ -30,7 +30,7 @@ from titan.exec.logs.store import LogStore
 from titan.exec.python.environments import takes_time
 from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
-from titan.limits import SUSPENDING_KINDS_MAX
+from titan.limits import WAITING_KINDS_MAX
 from titan.spec import fast_paths
 from titan.spec.call_marks import GIVEN_VARIABLE
 from titan.wire.in_threads import undisturbed
@@ -83,7 +83,7 @@ class FunctionPool(Resource[Execution]):
         self._wall_clock_ns = wall_clock_ns
         self._sweeping: asyncio.TimerHandle | None = None
         self._is_closing = False
-        self._suspending: dict[int, None] = {}  # by `_kind_of`; the last suspended last
+        self._waiting: dict[int, None] = {}  # by `_kind_of`; the one that waited last is last
         numbers = {str(-one.process.key) for one in kept if one.process and one.process.call}
         values = {one.result.file for one in kept if one.result}
         self._last_key = min([FUNCTION_KEYS_BELOW, *(-int(number) for number in numbers)])
@@ -152,19 +152,19 @@ class FunctionPool(Resource[Execution]):
 
     # --- starting a process -------------------------------------------------------------------
 
-    def note_suspended(self, attempt: AttemptId) -> None:
-        """Each suspension costs a process, so this task's next ones are forked with the client loaded."""
+    def note_waiting(self, attempt: AttemptId) -> None:
+        """A task that waits holds its process or ends it, so its next ones are forked, with the client."""
         for process in self.processes.values():
             if process.execution is not None and process.execution.key == attempt:
                 kind = _kind_of(process.execution.order)
-                self._suspending.pop(kind, None)
-                self._suspending[kind] = None
-        if len(self._suspending) > SUSPENDING_KINDS_MAX:
-            del self._suspending[next(iter(self._suspending))]
+                self._waiting.pop(kind, None)
+                self._waiting[kind] = None
+        if len(self._waiting) > WAITING_KINDS_MAX:
+            del self._waiting[next(iter(self._waiting))]
 
     def _may_fork(self, process: FunctionProcess) -> bool:
         return (
-            _kind_of(process.order) in self._suspending
+            _kind_of(process.order) in self._waiting
             and fast_paths.WARM_PYTHON.allows(process.order.spec)
             and not process.python.has_project
         )

@@ -221,8 +221,8 @@ Workers, pools and services:
   CALL_PROCESS_IDLE_S: Idle timeout of a function process
   CALL_PROCESSES_IDLE_MAX: Idle function processes
   CALL_PROCESSES_WARM_MAX: Idle processes of tasks with `setup` or `keep_warm`
-  SUSPENDING_KINDS_MAX: Tasks that a worker remembers as suspended, so that it forks their processes
   REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
+  WAITING_KINDS_MAX: Tasks that a worker remembers to have waited, so that it forks their processes
   CALL_KEEP_WARM_S_MAX: Longest `keep_warm`
   POOLS_MAX: Number of pools
   POOL_WORKERS_MAX: Workers per pool
