@@ -572,10 +572,12 @@ CLIENT_FAIL_FAST_S: Final = 15.0  # a shorter deadline also holds while a job's 
 CLIENT_DEADLINE_S: Final = 30.0  # how long a call is retried through failovers by default
 CLIENT_DISK_FULL_PATIENCE_S: Final = 3.0  # another master may have room; then people must act
 CLIENT_ATTEMPT_TIMEOUT_S: Final = 5.0  # one try at one master, before another one is asked
+CLIENT_DIAL_TIMEOUT_S: Final = 6.0  # TCP, TLS and the greeting, at a round-trip time of almost 2 s
+CLIENT_UPLOAD_OUTAGE_S: Final = 60.0  # a laptop changes networks; giving up wastes what was packed
 CLIENT_BACKOFF_MS: Final = 10  # before the first retry, about as long as an election; doubles
 CLIENT_BACKOFF_CAP_MS: Final = 1_000  # an election is over well within this
 STAGES_IN_FLIGHT_MAX: Final = 2  # parts of one submission on their way: one is applied, one travels
-UPLOAD_BYTES_PER_S_MIN: Final = 256 * KIB  # a slower upload is given up and begun again
+UPLOAD_BYTES_PER_S_MIN: Final = 256 * KIB  # unless the client's own link is what holds it up
 
 STAGE_JOBS_MAX: Final = 400  # sent by the SDK in one part: the leader answers others in between
 

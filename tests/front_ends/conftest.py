@@ -114,7 +114,7 @@ def recorder(tmp_path_factory):
     async def download(_client, digest, write, **_):
         write(found.blobs[digest])
 
-    async def listens(_):
+    async def listens(_, **__):
         return True
 
     async def in_this_thread(work, /, *args, **kwargs):
@@ -136,6 +136,7 @@ def recorder(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Transport, "_connected", connected)
         patch.setattr(Transport, "_dial", refuse)
+        patch.setattr(Transport, "dial_ahead", lambda _: None)
         patch.setattr(BlobsApi, "_put", put)
         patch.setattr(BlobsApi, "_download", download)
         patch.setattr(ask, "anyone_listens", listens)

@@ -4,14 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from tests.sdk.fake_cluster import FakeCluster
+from titan.cli import ask
 from titan.errors import Conflict, ProtocolError, Unavailable, UnknownOutcome
+from titan.polling import Poll
 from titan.sdk import AsyncClient
-from titan.sdk.transport import retry
+from titan.sdk.transport import dials, retry
+from titan.wire.connection import Connection
+from titan.wire.endpoint import dial
 from titan.wire.session import ClientSession
 
 Make = Callable[..., Awaitable[FakeCluster]]
@@ -90,6 +98,83 @@ async def test_one_master_is_enough_to_learn_all_and_to_survive_its_loss(
         await cluster.masters[2].stop()
         cluster.leader = 1
         assert await client.store_incr("k") == 2
+
+
+async def _address(connection: Connection, _left_s: float) -> str:
+    return connection.remote
+
+
+async def test_the_leader_is_dialled_while_a_follower_is_slow_to_answer(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = await make_cluster(masters=3)
+    cluster.leader, dialled, all_dialled = 2, [], asyncio.Event()
+
+    async def distant(address: str, *rest: Any, **options: Any) -> Connection:
+        dialled.append(address)
+        if len(dialled) == 3:
+            all_dialled.set()
+        await all_dialled.wait()
+        return await dial(address, *rest, **options)
+
+    monkeypatch.setattr(retry, "dial", distant)
+    async with AsyncClient(cluster.addresses, deadline=10) as client:
+        assert await client._transport.retry(_address) == cluster.masters[2].address
+    assert dialled == cluster.addresses.split(",")
+
+
+@pytest.mark.parametrize(("delays_s", "chosen"), [((1, 1), 0), ((60, 0), 1)])
+async def test_a_master_is_given_up_early_only_if_another_is_much_faster(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch, delays_s: tuple[int, int], chosen: int
+) -> None:
+    cluster = await make_cluster(masters=2)
+    addresses = cluster.addresses.split(",")
+
+    async def distant(address: str, *rest: Any, **options: Any) -> Connection:
+        await asyncio.sleep(delays_s[addresses.index(address)])
+        return await dial(address, *rest, **options)
+
+    monkeypatch.setattr(retry, "dial", distant)
+    monkeypatch.setattr(dials, "PATIENCE_S", 0.1)
+    async with AsyncClient(addresses) as client:
+        assert await client._transport.retry(_address) == addresses[chosen]
+
+
+async def test_a_command_dials_while_it_knocks_and_outlasts_silence(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster = await make_cluster()
+    listener = cluster.masters[0]._listener
+    assert listener is not None
+
+    async def unanswered(*_: object) -> None:
+        await Poll(0.01, timeout_s=10).until(lambda: bool(listener.connections))
+        assert listener.connections
+        raise TimeoutError
+
+    monkeypatch.setattr(asyncio, "open_connection", unanswered)
+    monkeypatch.setattr(ask, "KNOCK_TIMEOUT_S", 30)
+    count = ask.with_client(lambda client: client.store_incr("k"), masters=(cluster.addresses,))
+    assert await count == 1
+
+
+async def test_an_upload_that_has_outlived_its_deadline_goes_on_after_a_break(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    cluster = await make_cluster()
+    spent_s = []
+
+    def cut_once() -> str:
+        spent_s.append(3600)
+        return "cut" if len(spent_s) == 1 else ""
+
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + sum(spent_s[:1]))
+    monkeypatch.setattr(retry, "time", clock)
+    cluster.draw_fault = cut_once  # type: ignore[method-assign]
+    (tmp_path / "file").write_bytes(b"x")
+    async with AsyncClient(cluster.addresses) as client:
+        await client._put_file(tmp_path / "file")
+    assert (len(spent_s), list(cluster.blobs.values())) == (2, [b"x"])
 
 
 async def test_a_closed_client_refuses_to_be_used(make_cluster: Make) -> None:

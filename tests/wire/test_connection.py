@@ -22,10 +22,12 @@ from titan.errors import (
     TimedOut,
     TitanError,
 )
+from titan.ids import Digest
 from titan.limits import CHANNEL_WINDOW_BYTES
 from titan.security import certificates
 from titan.security.credentials import Credentials
 from titan.wire import endpoint
+from titan.wire.blob_transfer import _send
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.endpoint import Listener, dial, listen
@@ -63,7 +65,7 @@ class Server(Refusing):
         if hello.id == "stranger":
             raise AccessDenied("strangers are not served")
         self.connections.append(connection)
-        return Welcome(cluster_id="k", id="m-1"), self
+        return Welcome(cluster_id="k", id="m-1", cluster_version=8), self
 
     def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
         match message:
@@ -129,9 +131,11 @@ async def until(condition: Callable[[], bool], *, timeout_s: float = 5.0) -> Non
             await asyncio.sleep(0.005)
 
 
-async def test_a_sender_whose_pings_wait_behind_its_data_keeps_its_connection(
+@pytest.fixture
+async def slow_client(
     server: tuple[Server, Listener], monkeypatch: pytest.MonkeyPatch
-) -> None:
+) -> AsyncIterator[Connection]:
+    """Behind a link of 250 kB/s."""
     monkeypatch.setattr("titan.wire.connection.PING_AFTER_S", 0.1)
     monkeypatch.setattr("titan.wire.connection.SILENCE_S", 1.0)
     ended = asyncio.Event()
@@ -149,12 +153,46 @@ async def test_a_sender_whose_pings_wait_behind_its_data_keeps_its_connection(
 
     async with await asyncio.start_server(throttle, "127.0.0.1", 0) as proxy:
         sender = await dial(f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}", HELLO, Refusing())
-        sender.raw(bytes(500_000))
-        await until(lambda: bool(server[0].raws) or sender.is_closed, timeout_s=30)
-        was_closed = sender.is_closed
+        yield sender
         sender.close()
         await ended.wait()
-    assert not was_closed
+
+
+async def test_a_sender_whose_pings_wait_behind_its_data_keeps_its_connection(
+    server: tuple[Server, Listener], slow_client: Connection
+) -> None:
+    slow_client.raw(bytes(500_000))
+    await until(lambda: bool(server[0].raws) or slow_client.is_closed, timeout_s=30)
+    assert not slow_client.is_closed
+
+
+async def test_deadlines_stand_still_only_while_an_upload_fills_the_link(
+    server: tuple[Server, Listener], slow_client: Connection
+) -> None:
+    put = PutBlob(digest=Digest("d"), size=500_000)
+    sent = _send(slow_client, put, lambda: ([bytes(put.size)], True), timeout_s=1)
+    uploading = asyncio.create_task(sent)
+    await until(lambda: bool(slow_client._opened))
+    assert await slow_client.call(BlobMissing(digests=()), timeout_s=1) == BlobList(digests=())
+    assert await uploading == len(server[0].uploaded) == put.size
+    with pytest.raises(TimedOut):
+        await slow_client.call(GetCluster(), timeout_s=0.3)
+
+
+async def test_uploads_that_begin_together_arrive_one_after_the_other(
+    server: tuple[Server, Listener], client: Connection
+) -> None:
+    def upload(piece: bytes) -> Awaitable[int]:
+        put = PutBlob(digest=Digest("d"), size=2)
+        return _send(client, put, lambda: ([piece, piece], True), timeout_s=30)
+
+    client.pause_writing()
+    both = asyncio.gather(upload(b"a"), upload(b"b"))
+    await until(lambda: bool(server[0].uploaded))
+    await client.call(BlobMissing(digests=()), timeout_s=30)
+    opened = len(client._opened)
+    client.resume_writing()
+    assert (opened, await both) == (1, [2, 2])
 
 
 async def test_many_calls_share_one_connection(client: Connection) -> None:

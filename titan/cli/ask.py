@@ -67,20 +67,27 @@ async def transport(masters: Masters = None) -> Transport:
     """For messages that no client has a method for. Raises `Unavailable` at once when nobody listens."""
     from titan.sdk.transport.retry import Transport
 
-    addresses = await _found(masters)
-    return Transport(addresses, client_id="cluster", deadline_s=DEADLINE_S)
-
-
-async def _found(masters: Masters) -> tuple[str, ...]:
     addresses = first_masters(masters or given_masters())
+    made = Transport(addresses, client_id="cluster", deadline_s=DEADLINE_S)
+    try:
+        await _reach(made)
+    except BaseException:
+        await made.close()
+        raise
+    return made
+
+
+async def _reach(transport: Transport) -> None:
+    """Fail at once if every address refuses. Silence may be an outage, and gets the whole deadline."""
+    addresses = transport.masters
+    transport.dial_ahead()  # so that the knock costs no round trip
     # A job retries its own cluster through a network outage.
     is_own = "TITAN_ATTEMPT" in os.environ and addresses == first_masters(None)
-    if not is_own and not await anyone_listens(addresses):
+    if not is_own and not await anyone_listens(addresses, if_silent=True):
         raise Unavailable(
             f"cannot reach a master at {', '.join(addresses)}",
             hint="start a cluster with `titan up`, or set --masters or TITAN_MASTERS",
         )
-    return addresses
 
 
 async def _served(
@@ -90,9 +97,10 @@ async def _served(
     *,
     deadline_s: float,
 ) -> T:
-    addresses = await _found(masters)
+    addresses = first_masters(masters or given_masters())
     client = kind(addresses, deadline_s=deadline_s, who=caller.who("cli"))
     try:
+        await _reach(client._transport)
         return await work(client)
     finally:
         await client.close()
@@ -105,9 +113,9 @@ async def worker_names(client: ReadingClient) -> dict[str, str]:
     return {one.id: one.name for one in workers if one.name and names.count(one.name) == 1}
 
 
-async def anyone_listens(addresses: tuple[str, ...]) -> bool:
-    """Whether something accepts connections at any of the addresses."""
-    knocks = [asyncio.create_task(_knock(address), name="knock") for address in addresses]
+async def anyone_listens(addresses: tuple[str, ...], *, if_silent: bool = False) -> bool:
+    """Whether something accepts connections at any of the addresses; `if_silent` if one does not say."""
+    knocks = [asyncio.create_task(_knock(one, if_silent), name="knock") for one in addresses]
     try:
         for knock in asyncio.as_completed(knocks):
             if await knock:
@@ -119,12 +127,14 @@ async def anyone_listens(addresses: tuple[str, ...]) -> bool:
         await asyncio.gather(*knocks, return_exceptions=True)
 
 
-async def _knock(address: str) -> bool:
+async def _knock(address: str, if_silent: bool) -> bool:
     host, port = split_address(address)
     try:
         async with asyncio.timeout(KNOCK_TIMEOUT_S):
             _, writer = await asyncio.open_connection(host, port)
-    except (OSError, TimeoutError):
+    except TimeoutError:
+        return if_silent
+    except OSError:
         return False
     writer.close()
     return True

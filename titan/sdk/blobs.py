@@ -90,7 +90,8 @@ class _PartsTarget:
             )
 
         size = sum(map(len, blobs.values()))
-        sent = await transport.retry(put, timeout_s=self._client._upload_s(size, shared=True))
+        time_s = self._client._upload_s(size, shared=True)
+        sent = await transport.retry(put, timeout_s=time_s, uploads=True)
         if sent is not None:
             self._client.bytes_uploaded += sum(len(blobs[one]) for one in sent)
             with progress.shown("Uploading", total_bytes=size) as line:
@@ -169,10 +170,7 @@ class BlobsApi(ClientCore):
         return await self._has_version(Since.FILE_METADATA)
 
     async def _has_version(self, needed: int) -> bool:
-        async def ask(connection: Connection, _left_s: float) -> int:
-            return connection.welcome.cluster_version
-
-        version = await self._transport.retry(ask, timeout_s=self._transport.deadline_s)
+        version = await self._transport.greeted_version()
         if 0 < version < needed:  # the upgrade may have finished since it connected
             version = await self._transport.cluster_version()
         return version >= needed
@@ -201,7 +199,7 @@ class BlobsApi(ClientCore):
             self.bytes_uploaded += sent
 
         with progress.shown("Uploading", total_bytes=size) as line:
-            await self._transport.retry(put, timeout_s=time_s)
+            await self._transport.retry(put, timeout_s=time_s, uploads=True)
 
     async def _get(
         self,

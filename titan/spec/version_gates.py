@@ -174,6 +174,7 @@ class Since:
     WORKING_ADMIN: Final = 8  # the last admin who can log in stays one
     CARRIED_RESULTS: Final = 8  # every master stores the files that come with a result
     NEEDED_BLOBS: Final = 8  # every master checks `Write.needs`
+    ECHOED_PINGS: Final = 8  # every master answers a ping with its ID
     PLAIN_OUTPUTS: Final = 8  # expressions and collected outputs have a result's JSON value
     SAVED_RERUNS: Final = 8  # a repeated run belongs to the saved pipeline of the original
 

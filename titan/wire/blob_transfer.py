@@ -6,7 +6,6 @@ another one, is the caller's.
 
 from __future__ import annotations
 
-import asyncio
 import io
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
@@ -23,9 +22,11 @@ from titan.limits import (
     BLOB_GROUP_BYTES_MAX,
     BLOB_SMALL_BYTES,
     BLOB_UNASKED_BYTES,
+    CHANNEL_WINDOW_BYTES,
     CHUNK_BYTES,
 )
 from titan.spec.version_gates import Since
+from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.in_threads import keep_transfer_buffers, undisturbed
 from titan.wire.messages import (
@@ -188,27 +189,42 @@ async def _send(
 ) -> int:
     if message.more or message.size > BLOB_BATCH_BYTES:
         keep_transfer_buffers()
-    channel = connection.open(message)
-    sent = 0
+    pieces, is_over = await undisturbed(read)
+    channel, sent = None, 0
+
+    async def send(to: Channel, piece: bytes) -> None:
+        nonlocal sent
+        connection.note_upload()
+        await to.send(piece)
+        sent += len(piece)
+
     try:
-        async with asyncio.timeout(timeout_s):
-            is_over = False
-            while not is_over:
-                pieces, is_over = await undisturbed(read)
-                for piece in pieces:
-                    await channel.send(piece)
-                    sent += len(piece)
-            await channel.finish()
+        async with connection.timeout(timeout_s):
+            try:
+                # Uploads that began together would share a slow link evenly, and the master would
+                # give each up as stalled. So they take turns with what needs no credit.
+                async with connection.upload_turn:
+                    channel = connection.open(message)
+                    while pieces and sent < CHANNEL_WINDOW_BYTES:
+                        await send(channel, pieces.pop(0))
+                while True:
+                    for piece in pieces:
+                        await send(channel, piece)
+                    if is_over:
+                        break
+                    pieces, is_over = await undisturbed(read)
+                await channel.finish()
+            except ConnectionLost:
+                if connection.is_closed:
+                    raise  # else the answer came early: somebody else has just sent the same blob
+        assert channel is not None
+        async with connection.timeout(timeout_s):
+            await channel.result(None)
     except TimeoutError:
-        channel.cancel()
         raise TimedOut(f"the upload to {connection.remote} timed out") from None
-    except ConnectionLost:
-        if connection.is_closed:
-            raise  # else the answer came early: somebody else has just sent the same blob
-    try:
-        await channel.result(timeout_s)
     finally:
-        channel.cancel()
+        if channel is not None:
+            channel.cancel()
     return sent
 
 

@@ -4,17 +4,18 @@ Owns the socket and the pending calls; the other side's requests are served by `
 decides what a message means: that is the `Handler`'s. `endpoint.py` makes connections (`dial`, `listen`).
 Frames of one loop turn leave in one write; a peer that does not read is cut off at a bound; a silent
 one is pinged and then given up. A side that only receives sends pongs unasked, because on a slow link
-the sender's pings wait behind its data. A closed connection is in no reference cycle: see
-`master/gc_tuning.py`.
+the sender's pings wait behind its data. For the same reason, a client's deadlines stand still while its
+uploads fill the link. A closed connection is in no reference cycle: see `master/gc_tuning.py`.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import logging
 import weakref
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Final, cast
 
 import msgspec
@@ -26,11 +27,12 @@ from titan.limits import (
     CHANNELS_PER_CONNECTION_MAX,
     SEND_BUFFER_BYTES_MAX,
 )
+from titan.spec.version_gates import Since
 from titan.wire.channel import Channel
 from titan.wire.faults import decode_error, encode_error, fresh
 from titan.wire.framing import Frame, FrameDecoder, Kind, encode_frame, encode_head
 from titan.wire.handler import Handler
-from titan.wire.messages import Hello, Message, Welcome, decode, encode
+from titan.wire.messages import ROLE_CLIENT, Hello, Message, Welcome, decode, encode
 
 log = logging.getLogger(__name__)
 
@@ -38,6 +40,8 @@ PING_AFTER_S: Final = 1.0  # of hearing nothing
 SILENCE_S: Final = 3.0  # then the peer is taken for dead
 GOODBYE_S: Final = 1.0  # for the other side to end TLS as well
 _LARGE_PAYLOAD_BYTES: Final = 128 * 1024  # cheaper to write separately than to copy
+_PROBE: Final = 1  # the ID of a ping that measures the round-trip time
+_MARK: Final = 2  # of one that follows uploaded data: its echo says that the data has arrived
 _EARLY_FRAMES_MAX: Final = 64  # that may follow a greeting before it has been looked at
 
 
@@ -72,6 +76,10 @@ class Connection(asyncio.Protocol):
         self._watchdog: asyncio.TimerHandle | None = None
         self._early: list[Frame] = []
         self._probe: tuple[float, Callable[[float], None]] | None = None
+        self._is_unmarked = False  # data was uploaded since the last mark
+        self._marks = 0  # that were not echoed yet
+        self._timeouts: dict[asyncio.Timeout, None] = {}
+        self.upload_turn = asyncio.Lock()  # see `blob_transfer.py`
         self.greeting: asyncio.Future[Frame] = self._loop.create_future()
         self.remote = "?"
         self.local_host = ""  # the IP address of this end
@@ -128,7 +136,23 @@ class Connection(asyncio.Protocol):
         0.3.0 or earlier does not echo the ping's ID, so it is never measured."""
         if self._probe is None and not self.is_closed:
             self._probe = self._loop.time(), tell
-            self.send_frame(Kind.PING, 1)
+            self.send_frame(Kind.PING, _PROBE)
+
+    def note_upload(self) -> None:
+        """Data has been sent that can fill a slow link."""
+        self._is_unmarked = (
+            self.hello.role == ROLE_CLIENT and self.welcome.cluster_version >= Since.ECHOED_PINGS
+        )
+
+    @contextlib.asynccontextmanager
+    async def timeout(self, timeout_s: float) -> AsyncIterator[None]:
+        """As `asyncio.timeout`, but it stands still whenever the deadlines of calls do."""
+        async with asyncio.timeout(timeout_s) as timeout:
+            self._timeouts[timeout] = None
+            try:
+                yield
+            finally:
+                del self._timeouts[timeout]
 
     def write_at_once(self) -> None:
         """From now on give every frame to the socket when it is sent, not at the end of the turn."""
@@ -154,12 +178,6 @@ class Connection(asyncio.Protocol):
     # --- ending -------------------------------------------------------------------------------
 
     @property
-    def was_greeted(self) -> bool:
-        """Whether the other side has said its first word."""
-        greeting = self.greeting
-        return greeting.done() and not greeting.cancelled() and greeting.exception() is None
-
-    @property
     def is_closed(self) -> bool:
         """Whether nothing more can be sent."""
         return self._closed.done()
@@ -174,6 +192,13 @@ class Connection(asyncio.Protocol):
             self.flush()
             self._shut(error or ConnectionLost("closed by this side"))
             self._transport.abort() if error else self._transport.close()
+
+    def hang_up(self) -> None:
+        """`close` without the round trip in which the other side ends TLS as well."""
+        transport = None if self.is_closed else self._transport
+        self.close()
+        if transport is not None and self.is_encrypted:
+            transport.abort()
 
     async def wait_closed(self) -> None:
         """Until it is over and its socket is gone. TLS says goodbye first; nobody waits long for that."""
@@ -318,13 +343,24 @@ class Connection(asyncio.Protocol):
         if silent_s > SILENCE_S:
             self.close(ConnectionLost(f"{self.remote} has been silent for {SILENCE_S:.0f} s"))
             return
-        if self._handler is not None:  # never ahead of the welcome
+        if self._marks:
+            self._postpone(PING_AFTER_S)
+        if self._is_unmarked:
+            self._is_unmarked, self._marks = False, self._marks + 1
+            self.send_frame(Kind.PING, _MARK)
+        elif self._handler is not None:  # never ahead of the welcome
             if silent_s >= PING_AFTER_S:
                 self.send_frame(Kind.PING, 0)
             elif not self._has_sent:
                 self.send_frame(Kind.PONG, 0)
         self._has_sent = False
         self._watchdog = self._loop.call_later(PING_AFTER_S, self._watch)
+
+    def _postpone(self, by_s: float) -> None:
+        self._deadlines.postpone(by_s)
+        for timeout in self._timeouts:
+            if not timeout.expired() and (due_s := timeout.when()) is not None:
+                timeout.reschedule(due_s + by_s)
 
     # --- dispatch -----------------------------------------------------------------------------
 
@@ -366,7 +402,9 @@ class Connection(asyncio.Protocol):
             case Kind.PING:
                 self.send_frame(Kind.PONG, frame.id)
             case Kind.PONG:
-                if frame.id and self._probe is not None:
+                if frame.id == _MARK and self._marks:
+                    self._marks -= 1
+                elif frame.id == _PROBE and self._probe is not None:
                     (sent_s, tell), self._probe = self._probe, None
                     tell(self._loop.time() - sent_s)
             case _:
@@ -448,6 +486,10 @@ class Deadlines:
         self._due[future] = (due_s, timeout_s)
         if self._timer is None or due_s < self._timer_due_s:
             self._arm(due_s)
+
+    def postpone(self, by_s: float) -> None:
+        """All of them."""
+        self._due = {one: (due_s + by_s, given_s) for one, (due_s, given_s) in self._due.items()}
 
     def forget(self, future: Waiting) -> None:
         """It has been answered or given up."""

@@ -145,6 +145,7 @@ async def _dial(
     host, port = split_address(address)
     loop = asyncio.get_running_loop()
     connection: Connection | None = None
+    frame = None
     try:
         async with asyncio.timeout(timeout_s):
             _, connection = await loop.create_connection(
@@ -171,7 +172,7 @@ async def _dial(
             raise distrust("no_tls_there", address=address) from None
         raise ConnectionLost(f"cannot connect to {address}: {error.strerror or error}") from None
     finally:
-        if connection is not None and not connection.was_greeted:
+        if connection is not None and frame is None:
             connection.close(TimedOut("no greeting"))  # also when the caller has given up
     if frame.kind is Kind.REFUSED:
         connection.close()

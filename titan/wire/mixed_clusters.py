@@ -34,11 +34,16 @@ def unlisted(addresses: Iterable[str], *, address: str, welcome: Welcome) -> lis
 
 
 async def copies_among_members(
-    addresses: Iterable[str], *, welcome: Welcome, hello: Hello, tls: ssl.SSLContext | None
+    addresses: Iterable[str],
+    *,
+    welcome: Welcome,
+    hello: Hello,
+    tls: ssl.SSLContext | None,
+    took_s: float = 0,
 ) -> dict[str, Welcome]:
     """Later restored copies at the addresses of members, as when a lost majority has returned."""
     unreached = (one for one in addresses if one in welcome.unreached)
-    found = await greetings(unreached, beside=welcome, hello=hello, tls=tls)
+    found = await greetings(unreached, beside=welcome, hello=hello, tls=tls, took_s=took_s)
     return {
         address: theirs
         for address, theirs in found.items()
@@ -47,12 +52,18 @@ async def copies_among_members(
 
 
 async def greetings(
-    addresses: Iterable[str], *, beside: Welcome, hello: Hello, tls: ssl.SSLContext | None
+    addresses: Iterable[str],
+    *,
+    beside: Welcome,
+    hello: Hello,
+    tls: ssl.SSLContext | None,
+    took_s: float = 0,
 ) -> dict[str, Welcome]:
     """Ask all at once. A secure master that refuses the caller counts too, unless the caller's
-    credentials show that it means another cluster."""
+    credentials show that it means another cluster. `took_s`: how long the greeting `beside` took."""
     found: dict[str, Welcome] = {}
     timeout_s = _TIMEOUT_S if beside.age or len(beside.masters) == 1 else _USUAL_TIMEOUT_S
+    timeout_s = max(timeout_s, 2 * took_s)
 
     async def ask(address: str, hello: Hello, tls: ssl.SSLContext | None) -> Welcome:
         connection = await dial(address, hello, Refusing(), timeout_s=timeout_s, tls=tls)

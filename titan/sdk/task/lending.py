@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi
     from titan.sdk.task.waiting import Waiting
     from titan.sdk.transport.session import ClientCore
-    from titan.wire.connection import Connection
 
 _BUSY: Final = 0.2  # of a core: a process whose other threads use more is working, not waiting
 _log = logging.getLogger(__name__)
@@ -115,9 +114,7 @@ class Lender:
         """Until another part of the task has taken the slot back."""
         await self._suspend_if_due()
         if self._version < Since.DEADLOCKS and self._is_endless():
-            self._version = await self._client._transport.retry(
-                _cluster_version, timeout_s=self._client._transport.deadline_s
-            )
+            self._version = await self._client._transport.greeted_version()
         async with self._turn:
             if not self._waits:
                 return None
@@ -190,11 +187,6 @@ class Lender:
                 await (
                     asyncio.Event().wait()
                 )  # with the turn, so that no wait ends before the process
-
-
-async def _cluster_version(connection: Connection, _left_s: float) -> int:
-    """As of the handshake, which costs no request."""
-    return connection.welcome.cluster_version
 
 
 async def _is_idle_for(span_s: float) -> bool:

@@ -17,6 +17,7 @@ import random
 import ssl
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Sequence
+from contextlib import aclosing
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -43,11 +44,15 @@ from titan.limits import (
     CLIENT_BACKOFF_CAP_MS,
     CLIENT_BACKOFF_MS,
     CLIENT_DEADLINE_S,
+    CLIENT_DIAL_TIMEOUT_S,
     CLIENT_DISK_FULL_PATIENCE_S,
     CLIENT_FAIL_FAST_S,
+    CLIENT_UPLOAD_OUTAGE_S,
     SESSION_IDLE_MS,
+    UPLOAD_RECONNECTS_MAX,
 )
 from titan.polling import Poll
+from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
 from titan.wire import mixed_clusters
@@ -68,7 +73,6 @@ _RAISE_WAIT_S: Final = 5.0
 _RAISE_POLL_S: Final = 0.02
 _CONFIG: Final = os.environ.get("XDG_CONFIG_HOME") or Path(os.environ.get("HOME", "/"), ".config")
 _SIGNED_IN: Final = Path(_CONFIG, "titan")
-_DIAL_TIMEOUT_S: Final = 2.0
 _STRANGE: Final = (
     "no_tls",
     "foreign_master",
@@ -84,6 +88,7 @@ class _Patience:
         self._timeout_s = timeout_s
         self._began = time.monotonic()
         self._failures = 0
+        self._breaks = 0
         self._until = time.monotonic() + timeout_s
 
     @property
@@ -98,6 +103,12 @@ class _Patience:
         """There was progress: the deadline starts anew."""
         self._failures = 0
         self._until = time.monotonic() + self._timeout_s
+
+    def outlast_break(self) -> None:
+        """An upload has lost its connection. However long it has lasted, it waits for the next one."""
+        self._breaks += 1
+        if self._timeout_s >= CLIENT_FAIL_FAST_S and self._breaks <= UPLOAD_RECONNECTS_MAX:
+            self._until = time.monotonic() + max(self._timeout_s, CLIENT_UPLOAD_OUTAGE_S)
 
     def outlast_outage(self, *, is_uncertain: bool = False) -> None:
         """In a job, time does not count while its worker is disconnected; the job's timeout bounds it.
@@ -166,6 +177,7 @@ class Transport:
         self._connection: Connection | None = None
         self._address = ""  # of the connection
         self._dialling = asyncio.Lock()
+        self._ahead: Dials | None = None
         self._strikes = 0
         self._is_closed = False
 
@@ -218,11 +230,13 @@ class Transport:
         *,
         timeout_s: float | None = None,
         changes: bool = False,
+        uploads: bool = False,
     ) -> T:
         """Do `work(connection, seconds left)` until it succeeds or fails for good.
 
         Raises what the cluster answers for good. When the deadline passes: `UnknownOutcome` if it
         `changes` something and may have been taken, else the last failure (an `Unavailable`).
+        If it `uploads`, the deadline counts from the last loss of a connection.
         """
         patience = _Patience(self.deadline_s if timeout_s is None else timeout_s)
         uncertain = False
@@ -237,6 +251,8 @@ class Transport:
                 if not error.retryable or self._is_hopeless(error, patience):
                     raise
                 self._judge(connection, error)
+                if uploads and connection is not None and isinstance(error, ConnectionLost):
+                    patience.outlast_break()
                 patience.outlast_outage(is_uncertain=uncertain and changes)
                 # The deadline cuts the last try short, which says nothing of the cause.
                 if explained is None or not isinstance(error, TimedOut) or patience.left_s > 0:
@@ -308,16 +324,20 @@ class Transport:
         """The cluster's version when the connection was made; 0 without one. It never falls."""
         return 0 if self._connection is None else self._connection.welcome.cluster_version
 
+    async def greeted_version(self) -> int:
+        """`known_version`, after connecting if necessary. It costs no request."""
+
+        async def greeted(connection: Connection, _left_s: float) -> int:
+            return connection.welcome.cluster_version
+
+        return await self.retry(greeted)
+
     async def cluster_version(self) -> int:
         """The cluster's version; 0 if the master is too old to report it.
 
         Waits briefly if the leader is about to raise it, as in the first moments of a new cluster.
         """
-
-        async def greeted(connection: Connection, _left_s: float) -> int:
-            return connection.welcome.cluster_version
-
-        if (version := await self.retry(greeted)) >= VERSION:
+        if (version := await self.greeted_version()) >= VERSION:
             return version
         poll = Poll(_RAISE_POLL_S, timeout_s=min(_RAISE_WAIT_S, self.deadline_s))
         while True:
@@ -331,11 +351,17 @@ class Transport:
             if not is_imminent or not await poll.again():
                 return version
 
+    def dial_ahead(self) -> None:
+        """Begin to connect. The first exchange gets the connection, or the error."""
+        self._ahead = Dials(self._candidates(), self._greet)
+
     async def close(self) -> None:
         """End the connection; later exchanges fail."""
         self._is_closed = True
+        if self._ahead is not None:
+            await self._ahead.aclose()
         if self._connection is not None:
-            self._connection.close()
+            self._connection.hang_up()
             await self._connection.wait_closed()
 
     async def _connected(self, left_s: float) -> Connection:
@@ -349,35 +375,38 @@ class Transport:
                 if self._is_closed:
                     raise ProtocolError("this client has been closed")
                 if self._connection is None or self._connection.is_closed:
-                    self._connection = await self._dial_any()
-                    self._strikes = 0
+                    dials, self._ahead = self._ahead or Dials(self._candidates(), self._greet), None
+                    async with aclosing(dials):
+                        self._connection = connection = await self._dial_any(dials)
+                        self._strikes = 0
+                    return connection
                 return self._connection
         except TimeoutError:
             raise TimedOut(f"no master responded: {', '.join(self._masters)}") from None
 
-    async def _dial_any(self) -> Connection:
+    async def _dial_any(self, dials: Dials) -> Connection:
         """Connect to the first master that serves. A refusal is final only if no address serves."""
         failures: dict[str, TitanError] = {}
-        connection = await self._dial_first(self._candidates(), failures)
+        connection = await self._dial_first(self._candidates(), failures, dials)
         for address, error in list(failures.items()):
             is_strange = isinstance(error, AccessDenied) and error.reason in _STRANGE
             if connection is None and is_strange and await self._recognise(address):
-                connection = await self._dial_first([address], failures)
+                connection = await self._dial_first([address], failures, dials)
         if connection is None:
             raise dial_error(list(failures.values()))
         for address, error in failures.items():
             if isinstance(error, AccessDenied):
                 _warn_once(f"using {self._address} instead of {address}: {error}")
-        return await self._prefer_leader(connection)
+        return await self._prefer_leader(connection, dials)
 
     async def _dial_first(
-        self, addresses: Sequence[str], failures: dict[str, TitanError]
+        self, addresses: Sequence[str], failures: dict[str, TitanError], dials: Dials
     ) -> Connection | None:
         for address in addresses:
             failures.pop(address, None)
             down = [one for one, why in failures.items() if not isinstance(why, AccessDenied)]
             try:
-                return await self._dial(address, failed=down)
+                return await self._dial(address, dials, failed=down)
             except (Unavailable, ProtocolError, AccessDenied) as error:
                 failures[address] = error
         return None
@@ -409,29 +438,39 @@ class Transport:
         ordered = [self._leader, *rest, self._address]
         return list(dict.fromkeys(address for address in ordered if address))
 
-    async def _prefer_leader(self, connection: Connection) -> Connection:
+    async def _prefer_leader(self, connection: Connection, dials: Dials) -> Connection:
         leader = self._leader
         if not leader or leader == self._address:
             return connection
         try:
-            direct = await self._dial(leader)
+            direct = await self._dial(leader, dials)
         except TitanError:
             return connection  # a follower forwards
-        connection.close()
+        connection.hang_up()
         return direct
 
-    async def _dial(self, address: str, *, failed: Collection[str] = ()) -> Connection:
+    async def _greet(self, address: str) -> Connection:
         hello = Hello(
             role=ROLE_CLIENT,
             id=self._client_id,
             cluster_id=self._cluster_id,
             token=self._token,
         )
-        connection = await dial(
-            address, hello, Refusing(), timeout_s=_DIAL_TIMEOUT_S, tls=self._tls
+        return await dial(
+            address, hello, Refusing(), timeout_s=CLIENT_DIAL_TIMEOUT_S, tls=self._tls
         )
+
+    async def _dial(
+        self, address: str, dials: Dials, *, failed: Collection[str] = ()
+    ) -> Connection:
+        connection = await dials.take(address)
+        if connection.is_closed or self._cluster_id not in ("", connection.welcome.cluster_id):
+            connection.hang_up()  # it was opened early, perhaps before the cluster's ID was known
+            connection = await dials.take(address)
         try:
-            await self._check_cluster(address, connection.welcome, failed=failed)
+            await self._check_cluster(
+                address, connection.welcome, failed=failed, took_s=dials.took_s
+            )
         except BaseException:
             connection.close()
             raise
@@ -445,7 +484,7 @@ class Transport:
         return connection
 
     async def _check_cluster(
-        self, address: str, welcome: Welcome, *, failed: Collection[str]
+        self, address: str, welcome: Welcome, *, failed: Collection[str], took_s: float
     ) -> None:
         """Refuse a list that names several clusters, and a master that lost its disk and founded an
         empty cluster, which needs no login. Addresses that have just `failed` are not asked again."""
@@ -454,7 +493,7 @@ class Transport:
         hello = Hello(role=ROLE_CLIENT, id=self._client_id, token=self._token)
         alive = [one for one in self._masters if one not in failed]
         copies = await mixed_clusters.copies_among_members(
-            alive, welcome=welcome, hello=hello, tls=self._tls
+            alive, welcome=welcome, hello=hello, tls=self._tls, took_s=took_s
         )
         mixed_clusters.refuse_mixed(address, welcome, others=copies)
         if unlisted := mixed_clusters.unlisted(self._masters, address=address, welcome=welcome):
@@ -463,6 +502,7 @@ class Transport:
                 beside=welcome,
                 hello=hello,
                 tls=self._tls,
+                took_s=took_s,
             )
             if mixed_clusters.has_lost_its_data(welcome, others=others.values()):
                 raise AccessDenied(f"{address} has lost its data and created a new cluster")

@@ -413,11 +413,13 @@ Operations:
 Clients and HTTP:
   CLIENT_DEADLINE_S: Default call deadline, with retries
   CLIENT_ATTEMPT_TIMEOUT_S: Timeout before trying another master
+  CLIENT_DIAL_TIMEOUT_S: Timeout for connecting while no master has answered
+  CLIENT_UPLOAD_OUTAGE_S: Outage that a client's upload waits out
   CLIENT_BACKOFF_MS: First retry backoff
   CLIENT_BACKOFF_CAP_MS: Longest retry backoff
   CLIENT_DISK_FULL_PATIENCE_S: How long a full disk is retried
   CLIENT_FAIL_FAST_S: Shorter deadlines also apply while a job's worker is disconnected
-  UPLOAD_BYTES_PER_S_MIN: Slowest upload, per second
+  UPLOAD_BYTES_PER_S_MIN: Slowest upload, per second, not counting the time that a client's data waits for its link
   SESSIONS_MAX: Client sessions kept for deduplication
   SESSION_RESULTS_MAX: Writes in flight per client
   SESSION_IDLE_MS: Deduplication window of an idle client
@@ -812,7 +814,7 @@ Worker and SDK internals:
   CARRIED_FILES_MAX: Files that a distant worker sends with a result
   DISTANT_WORKER_S: Round-trip time from which a worker sends small files with a result
   OUTPUTS_TIMEOUT_S: Base timeout for artifact uploads
-  UPLOAD_RECONNECTS_MAX: Outages that an artifact upload survives
+  UPLOAD_RECONNECTS_MAX: Outages that an upload survives
   SMALL_RESULTS_AT_ONCE: Calls uploading small results at once
   SMALL_FILES_AT_ONCE: Small artifacts that a job uploads or downloads at once
   FINISHING_AT_ONCE: Attempts uploading at once
