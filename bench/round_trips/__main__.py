@@ -1,7 +1,7 @@
 """Counts the round trips that everyday work waits for, and compares them with `bench/round_trips.json`.
 
-A real client, master and worker run in lockstep, without TLS. A slot's idle time depends on measured
-durations, so it comes from the simulator, in virtual time.
+A real client, master and worker run in lockstep, and a client and master with TLS. A slot's idle time
+depends on measured durations, so it comes from the simulator, in virtual time.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from tempfile import TemporaryDirectory
 from bench.preparing import ROOT
 from bench.round_trips import patient, work
 from bench.round_trips.lockstep import Lockstep
+from chaos.launcher import Issuer
 from titan.cli.local import Member
 from titan.polling import Poll
 
@@ -28,7 +29,8 @@ START_S = 60
 
 async def count(home: Path, *, scale: int) -> dict[str, float]:
     """By the name of each piece of work."""
-    found = await _in_lockstep(home, scale=scale)
+    found = await _in_lockstep(home / "plain", scale=scale)
+    found |= await _in_lockstep(home / "tls", scale=scale, has_tls=True)
     for name in [name.removesuffix("/0") for name in found if name.endswith("/0")]:
         found[name] = (found.pop(f"{name}/{work.HOPS}") - found.pop(f"{name}/0")) / work.HOPS
     argv = [sys.executable, "-m", "tests.sim.idle_slot"]
@@ -37,19 +39,27 @@ async def count(home: Path, *, scale: int) -> dict[str, float]:
     return found | json.loads(idle)
 
 
-async def _in_lockstep(home: Path, *, scale: int) -> dict[str, float]:
+async def _in_lockstep(home: Path, *, scale: int, has_tls: bool = False) -> dict[str, float]:
+    """With TLS there is no worker, whose heartbeats could not be told from work."""
+    home.mkdir()
     network = Lockstep()
     master = ["node", "--listen", network.address, "--bind", "127.0.0.1", "--http", ""]
     master += ["--rtt-budget", "5s"]  # or it would keep waking for heartbeats
     worker = ["worker", "--masters", network.address, "--slots", "2", "--container-engine", "none"]
-    servers = [_server(words, home) for words in (master, worker)]
+    env = {name: value for name, value in os.environ.items() if name != "TITAN_CREDENTIALS"}
+    if has_tls:
+        issuer = Issuer(home / "certificates", hosts=["127.0.0.2"])
+        master += issuer.options("master", "node")
+        env["TITAN_CREDENTIALS"] = str(Path(issuer.files("master", "me")[0]).parent)
+    servers = [_server(words, home) for words in ([master] if has_tls else [master, worker])]
     await network.open()
     stepping = asyncio.create_task(network.run())
     try:
         servers[0].start()
         await Poll(0.05, timeout_s=START_S).until(lambda: "serves" in servers[0].last_words())
-        servers[1].start()
-        return await _watch_client(network, home, scale=scale)
+        for server in servers[1:]:
+            server.start()
+        return await _watch_client(network, home, scale=scale, env=env)
     finally:
         for server in reversed(servers):
             server.kill()
@@ -65,7 +75,9 @@ def _server(words: list[str], home: Path) -> Member:
     return made
 
 
-async def _watch_client(network: Lockstep, home: Path, *, scale: int) -> dict[str, float]:
+async def _watch_client(
+    network: Lockstep, home: Path, *, scale: int, env: dict[str, str]
+) -> dict[str, float]:
     (project := home / "project").mkdir()
     for module in (work, patient):
         shutil.copy(module.__file__, project)
@@ -74,7 +86,7 @@ async def _watch_client(network: Lockstep, home: Path, *, scale: int) -> dict[st
     with (home / "client.log").open("w") as log:
         client = await asyncio.create_subprocess_exec(
             sys.executable, "work.py", str(home), str(scale),
-            cwd=project, env=os.environ | own, stdin=pipe, stdout=pipe, stderr=log,
+            cwd=project, env=env | own, stdin=pipe, stdout=pipe, stderr=log,
         )  # fmt: skip
     try:
         began = network.steps

@@ -1,7 +1,10 @@
 """A network on which computing takes no time, so that a count of round trips does not depend on load.
 
-Bytes wait in the proxy until every process sleeps. Then all arrive at once, which is half a round trip.
+Bytes wait in the proxy until every process sleeps. Then they arrive, which is half a round trip.
 Opening a connection takes a whole one. Pings and idle heartbeats cost nothing.
+
+Bytes of the same step arrive connection by connection, the newest first. Otherwise they would race: a
+request for a job's log saves a round trip if the job's result overtakes it.
 """
 
 from __future__ import annotations
@@ -9,9 +12,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import io
+import itertools
+import math
 import os
 import re
 from collections.abc import Iterator
+from contextvars import ContextVar
 
 import msgspec
 
@@ -25,6 +31,8 @@ SETTLE_S = 0.005  # outlasts the timers with which Titan gathers messages
 BUSY_S = 0.015  # between two looks at a process that computes
 _TURNS = 4  # of the loop, from a readable socket to its pump
 _READ_BYTES = 8192
+_CONNECTIONS_MAX = 2**16
+_EARLY: ContextVar[float] = ContextVar("early")  # the part of a step by which a connection is ahead
 _STATUS = re.compile(rb"State:\s+(\S).*?\nvoluntary_ctxt_switches:\s+(\d+)", re.DOTALL)
 
 
@@ -36,12 +44,18 @@ class Lockstep(Proxy):
         self._port = self._ports[1, 0]
         self.places = [Place(f"127.0.0.1:{self._port}", "")]
         self.address = f"127.0.0.2:{self._port}"
-        self.steps = 0
         self.chunks = 0
-        self._latest = 0  # the step at which the last waiting byte arrives
+        self._now = 0.0  # in steps
+        self._arrivals: set[float] = set()
+        self._numbers = itertools.count()
         self._stepped = asyncio.Event()
         self._is_waited_for = asyncio.Event()
         self._busy = ""  # the thread that was seen awake last
+
+    @property
+    def steps(self) -> int:
+        """Half round trips so far."""
+        return math.ceil(self._now)
 
     async def open(self) -> None:
         server = await asyncio.start_server(self._serve((1, 0)), "127.0.0.2", self._port)
@@ -52,8 +66,9 @@ class Lockstep(Proxy):
         while True:
             await self._is_waited_for.wait()
             await self._asleep()
-            self.steps += 1
-            if self.steps == self._latest:
+            self._now = min(self._arrivals)
+            self._arrivals.remove(self._now)
+            if not self._arrivals:
                 self._is_waited_for.clear()
             self._stepped.set()
             self._stepped = asyncio.Event()
@@ -61,28 +76,29 @@ class Lockstep(Proxy):
     async def drained(self) -> None:
         """Until nothing is on its way."""
         while True:
-            await self._until(self._latest)
+            await self._until(max(self._arrivals, default=0))
             await self._asleep()
-            if self._latest == self.steps:
+            if not self._arrivals:
                 return
 
     async def _join(
         self, pair: Pair, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
+        _EARLY.set(next(self._numbers) / _CONNECTIONS_MAX)
         await self._until(self._in(2))
         await super()._join(pair, reader, writer)
 
     def _due(self, pair: Pair, chunk: bytes) -> float:
         self.chunks += 1
-        return self.steps if _is_background(chunk) else self._in(1)
+        return self._now if _is_background(chunk) else self._in(1)
 
-    def _in(self, steps: int) -> int:
-        self._latest = max(self._latest, self.steps + steps)
+    def _in(self, steps: int) -> float:
+        self._arrivals.add(due := self.steps + steps - _EARLY.get())
         self._is_waited_for.set()
-        return self.steps + steps
+        return due
 
     async def _until(self, due: float) -> None:
-        while self.steps < due:
+        while self._now < due:
             await self._stepped.wait()
 
     async def _asleep(self) -> None:

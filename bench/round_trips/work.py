@@ -83,8 +83,16 @@ def main(home: Path, *, scale: int) -> None:
             calls(client, hops=hops)
 
 
+def with_tls(home: Path) -> None:
+    for name in ("", "status_with_tls"):  # the first waits for the master
+        command(name, "status", cwd=home)
+
+
 if __name__ == "__main__":
     from patient import never_time_out  # its copy in the project
 
     never_time_out()
-    main(Path(sys.argv[1]), scale=int(sys.argv[2]))
+    if "TITAN_CREDENTIALS" in os.environ:
+        with_tls(Path(sys.argv[1]))
+    else:
+        main(Path(sys.argv[1]), scale=int(sys.argv[2]))
