@@ -17,7 +17,7 @@ from titan import __version__
 from titan.api.channels import ChannelView
 from titan.api.workers import ListWorkers, WorkerView
 from titan.cli.checkup import integrations, machine, masters, services
-from titan.cli.checkup.doctor import doctor
+from titan.cli.checkup.doctor import _print, doctor
 from titan.cli.checkup.findings import Finding
 from titan.cli.checkup.masters import Seen
 from titan.cli.checkup.processes import MASTER, WORKER, Process
@@ -27,6 +27,7 @@ from titan.ids import WorkerId
 from titan.sdk import AsyncClient
 from titan.security import certificates
 from titan.security.credentials import Credentials
+from titan.wire.connection import Connection
 from titan.wire.messages import ClusterInfo, MasterInfo
 
 A, B, C = ("10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1")
@@ -251,6 +252,25 @@ def test_its_exit_code_says_whether_something_is_wrong(tmp_path: Path) -> None:
     assert said["master 127.0.0.1:1"]["state"] == "wrong"
     assert f"disk of the {WORKER} in {tmp_path}" in said
     assert said["for jobs: isolation process"]["state"] == "ok"
+
+
+@pytest.mark.parametrize(
+    ("states", "summary"),
+    [
+        (["ok"], "no problems found"),
+        (["ok", "note"], "notes to review: 1"),
+        (["wrong", "note", "note"], "problems found: 1, notes to review: 2"),
+    ],
+)
+def test_the_summary_counts_notes(states: list[str], summary: str, capsys) -> None:
+    _print([Finding("it", state, "seen") for state in states])
+    assert capsys.readouterr().out.splitlines()[-1] == summary
+
+
+async def test_latency_is_that_of_one_ping(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(Connection, "measure", lambda _, tell: tell(0.25))
+    async with one_master(tmp_path) as one:
+        assert (await masters.look([one.config.listen])).findings[0].found == "responds in 250 ms"
 
 
 async def test_other_clusters_on_the_machine_are_left_alone(tmp_path, monkeypatch) -> None:

@@ -93,5 +93,7 @@ def _print(findings: list[Finding]) -> None:
         if one.remedy:
             output.say(" " * _WIDTH + one.remedy)
     wrong = sum(one.state == "wrong" for one in findings)
+    notes = sum(one.state == "note" for one in findings)
+    counts = {"problems found": wrong, "notes to review": notes}
     output.say("")
-    output.say("no problems found" if not wrong else f"problems found: {wrong}")
+    output.say(", ".join(f"{what}: {n}" for what, n in counts.items() if n) or "no problems found")

@@ -19,7 +19,7 @@ from titan.cli.checkup.findings import OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import WORKER, Process, members
 from titan.errors import NotLeader, TimedOut, TitanError
 from titan.files.data_folders import CREDENTIALS
-from titan.limits import RTT_BUDGET_MEASURED_MS_MAX
+from titan.limits import CLIENT_DIAL_TIMEOUT_S, RTT_BUDGET_MEASURED_MS_MAX
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.security.certificates import digests_of
 from titan.security.credentials import Credentials
@@ -40,7 +40,7 @@ from titan.wire.mixed_clusters import refuse_mixed
 TIMEOUT_S: Final = 5.0
 CLOCK_WRONG_MS: Final = 30_000  # what masters take for a wrong clock, too
 CLOCK_NOTE_MS: Final = 2_000
-SLOW_S: Final = 0.3  # to connect, which takes some round trips
+SLOW_S: Final = 0.3  # for one round trip on an open connection
 
 
 class Seen(NamedTuple):
@@ -122,10 +122,12 @@ async def _ask(
 ) -> Seen | TitanError:
     try:
         hello = Hello(role=ROLE_CLIENT, id="doctor")
-        begun = time.perf_counter()
-        connection = await dial(address, hello, Refusing(), timeout_s=TIMEOUT_S, tls=tls)
-        took_s = time.perf_counter() - begun
+        connection = await dial(
+            address, hello, Refusing(), timeout_s=CLIENT_DIAL_TIMEOUT_S, tls=tls
+        )
         try:
+            pings_s: list[float] = []  # the call also waits for the other masters
+            connection.measure(pings_s.append)
             asked_ms = time.time() * 1000
             info = await connection.call(GetCluster(), timeout_s=TIMEOUT_S)
             answered_ms = time.time() * 1000
@@ -137,7 +139,7 @@ async def _ask(
             checked = (*checked, *await recovery.look(connection))
             workers = await _list_workers(connection, needs_workers) if info.leader else None
         finally:
-            connection.close()
+            connection.hang_up()
     except TitanError as error:
         if not error.hint and await ask.anyone_listens((address,)):
             error.hint = (
@@ -147,6 +149,7 @@ async def _ask(
         return error
     now_ms = its_own.now_ms if its_own is not None else 0
     ahead_ms = now_ms - (asked_ms + answered_ms) / 2 if now_ms else 0.0
+    took_s = pings_s[0] if pings_s else (answered_ms - asked_ms) / 1000  # older masters echo none
     return Seen(info, took_s, ahead_ms, checked, workers, connection.welcome)
 
 
