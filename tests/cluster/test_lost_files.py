@@ -69,6 +69,12 @@ async def test_out_keeps_what_the_job_did_not_get(
     async with AsyncClient(shared.addresses) as client:
         await client.artifacts.download("p", together=True)
     assert "mine\n" in [one.read_text() for one in cache.glob("titan/replaced/*/b.log")]
+    await kept("--name", "tree", "--out", "d*", "--", "mkdir -p d/e; echo 1 | tee d/f d/e/g d2")
+    for name, to in (("tree:d", "got"), ("tree:./d/", "again")):
+        assert await kept(name, to, command=("artifacts", "get")) == {}
+        got = [one for one in (tmp_path / to).rglob("*") if one.is_file()]
+        assert sorted(got) == [tmp_path / to / "d/e/g", tmp_path / to / "d/f"]
+    assert (await titan("artifacts", "get", "tree:e", env=env, cwd=tmp_path))[0] == 4
     line = ("run", "--out", "c.txt", "--", "touch c.txt weights.bin")
     _, _, err = await titan(*line, env=env, cwd=tmp_path)
     assert (

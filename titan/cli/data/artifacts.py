@@ -17,6 +17,8 @@ from titan.errors import NotFound, UserError
 from titan.ids import is_run_id
 from titan.sdk.names import resolve_run
 from titan.spec.byte_sizes import format_size
+from titan.spec.file_names import readable
+from titan.spec.globs import clean
 
 if TYPE_CHECKING:
     from titan.api.files import ArtifactView
@@ -129,7 +131,7 @@ def get(*, name: str, to: Path | None, path: Path | None, in_run: str) -> None:
     """Download artifacts.
 
     NAME is a key, a digest, JOB:PATH, or a run for all of a run's artifacts. TO is the
-    destination file or folder.
+    destination file or folder. If PATH is a folder, its files keep their paths below TO.
 
     \b
     Examples:
@@ -155,6 +157,8 @@ def get(*, name: str, to: Path | None, path: Path | None, in_run: str) -> None:
             if chosen:
                 output.say(f"warning: --run is ignored: {name} belongs to no run", err=True)
             return [one]
+        if files := await _download_folder(client, name, run=of_job, to=place):
+            return files
         run = chosen.id if chosen and chosen.name == name else await resolve_run(client, name)
         if chosen and is_run_id(run) and run != chosen.id:
             raise UserError(f"{name} and --run {in_run} are different runs", hint="give only one")
@@ -167,6 +171,19 @@ def get(*, name: str, to: Path | None, path: Path | None, in_run: str) -> None:
         output.print_json({"paths": [str(one) for one in written]})
     else:
         output.print_data("".join(f"{one}\n" for one in written))
+
+
+async def _download_folder(
+    client: AsyncClient, name: str, *, run: str | None, to: Path
+) -> list[Path]:
+    """The files below JOB:PATH; none if the name is no such folder."""
+    job, _, inside = readable(name).partition(":")
+    try:
+        folder = clean(inside)
+        view = await client.get_job(job, run)
+    except (ValueError, NotFound):
+        return []
+    return await client.download_artifacts(view.run, view.id, folder, to)
 
 
 @artifacts.command()
