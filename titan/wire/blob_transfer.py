@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from typing import IO
@@ -26,7 +27,6 @@ from titan.limits import (
     CHUNK_BYTES,
 )
 from titan.spec.version_gates import Since
-from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.in_threads import keep_transfer_buffers, undisturbed
 from titan.wire.messages import (
@@ -191,33 +191,25 @@ async def _send(
         keep_transfer_buffers()
     pieces, is_over = await undisturbed(read)
     channel, sent = None, 0
-
-    async def send(to: Channel, piece: bytes) -> None:
-        nonlocal sent
-        connection.note_upload()
-        await to.send(piece)
-        sent += len(piece)
-
     try:
-        async with connection.timeout(timeout_s):
+        async with connection.timeout(timeout_s), AsyncExitStack() as turn:
+            # Uploads that share a slow link evenly would each look stalled to the master. So they
+            # take turns: for what needs no credit, and beyond that while the link is full.
+            await turn.enter_async_context(connection.upload_turn)
+            channel = connection.open(message)
             try:
-                # Uploads that began together would share a slow link evenly, and the master would
-                # give each up as stalled. So they take turns with what needs no credit.
-                async with connection.upload_turn:
-                    channel = connection.open(message)
-                    while pieces and sent < CHANNEL_WINDOW_BYTES:
-                        await send(channel, pieces.pop(0))
-                while True:
-                    for piece in pieces:
-                        await send(channel, piece)
-                    if is_over:
-                        break
-                    pieces, is_over = await undisturbed(read)
+                while pieces:
+                    if sent >= CHANNEL_WINDOW_BYTES and not connection.is_backed_up:
+                        await turn.aclose()
+                    connection.note_upload()
+                    await channel.send(piece := pieces.pop(0))
+                    sent += len(piece)
+                    if not (pieces or is_over):
+                        pieces, is_over = await undisturbed(read)
                 await channel.finish()
             except ConnectionLost:
                 if connection.is_closed:
                     raise  # else the answer came early: somebody else has just sent the same blob
-        assert channel is not None
         async with connection.timeout(timeout_s):
             await channel.result(None)
     except TimeoutError:

@@ -144,6 +144,11 @@ class Connection(asyncio.Protocol):
             self.hello.role == ROLE_CLIENT and self.welcome.cluster_version >= Since.ECHOED_PINGS
         )
 
+    @property
+    def is_backed_up(self) -> bool:
+        """Whether uploaded data is known not to have arrived yet."""
+        return self._marks > 0
+
     @contextlib.asynccontextmanager
     async def timeout(self, timeout_s: float) -> AsyncIterator[None]:
         """As `asyncio.timeout`, but it stands still whenever the deadlines of calls do."""
@@ -343,7 +348,7 @@ class Connection(asyncio.Protocol):
         if silent_s > SILENCE_S:
             self.close(ConnectionLost(f"{self.remote} has been silent for {SILENCE_S:.0f} s"))
             return
-        if self._marks:
+        if self.is_backed_up:
             self._postpone(PING_AFTER_S)
         if self._is_unmarked:
             self._is_unmarked, self._marks = False, self._marks + 1
