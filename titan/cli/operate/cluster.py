@@ -312,9 +312,10 @@ def set_retention(
     if size and size.strip().isdecimal() and 0 < int(size) < 1 << 20:
         _check_bytes(size)
     if is_released and pipeline is None and not name and 0 in (runs, jobs, keep_s):
-        _check_typed(
-            "without `set`, a limit of 0 deletes all finished runs",
-            hint="to remove the limit, use `titan cluster retention set`",
+        output.say(
+            "warning: without `set`, a limit of 0 deletes all finished runs; "
+            "to remove the limit, use `titan cluster retention set`",
+            err=True,
         )
 
     async def work(
@@ -406,15 +407,9 @@ def _print_effects(
 
 def _check_bytes(size: str) -> None:
     """Released scripts give bytes without a unit. A person who types so few has forgotten it."""
-    _check_typed(
-        f"--size {size} is in bytes, and finished runs beyond it are deleted",
-        hint=f"write {size}B, or a larger unit such as {size}MiB",
-    )
-
-
-def _check_typed(text: str, *, hint: str) -> None:
+    text = f"--size {size} is in bytes, and finished runs beyond it are deleted"
     if sys.stdin.isatty():
-        raise UserError(text, hint=hint)
+        raise UserError(text, hint=f"write {size}B, or a larger unit such as {size}MiB")
     output.say(f"warning: {text}", err=True)
 
 
