@@ -168,6 +168,29 @@ def test_a_condition_is_not_silently_false(version: int, name: str, when: str, s
     assert machine.states(run)["gated"] == state
 
 
+@pytest.mark.parametrize(
+    ("when", "state"),
+    [
+        ("outputs.made", "COMPLETED"),
+        ("False or (outputs.made and True)", "COMPLETED"),
+        ("not (outputs.made or False)", "SKIPPED"),
+        ("outputs.made[0]", "FAILED"),
+        ("outputs.made[0] and True", "FAILED"),
+        ("(outputs.made or False)[0]", "FAILED"),
+        ("(outputs.made or False) == [1]", "FAILED"),
+    ],
+)
+def test_a_list_of_pickles_is_true(machine: MachineDriver, when: str, state: str) -> None:
+    run = machine.submit([job("made", foreach="[1]"), job("gated", "made", when=when)])
+    machine.wait(0)
+    machine.run_job(run, "made.0", output=dump_result(False))
+    machine.wait(0)
+    if state == "COMPLETED":
+        machine.run_job(run, "gated")
+    assert machine.states(run)["gated"] == state
+    assert evaluated(machine, run, "outputs.made or 1") == REFUSED
+
+
 @pytest.mark.parametrize("reader", [command, http, mcp])
 def test_a_decimal_is_shown_as_its_text(machine: MachineDriver, reader: Any) -> None:
     assert reader(machine, packed(Decimal("12.50"))) == "12.50"

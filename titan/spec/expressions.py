@@ -99,11 +99,12 @@ class Expression:
         """The same for any name."""
         return any(_overlap(asked, path) for asked, _ in _paths_in(self._tree, name))
 
-    def needs_value(self, name: str, path: Sequence[str]) -> bool:
-        """`reads`, unless it only asks whether that part is None, or for the size of what holds it."""
+    def needs_value(self, name: str, path: Sequence[str], *, is_condition: bool = False) -> bool:
+        """`reads`, unless it only asks whether that part is None, or for the size or truth of what
+        holds it. `is_condition`: only the truth of the whole expression is used."""
         return any(
             _overlap(asked, path) and len(path) < len(asked) + levels
-            for asked, levels in _paths_in(self._tree, name)
+            for asked, levels in _paths_in(self._tree, name, used=1 if is_condition else inf)
         )
 
     @property
@@ -282,10 +283,13 @@ def _overlap(asked: Sequence[str], path: Sequence[str]) -> bool:
     return all(not (one and other) or one == other for one, other in zip(asked, path, strict=False))
 
 
-def _paths_in(tree: ast.AST, root: str) -> Iterator[tuple[tuple[str, ...], float]]:
+def _paths_in(
+    tree: ast.AST, root: str, *, used: float = inf
+) -> Iterator[tuple[tuple[str, ...], float]]:
     """The keys of each longest lookup in the name `root`, with "" for one that may be any, and how many
-    levels of the value matter: 0 for a comparison with None, 1 for its size or truth."""
-    left: list[tuple[ast.AST, tuple[str, ...], float]] = [(tree, (), inf)]
+    levels of the value matter: 0 for a comparison with None, 1 for its size or truth. `used`: those
+    of the whole tree's value."""
+    left: list[tuple[ast.AST, tuple[str, ...], float]] = [(tree, (), used)]
     while left:
         node, keys, levels = left.pop()
         match node:
@@ -308,6 +312,8 @@ def _paths_in(tree: ast.AST, root: str) -> Iterator[tuple[tuple[str, ...], float
                 | ast.UnaryOp(op=ast.Not(), operand=part)
             ):
                 left.append((part, (), 1))
+            case ast.BoolOp(values=parts) if not keys:
+                left += [(one, (), max(1, levels)) for one in parts]
             case ast.IfExp(test=part, body=body, orelse=otherwise):
                 left += [(part, (), 1), (body, (), inf), (otherwise, (), inf)]
             case _:

@@ -348,10 +348,11 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
     """Ask the condition of a trigger and take the parameters out of the event."""
     data = {"event": event.data, "kind": event.kind}
 
-    def why_unreadable(expression: Expression) -> str:
-        return next(
-            (why for keys, why in event.unreadable if expression.needs_value("event", keys)), ""
-        )
+    def why_unreadable(expression: Expression, *, is_condition: bool = False) -> str:
+        for keys, why in event.unreadable:
+            if expression.needs_value("event", keys, is_condition=is_condition):
+                return why
+        return ""
 
     def value_of(expression: Expression) -> Any:
         if why := why_unreadable(expression):
@@ -363,7 +364,7 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
         if spec.on == PIPELINE and event.kind != "COMPLETED" and not _selects_states(spec.when):
             why = f"it is {event.kind}; test event.state in `when` to accept more than COMPLETED"
             return Verdict(SKIPPED, {}, why)
-        if spec.when and (why := why_unreadable(parse(spec.when, OF_EVENTS))):
+        if spec.when and (why := why_unreadable(parse(spec.when, OF_EVENTS), is_condition=True)):
             return Verdict(FAILED, {}, _cut(f"when: {why}"))
         if spec.when and not parse(spec.when, OF_EVENTS).holds(data):
             return Verdict(SKIPPED, {}, f"when: {spec.when} is false")

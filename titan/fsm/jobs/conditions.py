@@ -193,7 +193,7 @@ def value(turn: Turn, run: Run, spec: JobSpec, *, field: str) -> Any:
     """What the expression in `field` comes to. Raises `ExpressionError` with the field before its words."""
     expression = parse(getattr(spec, field))
     try:
-        return look_up(turn, run, spec, expression)
+        return look_up(turn, run, spec, expression, is_condition=field == "when")
     except ExpressionError as why:
         refuse_untaken(run, expression, field=field)
         raise ExpressionError(f"{field}: {why}") from None
@@ -215,11 +215,15 @@ def refuse_untaken(run: Run, expression: Expression, *, field: str) -> None:
             raise NotTaken(source, field=field)
 
 
-def look_up(turn: Turn, run: Run, spec: JobSpec, expression: Expression) -> Any:
+def look_up(
+    turn: Turn, run: Run, spec: JobSpec, expression: Expression, *, is_condition: bool = False
+) -> Any:
     """What an expression of this job comes to. Raises `ExpressionError`."""
     if run.marks:
         _refuse_marked(turn, run, spec, expression)
-    data = data_for(turn.state, run, spec, expression, budget=turn.at.budget)
+    data = data_for(
+        turn.state, run, spec, expression, budget=turn.at.budget, is_condition=is_condition
+    )
     if GLOB in expression.names:
         data[GLOB] = partial(scans.globbed, run, spec)
     return expression.value(data)

@@ -41,7 +41,13 @@ from titan.spec.version_gates import Since
 
 
 def data_for(
-    state: State, run: Run, spec: JobSpec, expression: Expression, *, budget: Budget | None = None
+    state: State,
+    run: Run,
+    spec: JobSpec,
+    expression: Expression,
+    *,
+    budget: Budget | None = None,
+    is_condition: bool = False,
 ) -> dict[str, Any]:
     """What the expression looks at: only what it asks for is read, and noted in `budget`. Raises
     `ExpressionError`."""
@@ -75,7 +81,7 @@ def data_for(
     }
     for name, job in asked.items() if state.version >= Since.PLAIN_OUTPUTS else ():
         for keys, source in opaque_parts(job.output, names["outputs"][name]):
-            if expression.needs_value("outputs", (name, *keys)):
+            if expression.needs_value("outputs", (name, *keys), is_condition=is_condition):
                 raise ExpressionError(why_no_json(source))
     if rules_of(state, run) >= Since.TRIMMED_OUTPUTS:
         for name, job in asked.items():
