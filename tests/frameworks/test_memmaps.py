@@ -1,4 +1,4 @@
-"""Calls get copies of arrays, so a write that is meant to reach a file fails."""
+"""Calls get copies of arrays, as in a process pool. Under joblib a write is meant for the file, so it fails."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from titan.integrations.futures import TitanExecutor
 pytestmark = pytest.mark.cluster
 
 
-def test_a_writable_memmap_can_be_read_and_not_written(
+def test_a_writable_memmap_is_a_copy_that_only_joblib_cannot_write(
     shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
@@ -26,10 +26,13 @@ def test_a_writable_memmap_can_be_read_and_not_written(
     with TitanExecutor(project=project, initializer=np.sum, initargs=[out]) as executor:
         for value in (out, out[1:], np.asarray(out)):
             assert executor.submit(np.sum, value).result() == 7
-            assert type(executor.submit(operator.setitem, value, 0, 1).exception()) is ValueError
-        for value in (np.memmap(tmp_path / "out", mode="c"), out.copy(), out + 1):
-            executor.submit(operator.setitem, value, 0, 1).result()
+            assert executor.submit(operator.imul, value, 2).result().sum() == 14
     with TitanExecutor(project=project, initializer=np.copyto, initargs=[out, 1]) as executor:
-        assert type(executor.submit(int).exception()) is ValueError
-    with joblib.parallel_config("titan", project=project), pytest.raises(ValueError, match="read-"):
-        joblib.Parallel(n_jobs=2)(joblib.delayed(out.fill)(1) for _ in range(3))
+        assert executor.submit(int).result() == 0
+    assert out.sum() == 7
+    with joblib.parallel_config("titan", project=project):
+        copies = (np.memmap(tmp_path / "out", mode="c"), out.copy(), out + 1)
+        joblib.Parallel(n_jobs=2)(joblib.delayed(one.fill)(1) for one in copies)
+        for value in (out, out[1:], np.asarray(out)):
+            with pytest.raises(ValueError, match="read-"):
+                joblib.Parallel(n_jobs=2)(joblib.delayed(value.fill)(1) for _ in range(3))

@@ -131,7 +131,9 @@ class _Pickler(pickle.Pickler):
         super().__init__(out, protocol=5)
         self._large = large
         self.contents = Contents()
-        self.is_result = False
+        self._is_for_joblib = (
+            False  # its own workers share memory maps; those of a process pool do not
+        )
 
     def persistent_id(self, value: Any) -> int | None:
         kind = type(value)  # this runs for every object
@@ -148,9 +150,11 @@ class _Pickler(pickle.Pickler):
         """NumPy's own pickle of a masked array forgets that its mask is hard, and cloudpickle's of a
         memoryview the type of its items."""
         self.contents.meet(value)
-        if type(value).__name__ in KINDS:
+        if type(value).__name__ == "BatchedCalls" and type(value).__module__ == "joblib.parallel":
+            self._is_for_joblib = True
+        elif type(value).__name__ in KINDS:
             self.contents.arrays.append(value)
-            if not self.is_result and maps_for_writing(value) and value.flags.writeable:
+            if self._is_for_joblib and maps_for_writing(value) and value.flags.writeable:
                 return _read_only(value)
         if is_local_handle(value):
             raise TypeError(
@@ -294,7 +298,6 @@ class Pickled:
     ) -> None:
         out = _Output(prefix)
         self._pickler = (_code_pickler() if with_code else _Pickler)(out, large)
-        self._pickler.is_result = prefix == PICKLED
         if borrowed:
             # Both memos start with these objects. That takes only standard opcodes and the references
             # that every release reads.
