@@ -30,7 +30,7 @@ from titan.api.activity import (
 )
 from titan.api.cluster import ListOrders, OpenEpoch, RaiseVersion, SetRetention
 from titan.api.commands import VERSION, encode_entry
-from titan.api.coordination import KvPut
+from titan.api.coordination import KvDelete, KvPut
 from titan.api.files import KeepLogs, PublishBlob
 from titan.api.history import ArchiveRuns
 from titan.api.names import MatchName
@@ -48,6 +48,7 @@ from titan.fsm import audit
 from titan.fsm.machine import Machine
 from titan.fsm.runs.archive import family_of, stamp
 from titan.fsm.runs.archived_rows import records_of, rows_of
+from titan.fsm.runs.cuts import REMOVED
 from titan.fsm.schedules.views import get_schedule
 from titan.ids import AttemptId, Digest, JobId, RunId, new_run_id
 from titan.master.blobs.access import BlobAccess
@@ -447,7 +448,7 @@ async def test_a_run_that_changes_while_it_is_written_stays(archive: Archive, ch
     assert list(archive.state.runs) == runs
 
 
-async def test_a_namespace_is_empty_only_once_its_archive_is_pruned(archive: Archive) -> None:
+async def test_archived_runs_with_files_keep_their_namespace_until_pruned(archive: Archive) -> None:
     own = finished(archive, 6)
     archive.do(SubmitRun(run=RunId("r-1"), name="x", jobs=(job("a"),)), namespace="team")
     archive.do(CancelRun(run=RunId("r-1")), namespace="team")
@@ -457,6 +458,28 @@ async def test_a_namespace_is_empty_only_once_its_archive_is_pruned(archive: Arc
     assert (await write(archive, PruneRuns(), "team")).value == 1
     archive.do(RemoveNamespace(name="team"))
     assert (await archive.ids("team"), await archive.ids()) == ([], own)
+
+
+async def test_expired_runs_go_with_their_namespace_unless_records_have_an_age(
+    archive: Archive,
+) -> None:
+    for name in ("team", "kept"):
+        run = RunId(f"r-{name}")
+        archive.do(SubmitRun(run=run, name="x", jobs=(job("a"),)), namespace=name)
+        archive.do(CancelRun(run=run), namespace=name)
+    archive.do(SetNamespaceRetention(name="kept", history_ms=100 * DAY_MS))
+    archive.wait(32 * DAY_MS)
+    await archive.lead()
+    assert (archive.state.runs, await archive.ids("team")) == ({}, ["r-team"])
+    assert archive.refuse(RemoveNamespace(name="kept")) == "namespace_in_use"
+    archive.do(KvPut(key="k", value=b"1"), namespace="team")
+    assert archive.refuse(RemoveNamespace(name="team")) == "namespace_in_use"
+    assert await archive.ids("team") == ["r-team"]
+    archive.do(KvDelete(key="k"), namespace="team")
+    archive.do(RemoveNamespace(name="team"))
+    assert (await archive.ids("team"), await archive.ids("kept")) == ([], ["r-kept"])
+    assert [one.namespace for one in archive.state.segments.values()] == ["kept"]
+    assert [one.runs for one in archive.state.history_cuts[REMOVED]] == [1]
 
 
 async def test_a_submission_with_the_id_of_an_archived_run_has_no_effect(archive: Archive) -> None:

@@ -85,6 +85,7 @@ def _holds(one: NamespaceView) -> str:
 def remove(*, name: str) -> None:
     """Delete an empty namespace and its audit log.
 
+    Records of runs whose files have expired go too, unless --records-for is set.
     Refused while users, tokens, pools or workers name it. Its home and caches stay
     on the workers, out of reach of a new namespace with the same name.
     """

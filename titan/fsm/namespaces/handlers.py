@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from titan.api.history import Segment
 from titan.api.namespaces import ListNamespaces, NamespaceView, RemoveNamespace
 from titan.fsm.files import blob_refs
 from titan.fsm.kernel.events import TeamChanged
@@ -13,7 +14,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.namespaces import generations
 from titan.fsm.namespaces.references import references_to
 from titan.fsm.pauses.standing import namespace_of_pause
-from titan.fsm.runs import cuts
+from titan.fsm.runs import cuts, retention
 from titan.fsm.state.model import TABLES, State
 from titan.fsm.state.sharing import Team
 from titan.fsm.state.tables import BY_NAME
@@ -47,6 +48,13 @@ def _archived(state: State) -> Counter[str]:
     for segment in state.segments.values():
         runs[segment.namespace] += segment.runs
     return runs
+
+
+def _expired(state: State, name: str) -> list[Segment]:
+    """The namespace's segments that have outlived their files, unless somebody has asked for records."""
+    if retention.keeps_records(state, name):
+        return []
+    return [one for one in state.segments.values() if one.namespace == name and not one.files]
 
 
 def holdings(state: State) -> dict[str, dict[str, int]]:
@@ -86,17 +94,22 @@ def list_namespaces(state: State, _: ListNamespaces) -> list[NamespaceView]:
 
 @handles(RemoveNamespace)
 def remove_namespace(state: State, cmd: RemoveNamespace, at: Stamp) -> Outcome:
-    """Refused while it holds anything, or while rights name it."""
+    """Refused while it holds anything but expired runs, or while rights name it."""
     if cmd.name == DEFAULT_NAMESPACE:
         return Rejected("invalid", "the default namespace cannot be removed")
     if cmd.name not in state.namespaces:
         return Rejected("unknown_namespace", msg("namespace {} not found", cmd.name[:100]))
-    if held := holdings(state).get(cmd.name):
+    held, expired = holdings(state).get(cmd.name, {}), _expired(state, cmd.name)
+    if held.get("runs") == sum(one.runs for one in expired):
+        del held["runs"]
+    if held:
         what = ", ".join(f"{noun}: {count}" for noun, count in held.items())
         return Rejected("namespace_in_use", f"the namespace {cmd.name} is not empty; {what}")
     keeps_apart = state.version >= Since.DELETED_NAMESPACES
     if keeps_apart and (refusal := _why_inherited(state, cmd.name)):
         return refusal
+    for segment in expired:
+        retention.remove_segment(Turn(state, at), segment, why=[cuts.of_segment("prune", segment)])
     del state.namespaces[cmd.name]
     if keeps_apart:
         generations.note_deleted(state, cmd.name, now_ms=at.now_ms)
