@@ -44,6 +44,22 @@ REPOSITORY: Final = Path(__file__).parents[2]
 CLIENT: Final = Path(__file__).with_name("released_client.py")
 PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start a process
 DIGEST_EVERY: Final = limits.DIGEST_EVERY_ENTRIES if LONG else 64
+SAVED: Final = {
+    "inner": """
+parameters: {size: 1.0}
+jobs: [{id: half, command: 'echo "${{ params.size / 2 }}" > "$TITAN_OUTPUT"'}]
+""",
+    "outer": """
+parameters: {ratio: 1.50}
+jobs:
+  words: {command: "false\\nfalse | echo 'x  y' > $TITAN_OUTPUT"}
+  quoted: {depends_on: words, command: "printf '<%s>' ${{ outputs.words }} > $TITAN_OUTPUT"}
+  each: {foreach: [a b, 7], command: 'echo ${{ item }} > "$TITAN_OUTPUT"'}
+  untaken: {when: params.ratio > 2, command: "false"}
+  sub: {type: pipeline, pipeline: inner, with: {size: "${{ params.ratio }}"}}
+  retried: {command: 'echo ${{ job.attempt }} > "$TITAN_OUTPUT"; test ${{ job.attempt }} = 2'}
+""",
+}
 
 
 @pytest.fixture
@@ -375,6 +391,25 @@ async def let_end(folder: Path, names: Iterable[str]) -> None:
     )
 
 
+async def save_pipelines(cluster: Cluster, folder: Path, env: dict[str, str]) -> None:
+    """With the command line of a release."""
+    folder.mkdir()
+    for name, text in SAVED.items():
+        (folder / f"{name}.yaml").write_text(f"name: {name}{text}")
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-m", "titan", "pipelines", "save", f"{name}.yaml", cwd=folder,
+            env={**os.environ, **env, "TITAN_MASTERS": ",".join(cluster.addresses)},
+        )  # fmt: skip
+        assert await asyncio.wait_for(process.wait(), PATIENCE_S) == 0
+
+
+async def results_of_saved(client: AsyncClient) -> dict[str, Any]:
+    run = await client.submit_saved_dag("outer")
+    state, jobs = await run.wait(timeout=PATIENCE_S), await client.list_jobs(run)
+    assert state == "COMPLETED", str([(job.id, job.state, job.reason) for job in jobs])
+    return {job.id: (job.state, await run.get_output(job.id)) for job in jobs}
+
+
 @pytest.mark.usefixtures("frequent_digests")
 async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_release(
     tmp_path: Path, latest: dict[str, str]
@@ -382,12 +417,12 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
     installed, folder, ledger = tmp_path / "installed", tmp_path / "held", tmp_path / "ledger"
     ledger.touch()
     of_worker = {**latest, "PYTHONPATH": str(installed)}
-    cluster = Cluster(tmp_path / "c", masters=3, workers=1, slots=len(released_jobs.HELD) + 3)
+    cluster = Cluster(tmp_path / "c", masters=3, workers=2, slots=len(released_jobs.HELD) + 3)
     masters, new_masters = cluster.masters, list(cluster.masters)
     masters[:] = [master.with_options(env=latest) for master in masters]
     # Without the variable, its function processes would import this checkout's Titan.
     worker = cluster.workers[0].with_options("--env", "PYTHONPATH", env=of_worker)
-    cluster.workers[0] = worker
+    cluster.workers[0], new_second = worker, cluster.workers.pop()
     client = cluster.client
     try:
         cluster.data.mkdir()
@@ -396,16 +431,25 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
         shutil.copytree(latest["PYTHONPATH"], installed)  # only now, so that it has bytecode
         worker.start()
         await cluster.wait_ready(timeout_s=PATIENCE_S)
+        await save_pipelines(cluster, tmp_path / "saved", latest)
+        before = await results_of_saved(client)
+        earlier = [run.id for run in await client.list_runs()]
         async with held_jobs(cluster, folder, latest) as results:
-            held = [run.id for run in await client.list_runs()]
+            held = [run.id for run in await client.list_runs() if run.id not in earlier]
+            cluster.workers.append(second := new_second.with_options(env=latest))
+            second.start()  # only now, so that the first has all held jobs
+            await cluster.wait_ready(timeout_s=PATIENCE_S)
             async with load(cluster, ledger, latest) as report:
                 for place, new in enumerate(new_masters):
                     masters[place] = await replace(masters[place], new)
                     await wait_until(lambda one=new: is_ready(one), bool, timeout_s=PATIENCE_S)
                     if place == 0:
                         await pass_a_digest_comparison(cluster)  # between the two releases
-                (seen,) = await client.list_workers()
-                assert (seen.version, seen.outdated) == ("0.3.0", True)
+                seen = await client.list_workers()
+                assert [(one.version, one.outdated) for one in seen] == [("0.3.0", True)] * 2
+
+                cluster.workers[1] = await replace(second, new_second)
+                await cluster.wait_ready(timeout_s=PATIENCE_S)
 
                 worker.send(signal.SIGUSR2)
                 assert await asyncio.to_thread(worker.wait, time.monotonic() + PATIENCE_S)
@@ -418,7 +462,7 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
                 await wait_until(
                     client.list_workers,
                     lambda seen: (
-                        [(one.version, one.state) for one in seen] == [(__version__, "online")]
+                        [(one.version, one.state) for one in seen] == [(__version__, "online")] * 2
                     ),
                     timeout_s=PATIENCE_S,
                 )
@@ -441,6 +485,20 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
         assert report["failed"] == []
         assert int(str(await client.store_get("counted"))) == report["counted"]
         await check_ledger(cluster, ledger, report["runs"], others=held)
+
+        assert version_of(await client.cluster_info()) == commands.VERSION
+        assert await results_of_saved(client) == before
+        assert before == {
+            "words": ("COMPLETED", "x  y\n"),
+            "quoted": ("COMPLETED", "<x  y>"),
+            "each": ("COMPLETED", ["a b", 7]),
+            "each.0": ("COMPLETED", "a b\n"),
+            "each.1": ("COMPLETED", 7),
+            "untaken": ("SKIPPED", None),
+            "sub": ("COMPLETED", {"half": 0.75}),
+            "retried": ("COMPLETED", 2),
+        }
+        print(f"under load: {len(report['runs'])} runs, {report['counted']} writes")  # noqa: T201
         assert not any("the state at index" in master.log.read_text() for master in masters)
     except BaseException:
         cluster.show_logs()
