@@ -410,6 +410,35 @@ async def results_of_saved(client: AsyncClient) -> dict[str, Any]:
     return {job.id: (job.state, await run.get_output(job.id)) for job in jobs}
 
 
+async def upgrade_in_place(cluster: Cluster, installed: Path, folder: Path) -> None:
+    """The first worker hands its jobs over to the next release."""
+    worker, client = cluster.workers[0], cluster.client
+    worker.send(signal.SIGUSR2)
+    assert await asyncio.to_thread(worker.wait, time.monotonic() + PATIENCE_S)
+    assert worker.exit_code == 0
+    # As a package manager does: what the running calls import from now on is new.
+    shutil.rmtree(installed / "titan")
+    (installed / "titan").symlink_to(REPOSITORY / "titan")
+    await let_end(folder, released_jobs.ENDS_BETWEEN_WORKERS)
+    worker.start()
+    await wait_until(
+        client.list_workers,
+        lambda seen: [(one.version, one.state) for one in seen] == [(__version__, "online")] * 2,
+        timeout_s=PATIENCE_S,
+    )
+
+
+async def check_held(client: AsyncClient, folder: Path, held: list[Any]) -> None:
+    """Each job started once, and has its whole log."""
+    starts = (folder / "starts").read_text().split()
+    assert sorted(starts) == sorted(released_jobs.HELD)
+    jobs = [(run, job) for run in held for job in await client.list_jobs(run)]
+    assert [job.attempts for _, job in jobs] == [1] * (len(starts) + 1)
+    for run, job in jobs:
+        if job.id != "combine":
+            assert (await client.fetch_logs(job.id, run)).startswith("before\nafter\n"), job.id
+
+
 @pytest.mark.usefixtures("frequent_digests")
 async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_release(
     tmp_path: Path, latest: dict[str, str]
@@ -451,21 +480,7 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
                 cluster.workers[1] = await replace(second, new_second)
                 await cluster.wait_ready(timeout_s=PATIENCE_S)
 
-                worker.send(signal.SIGUSR2)
-                assert await asyncio.to_thread(worker.wait, time.monotonic() + PATIENCE_S)
-                assert worker.exit_code == 0
-                # As a package manager does: what the running calls import from now on is new.
-                shutil.rmtree(installed / "titan")
-                (installed / "titan").symlink_to(REPOSITORY / "titan")
-                await let_end(folder, released_jobs.ENDS_BETWEEN_WORKERS)
-                worker.start()
-                await wait_until(
-                    client.list_workers,
-                    lambda seen: (
-                        [(one.version, one.state) for one in seen] == [(__version__, "online")] * 2
-                    ),
-                    timeout_s=PATIENCE_S,
-                )
+                await upgrade_in_place(cluster, installed, folder)
                 await let_end(folder, released_jobs.HELD)
 
         assert results == {
@@ -474,13 +489,7 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
             "outputs": [42, 42],
             "raised": "KeyError('k')",
         }
-        starts = (folder / "starts").read_text().split()
-        assert sorted(starts) == sorted(released_jobs.HELD)
-        jobs = [(run, job) for run in held for job in await client.list_jobs(run)]
-        assert [job.attempts for _, job in jobs] == [1] * (len(starts) + 1)
-        for run, job in jobs:
-            if job.id != "combine":
-                assert (await client.fetch_logs(job.id, run)).startswith("before\nafter\n"), job.id
+        await check_held(client, folder, held)
 
         assert report["failed"] == []
         assert int(str(await client.store_get("counted"))) == report["counted"]

@@ -1,4 +1,4 @@
-"""Calls get copies of arrays, as in a process pool. Under joblib a write is meant for the file, so it fails."""
+"""Calls get copies of arrays, as in a process pool. Under joblib a write to a memory map fails."""
 
 from __future__ import annotations
 
