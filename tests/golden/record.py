@@ -22,22 +22,33 @@ import msgpack
 
 from tests.fsm.driver import MachineDriver, job
 from tests.fsm.logs import encoded, long_log, shared_log
+from tests.fsm.test_replicas import service
 from tests.fsm.test_transient import Case, call, value
 from tests.fsm.volume_logs import volume_log
 from tests.golden.pythons import recent_unicode
 from tests.golden.replay import FOLDER, member_node, replay_entries, took_effect
+from tests.master.archives import Archive
+from tests.master.test_history import write
+from tests.reference.dates import DAY_MS, DAYS, Dated
 from titan import limits
 from titan.api.calls import EmitItems, ItemBatch, KeepRunOpen
 from titan.api.cluster import NoteSpansSent
 from titan.api.commands import KINDS, VERSION
 from titan.api.coordination import KvDelete, KvPut
 from titan.api.exec import NoteExec, Reconstruct
-from titan.api.jobs import FinishAttempt, ReleaseAttempt
+from titan.api.files import KeepRankFiles, PublishBlob
+from titan.api.history import ExpireResults
+from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.namespaces import RemoveNamespace
+from titan.api.pipelines import SavePipeline
+from titan.api.repairs import RepairRun
+from titan.api.retention import SetNamespaceRetention, SetPipelineRetention
 from titan.api.runs import AddJobs, CancelRun, StageJobs, SubmitRun
+from titan.api.services import DeployServices, StopServices
 from titan.api.workers import ExpireWorker, ReportProvider, SetPool
 from titan.ids import RunId
 from titan.master.state.replica import Replica
+from titan.spec.manifest import FileEntry, manifest_of
 
 STEPS: Final = 2500  # of the log in which every kind of command takes effect
 SEEDS: Final = range(127, 300)
@@ -54,6 +65,9 @@ def _logs_of_everything() -> list[list[bytes]]:
         _log_of_calls(),
         _log_of_transient_results(),
         _log_of_operators(),
+        _log_of_ranks(),
+        _log_of_stopped_services(),
+        asyncio.run(_log_of_history()),
     ]
     logs += [encoded(volume_log(seed)) for seed in range(3)]
     missing = set(KINDS).difference(*map(took_effect, logs))
@@ -129,6 +143,58 @@ def _log_of_operators() -> list[bytes]:
     revision = machine.state.pools["p"].revision
     machine.do(ReportProvider(pool="p", revision=revision, warning="w", orphans=("l-1",)))
     return machine.log
+
+
+def _log_of_ranks() -> list[bytes]:
+    """A rank that leaves a file, and an attempt that is lost with it."""
+    machine = MachineDriver()
+    first, peer = machine.host("w1"), machine.host("w2")
+    run = machine.submit([job("a", nodes=2)])
+    attempt = machine.do(AssignAttempt(run=run, job="a", worker=first, peers=(peer,)))
+    machine.do(PublishBlob(digest="a" * 64, size=1, holders=("m1",)))
+    manifest = manifest_of([FileEntry("f", "a" * 64, 1, 0o644)])
+    machine.do(KeepRankFiles(attempt=attempt + 1, manifest=manifest))
+    machine.do(FinishAttempt(attempt=attempt + 1, exit_code=0))
+    machine.do(ReleaseAttempt(attempt=attempt, cause="lost"))
+    return machine.log
+
+
+def _log_of_stopped_services() -> list[bytes]:
+    """The services of one deploy, stopped together."""
+    machine, jobs = MachineDriver(), (service("db"), service("web"))
+    run = f"r-{1:020d}"
+    machine.do(DeployServices(run=run, name="shop", jobs=jobs, wait_ms=5000, action="deploy"))
+    assert machine.do(StopServices(names=("db", "web"))) == ["db", "web"]
+    machine.wait(1000)
+    return machine.log
+
+
+async def _log_of_history() -> list[bytes]:
+    """Runs are archived, repaired and counted for a date. Then they expire, with the audit log."""
+    with tempfile.TemporaryDirectory() as home:
+        async with Archive(Path(home)).serving() as archive:
+            world = Dated()
+            archive.now_ms, world.machine = world.machine.now_ms, archive
+            archive.do(SetNamespaceRetention(name="default", history_ms=100 * DAY_MS))
+            for name in "ab":
+                archive.do(SavePipeline(name=name, jobs=(job("x", retries=0),)))
+            runs = [world.start("a", day) for day in DAYS[:2]]
+            for exit_code, run in enumerate(runs):
+                archive.run_job(run, "x", exit_code)
+            await archive.writer.archive(runs)
+            await write(archive, RepairRun(run=runs[1]))
+            archive.run_job(runs[1], "x")
+            world.depend("b", upstream=["a"])
+            await archive.lead()
+            archive.run_job(world.start("a", DAYS[2]), "x")
+            assert world.advance()
+            for number in range(limits.AUDIT_KEPT_PER_KIND + limits.AUDIT_SEGMENT_ENTRIES):
+                archive.do(SetPipelineRetention(name="c", runs_max=number), who="ann")
+            for days in (0, 40, 70, 400):
+                archive.wait(days * DAY_MS)
+                await archive.lead()
+            archive.do(ExpireResults())
+            return archive.log
 
 
 def _wide_log() -> tuple[list[bytes], int]:
