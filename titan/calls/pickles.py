@@ -27,7 +27,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any, Final, NoReturn
 
-from titan.calls import class_ids, markers, script_classes, views
+from titan.calls import class_copies, class_ids, markers, script_classes, views
 from titan.calls.arrival import received
 from titan.calls.by_value import looked_up_by
 from titan.calls.contents import Contents
@@ -131,9 +131,7 @@ class _Pickler(pickle.Pickler):
         super().__init__(out, protocol=5)
         self._large = large
         self.contents = Contents()
-        self._is_for_joblib = (
-            False  # its own workers share memory maps; those of a process pool do not
-        )
+        self._is_for_joblib = False  # whose own workers share memory maps, unlike a process pool's
 
     def persistent_id(self, value: Any) -> int | None:
         kind = type(value)  # this runs for every object
@@ -171,9 +169,7 @@ class _Pickler(pickle.Pickler):
         if inherited is None:
             return NotImplemented
         reduced = inherited(value)
-        if isinstance(value, type) and issubclass(value, BaseException):
-            _keep_qualified_name(value, reduced)
-        return reduced
+        return class_copies.corrected(value, reduced) if issubclass(type(value), type) else reduced
 
 
 def _read_only(array: Any) -> Any:
@@ -181,13 +177,6 @@ def _read_only(array: Any) -> Any:
     view = array.view()
     view.setflags(write=False)
     return operator.getitem, ((view,), 0), False, None, None, sys.modules["numpy"].ndarray.setflags
-
-
-def _keep_qualified_name(kind: type, reduced: Any) -> None:
-    """cloudpickle drops it from a class that it sends by value, and `retry_on` goes by it."""
-    match reduced:
-        case (_, _, (dict() as attributes, _), *_) if kind.__qualname__ != kind.__name__:
-            attributes["__qualname__"] = kind.__qualname__
 
 
 @functools.cache
@@ -240,8 +229,13 @@ def _is_plainly_importable(value: Any) -> bool:
 def _fill_class(fill: Any, kind: type, state: Any) -> Any:
     """Leave a class alone that comes home in a result. cloudpickle would replace its methods with copies,
     which no longer see the variables of the notebook."""
-    is_home = getattr(sys.modules.get(kind.__module__), kind.__name__, None) is kind
-    return kind if is_home or script_classes.is_imported(kind) else fill(kind, state)
+    home: object = sys.modules.get(kind.__module__)
+    for name in kind.__qualname__.split("."):
+        home = getattr(home, name, None)
+    if home is not kind and not script_classes.is_imported(kind):
+        fill(kind, state)
+        class_copies.fill_members(kind, state)
+    return kind
 
 
 class _Unpickler(pickle.Unpickler):

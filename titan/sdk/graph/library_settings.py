@@ -22,7 +22,7 @@ ANY: Final = "*"
 _LOADS_VARIABLES: Final = frozenset(("load_dotenv", "read_env", "load_env", "read_dotenv"))
 _SETTER: Final = re.compile(
     r"set(?!attr).*|.*[cC]onfig.*|(add|use|enable|disable|register|activate|install|init)(_.*)?|update|rc"
-    r"|.*patch.*|tzset|umask|field_size_limit|simplefilter|filterwarnings"
+    r"|.*patch.*|pickle|tzset|umask|field_size_limit|simplefilter|filterwarnings"
 )
 # A call whose result is dropped has an effect. Unless that is one of these, it may be on the library.
 _OTHER_EFFECT: Final = re.compile(
@@ -37,13 +37,14 @@ _WRAPPERS: Final = frozenset(("delayed", "partial", "task"))
 # They concern the caller's process alone, or `lost_state.py` compares their values.
 _PASSED_OVER: Final = re.compile(
     r"(asyncio|atexit|dask|decimal|faulthandler|gc|joblib|loguru|multiprocessing|pytest|signal"
-    r"|structlog|sys|threading|titan|titan_sdk|uvloop)\..*|os\.(?!umask|environ\.).*"
+    r"|structlog|threading|titan|titan_sdk|uvloop)\..*|sys\.(?!setrecursionlimit|set_int_max).*|os\.(?!umask|environ\.).*"
     r"|.*\.(seterr|set_seed|set_start_method|get_context)|matplotlib\.use|setuptools\..*"
 )
 _ONLY_WITH: Final = {
     "warnings": "'error'",
     "logging": "filename=",
 }  # the rest changes only messages
+_LEVEL: Final = "logging level"
 _GUESSED: Final = "()"  # ends the name of a call that may be a setting
 _PLOTTING: Final = frozenset(("altair", "bokeh", "matplotlib", "plotly", "seaborn", "streamlit"))
 _PLOTS: Final = frozenset(("plot", "savefig", "hist", "plt", "sns", *_PLOTTING))
@@ -58,7 +59,8 @@ def left_behind(
     for module, tree in trees.items():
         for statement in tree.body:
             is_repeated = module in repeated and not sources.is_guard(statement)
-            (there if is_repeated else here).extend((tree, one) for one in sources.walk(statement))
+            nodes = (*sources.walk(statement), *_registrations(statement))
+            (there if is_repeated else here).extend((tree, one) for one in nodes)
     here += _called_by(here, trees.values(), passed_over=reads)
     setups = {name for tree in trees.values() for name in _setups(tree)}
     for tree in trees.values():
@@ -74,7 +76,17 @@ def left_behind(
     used |= set() if reads.isdisjoint(_PLOTS) else _PLOTTING
     # A worker that loads variables again lacks the file, which projects usually ignore.
     lacked = _settings(here) - _settings(there) | _settings(there) & {VARIABLE + ANY}
+    if reads.isdisjoint(("info", "debug")) or reads.isdisjoint(("logging", "logger", "log")):
+        lacked.discard(_LEVEL)
     return sorted(one for one in lacked if _matters(one, used))
+
+
+def _registrations(statement: ast.stmt) -> Iterator[ast.Expr]:
+    """Decorators that hand a definition to a library, as the statements that they stand for."""
+    for one in getattr(statement, "decorator_list", ()):
+        function = getattr(one, "func", one)
+        if "register" in getattr(function, "attr", getattr(function, "id", "")):
+            yield ast.Expr(ast.Call(function, [], []))
 
 
 def _matters(setting: str, used: set[str]) -> bool:
@@ -135,6 +147,8 @@ def _set_by(node: ast.AST, libraries: Mapping[str, str]) -> Iterator[str]:
                 yield VARIABLE + ANY
             elif owner_name == "os.environ":
                 yield _with_key(owner_name, arguments[0]) if last == "setdefault" else ""
+            elif name == "logging.basicConfig" and "level=" in ast.unparse(node):
+                yield name if "filename=" in ast.unparse(node) else _LEVEL
             elif (telling := _ONLY_WITH.get(name.partition(".")[0])) is not None:
                 yield name if telling in ast.unparse(node) and _SETTER.fullmatch(last) else ""
             elif _SETTER.fullmatch(last):

@@ -25,6 +25,7 @@ from titan.sdk.graph.imports import SCRIPTS
 from titan.sdk.graph.projects import is_users_module
 from titan.sdk.graph.sources import (
     cells_so_far,
+    functions_in,
     imported_for,
     is_in_script,
     on_import,
@@ -64,6 +65,15 @@ _DRAWS: Final = frozenset(
 )
 _GENERATORS: Final = ("Generator", "RandomState", "Random", "Faker", "count", "cycle")
 _REFLECTION: Final = frozenset(("__subclasses__", "globals"))
+# Names with which code looks into its own module.
+_OWN_MODULE: Final = (
+    {"modules", "__name__"},
+    {"__main__"},
+    {"getmodule"},
+    {"testmod"},
+    {"unittest", "main"},
+    {"loadTestsFromName"},
+)
 _NUMPY_ERRORS: Final = frozenset(("raise", "call"))  # the modes of `seterr` that change a result
 
 
@@ -269,6 +279,11 @@ def _warn_of_copies(function: FunctionType) -> None:
                 f"each call gets a copy of {name}, so none sees what another has written to it; "
                 "return the value, or keep it in a module"
             )
+    if _looks_into_script(tree, reads):
+        say(
+            f"in calls, the script's module is empty, so {function.__name__} finds none of its "
+            "functions, classes or tests there; move them to a module"
+        )
     used = _REFLECTION.intersection(function.__code__.co_names)
     if (asked := looked_up_by(function.__code__)).names and not asked.is_open:
         used -= {"globals"}
@@ -276,6 +291,16 @@ def _warn_of_copies(function: FunctionType) -> None:
         say(
             f"in calls, {min(used)}() finds only what {function.__name__} names; move it to a module"
         )
+
+
+def _looks_into_script(tree: ast.Module, reads: set[str]) -> bool:
+    for function in (one for one in functions_in(tree) if one.name in reads):
+        fields = ("id", "attr", "name", "module", "value")
+        words = (getattr(one, it, None) for one in ast.walk(function) for it in fields)
+        names = {one for one in words if type(one) is str}
+        if any(map(names.issuperset, _OWN_MODULE)):
+            return True
+    return False
 
 
 def _called(nodes: Iterable[ast.AST]) -> set[str]:
