@@ -197,11 +197,23 @@ def test_a_member_that_needs_another_gets_a_pipeline_in_the_root(tmp_path: Path)
     assert (job.environment.source, job.shell) == ("parts/a", b"cd parts/a && python -m pytest")
 
 
+PDM_MEMBERS = """
+[project]
+dependencies = []
+[tool.pdm.dev-dependencies]
+dev = ["-e a @ file:///${PROJECT_ROOT}/parts/a", "-e b @ file:///${PROJECT_ROOT}/parts/b"]
+"""
+
+
+@pytest.mark.parametrize("is_pdm", [False, True])
 @pytest.mark.parametrize("module", ["parts/a/src/a/lib.py", "parts/b/b/deep/cli.py"])
-def test_every_module_of_a_workspace_without_tests_is_imported(tmp_path: Path, module: str) -> None:
+def test_every_module_of_a_workspace_without_tests_is_imported(
+    tmp_path: Path, module: str, is_pdm: bool
+) -> None:
     files = {f"parts/{one}/pyproject.toml": PROJECT.replace('"p"', f'"{one}"') for one in "ab"}
     files |= {f"parts/{one}/__init__.py": "" for one in ("a/src/a", "b/b", "b/b/deep")}
     files |= {"pyproject.toml": WORKSPACE, "parts/b/b/__main__.py": "raise SystemExit(2)"}
+    files |= {"pyproject.toml": PDM_MEMBERS, "pdm.lock": ""} if is_pdm else {}
     (job,) = jobs_for(tmp_path, files | {module: ""})
     env = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
     for text in ("", "import missing_module"):

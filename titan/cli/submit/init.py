@@ -317,7 +317,9 @@ def _check(sources: list[str], declaration: Declaration) -> str:
         return "ls $CONDA_PREFIX/conda-meta" if declaration.kind == "conda" else "pip list"
     packages: set[str] = set()
     folders: set[str] = set()  # a member may not be installed
-    for below in ("", *(f"{one}/" for one in declaration.local.values() if one != ".")):
+    declared = (name.rpartition("/") for name in declaration.files)
+    members = {folder for folder, _, file in declared if file in ("pyproject.toml", "setup.py")}
+    for below in ("", *(f"{one}/" for one in {*members, *declaration.local.values()} - {"", "."})):
         inside = (name.removeprefix(below) for name in sources if name.startswith(below))
         for one in filter(None, map(_PACKAGE.fullmatch, inside)):
             if not _NO_PROJECT.match(f"{one[2]}/"):
