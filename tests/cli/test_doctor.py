@@ -258,7 +258,7 @@ def test_its_exit_code_says_whether_something_is_wrong(tmp_path: Path) -> None:
     ("states", "summary"),
     [
         (["ok"], "no problems found"),
-        (["ok", "note"], "notes to review: 1"),
+        (["ok", "note"], "no problems found, notes to review: 1"),
         (["wrong", "note", "note"], "problems found: 1, notes to review: 2"),
     ],
 )

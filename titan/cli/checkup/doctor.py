@@ -94,6 +94,6 @@ def _print(findings: list[Finding]) -> None:
             output.say(" " * _WIDTH + one.remedy)
     wrong = sum(one.state == "wrong" for one in findings)
     notes = sum(one.state == "note" for one in findings)
-    counts = {"problems found": wrong, "notes to review": notes}
+    summary = f"problems found: {wrong}" if wrong else "no problems found"
     output.say("")
-    output.say(", ".join(f"{what}: {n}" for what, n in counts.items() if n) or "no problems found")
+    output.say(f"{summary}, notes to review: {notes}" if notes else summary)
