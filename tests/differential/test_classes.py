@@ -69,8 +69,17 @@ def facts():
 def values(*given):
     return (*given, Level.WARN, Color.BOTH, Planet.EARTH, Unit.SECOND, Point(3), Record.Inner())
 
+class Doubler:
+    @classmethod
+    @task
+    def double(cls, x=1):
+        return 2 * x
+
 SCALE = 1
 if __name__ == "__main__":
+    assert Doubler.double(5) == 10
+    if sys.version_info < (3, 13):  # later ones give `submit` no class, and it refuses
+        assert Doubler.double.map([5, 6]).result() == [10, 12]
     found = [facts()]
     with TitanExecutor() as pool:
         found += [pool.submit(facts).result(), task(facts).submit().result()]

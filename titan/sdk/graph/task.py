@@ -272,7 +272,8 @@ class Task(Submits[P, R]):
         """Of an object, a task whose first parameter is `self` is called with that object first."""
         if instance is None:
             return self
-        if (first := next(iter(self._signature.parameters), "")) != "self":
+        is_of_class = instance is owner  # as `classmethod` asks before Python 3.13
+        if (first := next(iter(self._signature.parameters), "")) != "self" and not is_of_class:
             is_in_class = self.__qualname__.rpartition(".")[0] in (
                 it.__qualname__ for it in type(instance).__mro__
             )
@@ -285,6 +286,12 @@ class Task(Submits[P, R]):
                 )
             return self
         return _Method(cast("Callable[..., R]", self), instance)
+
+    @functools.cached_property
+    def _takes_class(self) -> bool:
+        """Whether it seems to be below `@classmethod`, whose `submit` passes no class from Python 3.13."""
+        is_in_class = "." in self.__qualname__.rpartition("<locals>.")[2]
+        return is_in_class and next(iter(self._signature.parameters), "") == "cls"
 
     def node(self, *args: Any, **kwargs: Any) -> Node[R]:
         """Adds a call to the active pipeline, like a direct call, but is typed as returning a `Node`.
