@@ -114,21 +114,57 @@ def others(way: str):
     assert text == "new"
     return [found, *(len(read([one])) for one in ("before", "independent"))]
 
-@task
-def teardown(way: str = ""):
-    step("replays", int)
+@task(retries=1)
+def teardown(way: str):
+    if "steps" in way:
+        step("replays", int)
     staged = write.submit("rows")
     try:
-        if way == "own":
+        if "own" in way:
             staged.result()
             return read(fails="down")
         return read.submit(staged, fails="down").result()
     finally:
-        clear.submit(staged).result()
+        if "in-step" in way:
+            step("clear", clear.__wrapped__, ["table"])
+        else:
+            clear.submit(staged).result()
+
+def load():
+    place("table").write_text("")
+    insert.submit("1").result()
+    insert.submit(fails_once.submit("2")).result()
 
 @task(retries=1)
-def retried():
-    return teardown()
+def stepped(way: str):
+    step("replays", int)
+    if way == "unfinished":
+        step("load", load)
+    elif way == "partial":
+        place("table").touch()
+        error = insert.submit(fails_once.submit("2")).exception()
+        rows = step("publish", read.__wrapped__)
+        assert error is None
+        return rows
+    else:
+        write.submit("").result()
+        insert.submit("1").result()
+        insert.submit("3" if fails_once.submit("").exception() else "2").result()
+        assert not once("later")
+    return read()
+
+@task(retries=1)
+def pays(way: str):
+    charge, name = count.options(after=[]), task(str).submit("charge")
+    (charge.submit(name) if way == "one" else charge.map(task(str.split).submit(name))).result()
+    assert not once("down")
+    return len(read(["charge"]))
+
+@task
+def holds():
+    found = step("get", lambda: write.submit("rows").result())
+    assert not once("down")
+    return found
 
 @task
 def chain():
@@ -307,9 +343,33 @@ async def test_a_program_without_futures_repeats_no_call_but_warns_of_an_outdate
     assert (await made.communicate())[0] == b"[[1, 0]] [1, 1] [1, 1]\n"
 
 
-async def test_a_task_with_steps_that_cleaned_up_after_a_failure_starts_over(start):
-    assert await start("teardown", "call", repairs={}) == ["rows"]
-    assert await start("retried") == ["rows"]
+async def test_a_task_that_cleaned_up_starts_over_unless_it_has_other_steps(start):
+    expected = {
+        **dict.fromkeys(("call", "own", "in-step", "own in-step"), "rows"),
+        **dict.fromkeys(("steps", "steps own", "steps own in-step"), "FAILED"),
+    }
+    assert dict(zip(expected, await start("teardown", *expected), strict=True)) == expected
+
+
+async def test_steps_and_calls_of_a_replay_fit_together(start):
+    assert await start("stepped", "unfinished", "partial", "fallback") == ["12", "FAILED", "13"]
+
+
+async def test_an_independent_call_is_known_by_the_values_of_its_futures(start):
+    assert await start("pays", "one", "map") == [1, 1]
+
+
+@pytest.mark.usefixtures("start")
+async def test_a_call_whose_result_a_step_holds_is_not_repaired(tmp_path):
+    assert (await titan("deploy", "flows.py:holds", cwd=tmp_path / "project"))[0] == 0
+    async with AsyncClient() as client:
+        run = await client.pipelines.run("holds")
+        assert await run.wait() == "FAILED"
+        _, call = await client.list_jobs(run.id)
+    for words in (("repair", run.id, "--job", call.id), ("rerun", run.id, "--from", call.id)):
+        code, out, said = await titan(*words)
+        assert (code != 0, "'get'" in out + said) == (True, True)
+    assert (await titan("repair", run.id, "--wait"))[0] == 0
 
 
 async def test_a_repair_continues_at_the_failure_on_request(start):

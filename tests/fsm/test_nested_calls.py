@@ -12,6 +12,7 @@ from titan.api.mutations import MutateRun, Rerun, RerunFailed, Skip, UseCode
 from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
 from titan.api.steps import RecordStep
+from titan.fsm.inputs.progress import keep_calls
 from titan.fsm.jobs.callers import why_used
 from titan.fsm.views import read
 from titan.spec.call_marks import BY_VALUE
@@ -36,6 +37,7 @@ def adds(machine: MachineDriver, run, caller: str, name: str, *, allow_failure: 
 def records_a_step(machine: MachineDriver, run, task: str) -> None:
     attempt = machine.state.runs[run].jobs[task].live
     machine.do(RecordStep(key="k", name="k", work="m.f", value=b"\x01"), attempt=attempt)
+    machine.wait(5)
 
 
 def rerun(run, *names: str) -> MutateRun:
@@ -141,10 +143,10 @@ def earlier(machine: MachineDriver, run) -> EarlierCalls:
     [
         *((False, False, 1, 2, True), (False, True, 137, 2, True)),
         *((True, False, 1, 1, True), (True, False, 137, 1, True)),
-        *((True, True, 1, 2, True), (True, True, 137, 1, False)),
+        *((True, True, 1, 1, False), (True, True, 137, 1, False)),
     ],
 )
-def test_a_task_starts_over_unless_it_has_steps_and_has_undone_nothing(
+def test_a_task_starts_over_unless_it_has_steps(
     machine, *, has_steps, follows_failure, code, first_attempt, runs_again
 ):
     run = machine.submit([job("top", retries=1)])
@@ -218,11 +220,26 @@ def test_a_repair_leaves_failed_futures_to_their_task(machine):
 def test_a_call_that_was_rerun_is_as_new_as_the_next_attempt(machine):
     run = machine.submit([job("top", retries=0)])
     end = adds(machine, run, "top", "leaf")
-    machine.run_job(run, "leaf")
     records_a_step(machine, run, "top")
+    machine.run_job(run, "leaf")
     end(1)
     machine.do(rerun(run, "leaf"))
     assert earlier(machine, run).calls["leaf"].attempt == 2
+
+
+def test_a_call_before_a_recorded_step_does_not_run_again(machine):
+    run = machine.submit([job("top", retries=0)])
+    end = adds(machine, run, "top", "leaf")
+    machine.run_job(run, "leaf")
+    records_a_step(machine, run, "top")
+    end(1)
+    for command in (rerun(run, "leaf"), RepairRun(run=run, jobs=("leaf", "top"))):
+        assert machine.refuse(command) == "not_ready"
+    keep_calls(machine.state.runs[run], "top", has_new_code=True)
+    machine.do(RepairRun(run=run))
+    machine.assign(run, "top")
+    found = earlier(machine, run)
+    assert (found.first_attempt, found.has_steps) == (1, True)  # kept calls keep their steps
 
 
 @pytest.mark.parametrize("name", ["top.load", "top.load()", "load", "top.load.0123456789ab"])
@@ -302,7 +319,8 @@ def pending(machine: MachineDriver, run) -> set[str]:
         (True, False, "good", {"top", "good"}),
         (True, False, "bad", {"top"}),
         (True, False, "part", {"top", "whole"}),
-        (True, True, "good", {"top"}),
+        (False, True, "good", {"top"}),
+        (True, True, "good", {"top", "good"}),
     ],
 )
 def test_a_named_call_runs_by_itself_only_if_its_tasks_would_reuse_it(
@@ -317,8 +335,8 @@ def test_a_named_call_runs_by_itself_only_if_its_tasks_would_reuse_it(
 @pytest.mark.parametrize(
     ("has_steps", "has_gone_on", "name"),
     [
-        *((both, both, name) for both in (False, True) for name in ("good", "bad", "map", "part")),
-        *((True, False, "bad"), (True, False, "map")),
+        *((False, on, name) for on in (False, True) for name in ("good", "bad", "map", "part")),
+        *((True, False, "bad"), (True, False, "map"), (True, True, "bad")),
     ],
 )
 def test_a_refusal_names_the_command_that_works(machine, has_steps, has_gone_on, name):
@@ -353,7 +371,7 @@ def test_a_task_does_not_reuse_a_named_call_whatever_its_name(machine):
     ("has_steps", "has_gone_on", "keeps", "counts"),
     [
         *((False, False, False, (3, 0)), (False, False, True, (0, 3))),
-        *((True, False, False, (0, 0)), (True, True, False, (3, 0)), (False, True, True, (3, 0))),
+        *((True, False, False, (0, 0)), (True, True, False, (0, 0)), (False, True, True, (3, 0))),
     ],
 )
 def test_a_repair_counts_the_calls_at_every_depth(machine, has_steps, has_gone_on, keeps, counts):

@@ -79,6 +79,9 @@ class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
     calls: dict[JobId, EarlierCall] = {}
     has_futures: bool = False
     has_steps: bool = False
+    replayed_steps: tuple[str, ...] = ()  # unfinished ones, inside which it has recorded others
+    kept_failure: str = ""  # a call whose failure it has gone on from, and finds again
+    cleanup: str = ""  # what rules out a replay: the name of its step `CLEANUP_AFTER_STEPS`
 
 
 class StreamView(msgspec.Struct, frozen=True, kw_only=True):

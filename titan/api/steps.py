@@ -9,12 +9,15 @@ import msgspec
 from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import ATTEMPT, Can, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.spec.versions import Since7
+from titan.spec.versions import Since7, Since8
 
 # How the SDK records waits as steps. Released SDKs write the same.
 WAIT_WORK: Final = "titan.sdk.task.waiting.wait"
 WAIT_FOR: Final = "wait for "
 DEADLINE_OF: Final = "deadline of "
+# The keys with which a task that has futures records that it has cleaned up, and is about to fail.
+CLEANUP_ALONE: Final = "cleanup"  # it has no other steps
+CLEANUP_AFTER_STEPS: Final = "cleanup after steps"
 
 
 class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
@@ -33,6 +36,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     units: dict[str, int] = {}  # spent meanwhile
     input: Since7[str] = ""  # the beginning of its arguments, with secrets masked
     result: Since7[str] = ""  # the same of its value
+    follows_failure: Since8[bool] = False  # as in `AddJobs`
 
 
 class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     import asyncio
 
 _NONE: Final = Noted(b"")
+_CALL_ORDER: Final = "titan.sdk.task.call_order"
 _SESSION: Final = "titan.sdk.futures.session"  # loaded only if the user's code has submitted calls
 
 
@@ -117,13 +118,18 @@ class Functions:
         """
         try:
             if order.has_earlier_calls:
-                from titan.sdk.task.call_order import await_replaced_calls
+                from titan.sdk.task.call_order import prepare_attempt
 
-                await_replaced_calls()
+                if refusal := prepare_attempt():
+                    raise CallFailed(refusal)
             result = self._call(target, order)
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish_task()
             return result
+        except Exception as error:
+            if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.current_order()):
+                own.note_raised(error)
+            raise
         finally:
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish()

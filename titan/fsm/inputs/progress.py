@@ -20,12 +20,12 @@ from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
 from titan.api.states import JobState
-from titan.api.steps import RecordStep
+from titan.api.steps import CLEANUP_ALONE, RecordStep
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
 from titan.fsm.inputs.identity import input_identity
 from titan.fsm.jobs import steps
-from titan.fsm.jobs.callers import has_futures, is_below_submit, starts_over, tasks_above
+from titan.fsm.jobs.callers import has_futures, is_below_submit, starts_over, steps_of, tasks_above
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import Identity, Progress
@@ -65,9 +65,10 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
         now.reset_ms = before.reset_ms
     elif before is not None:
         checkpoints.discard(turn, run.id, job.id)
-        steps.discard(turn, run.id, job.id)
         with_new_code = replace(now.identity, declared=_ANY_CODE)
         keeps_calls = _is_valid(run, job, before, with_new_code)
+        if not (keeps_calls and before.has_futures):  # or a step could undo the calls that are kept
+            steps.discard(turn, run.id, job.id)
         now.reset_ms = before.reset_ms if keeps_calls else turn.at.now_ms
         now.is_cacheable = not keeps_calls
     if before is not None and turn.state.version >= Since.ORDERED_CALLS:
@@ -75,6 +76,8 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
         is_rerun = inputs_of(run).reruns.get(job.id, 0) > before.attempt
         if now.reset_ms != before.reset_ms or starts_over(turn.state, run, job, is_rerun=is_rerun):
             now.first_attempt = attempt.number
+            if CLEANUP_ALONE in steps_of(turn.state, run, job):
+                steps.discard(turn, run.id, job.id)
             if now.has_futures:
                 _leave_behind(run, job, attempt)
         else:
@@ -94,7 +97,7 @@ def complete(run: Run, job: Job) -> Progress | None:
 
 
 def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
-    """The task's next attempt reuses its completed calls. With new code, it loses its other progress."""
+    """The task's next attempt reuses its completed calls. With new code, it loses its checkpoint."""
     known = inputs_of(run).progress
     if (before := known.get(task)) is not None:
         identity = replace(before.identity, declared=_ANY_CODE) if has_new_code else before.identity
@@ -164,7 +167,9 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
             if isinstance(effect, AddJobs) and turn.state.version >= Since.ORDERED_CALLS:
                 _note_addition(turn, attempt, effect)
         elif isinstance(effect, RecordStep | PublishCheckpoint):
-            _record(turn, attempt)
+            progress = _record(turn, attempt)
+            if isinstance(effect, RecordStep) and effect.follows_failure:
+                progress.went_on_ms = turn.at.now_ms
 
 
 def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:

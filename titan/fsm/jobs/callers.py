@@ -6,16 +6,17 @@ old outcome, or the call would run beside its replacement. Changes nothing.
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 from titan.api.states import SUSPENDED, JobState
+from titan.api.steps import CLEANUP_ALONE, WAIT_WORK
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.tolerance import FAILURES
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.inputs import Progress
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import Added
+from titan.fsm.state.records import Added, Step
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.spec.tolerance import CALLER
@@ -47,7 +48,8 @@ def starts_over(
 
     It does, unless it is written to be replayed or is told to keep its calls. Even then it does if it
     has completed, or has failed after futures that may have undone earlier ones. After an interruption
-    it goes on instead, and finds the failures that it had seen.
+    it goes on instead, and finds the failures that it had seen. So does a task with steps after a failure:
+    its steps do not run again, and would no longer fit the calls.
     """
     progress = progress_of(run, task)
     if progress is None or not task.history:
@@ -55,11 +57,35 @@ def starts_over(
     last = task.history[-1]
     if not (last.cause or last.exit_code):
         return True
+    recorded = steps_of(state, run, task)
+    if progress.has_futures and any(one.work != WAIT_WORK for one in recorded.values()):
+        return CLEANUP_ALONE in recorded
     is_replayable = task.id in state.steps.get(run.id, ()) or progress.replays
     if not (is_replayable or keeps_calls or progress.keeps_calls or last.cause == SUSPENDED):
         return True
     has_raised = not last.cause and 0 < last.exit_code < _SIGNALLED
     return bool(progress.went_on_ms) and (has_raised or is_rerun)
+
+
+def steps_of(state: State, run: Run, task: Job) -> Mapping[str, Step]:
+    """By key, in order, with its recorded waits."""
+    found = state.steps.get(run.id, {}).get(task.id)
+    return {} if found is None else found.made
+
+
+def why_in_steps(state: State, run: Run, job: Job) -> Rejected | None:
+    """Why the call cannot run again: a later step may hold its outcome, and would be replayed."""
+    for call, task in tasks_above(run, job) if job.state.is_over else ():
+        progress = progress_of(run, task)
+        assert progress is not None
+        is_seen = job.state is JobState.COMPLETED or job.ended_ms <= progress.went_on_ms
+        if not is_seen or is_left_behind(run, call) or starts_over(state, run, task):
+            continue
+        recorded = (one for one in steps_of(state, run, task).values() if one.work != WAIT_WORK)
+        if step := next((one for one in recorded if one.ended_ms >= job.ended_ms), None):
+            why = f"step {step.name!r} of job '{task.id}' may have used the outcome of '{job.id}'"
+            return Rejected("not_ready", f"{why}, and does not run again; start a new run")
+    return None
 
 
 def tasks_above(run: Run, job: Job) -> Iterator[tuple[Job, Job]]:
@@ -102,6 +128,8 @@ def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) 
     """Why the job cannot run again. `rerun`: the jobs that would with it."""
     if state.version < Since.USED_CALLS:
         return None
+    if refusal := why_in_steps(state, run, job):
+        return refusal
     top, is_covered, how = job, True, ""
     while True:
         if (caller := _user_of(run, top)) is not None:

@@ -228,7 +228,9 @@ class Draft:
     def finish(self, budget: Budget) -> Rejected | None:
         """Check the whole."""
         self._leave_calls_to_tasks()
-        if refusal := self._leave_marks_to_tasks():
+        calls = map(self.run.jobs.__getitem__, self.left_to_tasks)
+        in_steps = (callers.why_in_steps(self.state, self.run, job) for job in calls)
+        if refusal := next(filter(None, in_steps), None) or self._leave_marks_to_tasks():
             return refusal
         self._find_resumed()
         return (

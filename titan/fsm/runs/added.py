@@ -13,6 +13,7 @@ import msgspec
 
 from titan.api.calls import EarlierCall, EarlierCalls
 from titan.api.states import SUSPENDED, JobState
+from titan.api.steps import CLEANUP_AFTER_STEPS, WAIT_WORK
 from titan.fsm.inputs.code import follows_run
 from titan.fsm.inputs.progress import reset_ms
 from titan.fsm.jobs.callers import (
@@ -22,6 +23,7 @@ from titan.fsm.jobs.callers import (
     is_future,
     is_left_behind,
     progress_of,
+    steps_of,
 )
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import decode_spec
@@ -105,12 +107,18 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         for job in read_only(run.jobs).values()
         if job.added is not None and job.added.by == task.id
     }
-    progress = progress_of(run, task)
+    progress, steps = progress_of(run, task), steps_of(state, run, task)
+    around = dict.fromkeys(one.above for one in steps.values() if one.work != WAIT_WORK)
+    jobs = map(read_only(run.jobs).__getitem__, calls)
+    cleanup = steps.get(CLEANUP_AFTER_STEPS)
     return EarlierCalls(
         first_attempt=(progress and progress.first_attempt) or 1,
         calls=calls,
         has_futures=has_futures(run, task) or is_below_submit(run, task),
         has_steps=task.id in state.steps.get(run.id, ()),
+        replayed_steps=tuple(key for key in around if key and key not in steps),
+        kept_failure=next((job.id for job in jobs if _is_replayed(run, job, task)), ""),
+        cleanup="" if cleanup is None else cleanup.name,
     )
 
 

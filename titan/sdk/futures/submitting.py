@@ -11,6 +11,7 @@ import functools
 import inspect
 import itertools
 import operator
+import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
@@ -31,7 +32,7 @@ from titan.sdk.futures.future import (
     PartFuture,
     TaskFuture,
 )
-from titan.sdk.futures.holders import has_futures
+from titan.sdk.futures.holders import Resolved, has_futures
 from titan.sdk.futures.imported_script import CannotImport, Imported, can_pickle
 from titan.sdk.futures.module_state import (
     Values,
@@ -43,6 +44,7 @@ from titan.sdk.futures.module_state import (
 )
 from titan.sdk.futures.variables import Digests, WithVariables, expected_by
 from titan.sdk.graph.changed_globals import say
+from titan.sdk.graph.children import is_call
 from titan.sdk.graph.pipeline import Revise
 from titan.sdk.graph.task import (
     OPTIONS_ELSEWHERE,
@@ -51,7 +53,7 @@ from titan.sdk.graph.task import (
     by_its_name,
     without_default_retries,
 )
-from titan.sdk.task.context import identity, shared_by
+from titan.sdk.task.context import attempt_id, identity, shared_by
 from titan.spec.call_values import CannotTravel
 
 # What a job needs to read the values of a task and import its module.
@@ -201,6 +203,7 @@ def _portable(task: Task[..., Any]) -> Callable[..., Any]:
 def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> JobFuture[Any]:
     """See `Task.submit`."""
     _check(task, args, kwargs)
+    args, kwargs = _values_if_kept(task, args, kwargs)
     if task.task_options.get("cache"):
         args, kwargs = as_one_call(task.__wrapped__, task._signature, args, kwargs)
     sent, code, is_by_name = task._sent_form
@@ -222,6 +225,28 @@ def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any])
         return session.submit(sent, (function, *args), kwargs, revise=with_globals)
 
     return _sent_or_imported(task, send, code.now)
+
+
+def _values_if_kept(
+    task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> tuple[Sequence[Any], Mapping[str, Any]]:
+    """A later attempt knows a call with `after=[]` by its arguments, and its futures are other jobs."""
+    is_kept = task._sent_form.task.task_options.get("after") == []
+    if not is_kept or not (attempt := attempt_id(os.environ)):
+        return args, kwargs
+    if is_call(job := identity().job) and not shared_by(attempt).replays:
+        say(
+            f"after=[] keeps {task.__qualname__} only while {job} is kept; give the call of that "
+            "task after=[] too, or use cache"
+        )
+    failures: list[BaseException] = []
+
+    def value_of(future: TaskFuture[Any]) -> Any:
+        failures.extend(filter(None, [future.exception()]))
+        return None if failures else future.result()
+
+    given: tuple[Sequence[Any], Mapping[str, Any]] = Resolved((args, kwargs), value_of).value
+    return (args, kwargs) if failures else given  # the call then fails with its input
 
 
 def _sent_or_imported(
@@ -285,6 +310,8 @@ def as_given(value: Any) -> Any:
 
 
 def _check(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+    if task._takes_class and not (args and isinstance(args[0], type | TaskFuture)):
+        raise TypeError(f"{task.__qualname__} did not get its class; make it a staticmethod")
     try:
         task._check_arguments(args, kwargs)
     except TypeError as error:
@@ -355,6 +382,8 @@ def map_over(
             f"{task.__qualname__}.map: pass text that all calls share as a keyword argument, or "
             "list(text) for its characters"
         )
+    if any(isinstance(one, TaskFuture) for one in iterables):
+        iterables, kwargs = _values_if_kept(task, iterables, kwargs)
     if any(isinstance(one, TaskFuture) and not isinstance(one, ListFuture) for one in iterables):
         _check(task, (*first, *iterables), kwargs)
         check_lookups(task.__wrapped__)

@@ -11,6 +11,7 @@ import functools
 import hashlib
 import itertools
 import os
+import re
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -49,6 +50,11 @@ def child_id(
         found = f"{name[: _ID_CHARS - _KEY_CHARS - 1]}.{key}"
     number = next(_made_by(attempt).setdefault(found, itertools.count(1)))
     return found if number == 1 else f"{found}-{number}"
+
+
+def is_call(job: str) -> bool:
+    """Whether the id is from `child_id`."""
+    return re.search(rf"\.[0-9a-f]{{{_KEY_CHARS}}}(-\d+)?$", job) is not None
 
 
 def variant_of(job: str, *salt: object) -> str:

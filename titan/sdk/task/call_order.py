@@ -9,6 +9,10 @@ for a call makes no edge, but the next call may read what that one wrote. So a c
 outcomes that the task has read before submitting it are no newer than the call itself. Otherwise it gets
 another name, and with it all calls that take its result: none of them runs before it is submitted.
 
+Steps never run again, so they must fit the calls around them. A step after a failed call fixes that
+failure. The calls of an unfinished step start over with its code. A task that has cleaned up after an error
+and raised it may have undone anything: it starts over if it has no other steps, and otherwise stays failed.
+
 Released programs, which have no `task.submit`, rely on a call never running twice. They only get a warning.
 """
 
@@ -24,15 +28,16 @@ import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from titan.api.calls import EarlierCalls, GetEarlierCalls
+from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, RecordStep
 from titan.api.waits import Wait
 from titan.errors import TimedOut
-from titan.ids import JobId, RunId
+from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.sdk.graph.children import variant_of
-from titan.sdk.task.context import attempt_id, identity, shared_by
+from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.user_log import UserLog
 
 if TYPE_CHECKING:
@@ -41,6 +46,7 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 _log = UserLog(__name__)
+_HANDLED_MAX: Final = 8
 
 
 class CallOrder:
@@ -60,16 +66,47 @@ class CallOrder:
         self._newest = 0  # the latest attempt that made an outcome which was read
         self._live: dict[str, int] = {}  # earlier calls, not made again, with their attempts
         self._none_live_before = 0
-        self._has_read_failure = self._has_warned = False
+        self._has_read_failure = self._has_warned = self._has_calls = False
+        self._handled: list[
+            BaseException
+        ] = []  # the latest errors that steps or calls were made for
+        self._steps_for: list[
+            BaseException | None
+        ] = []  # the same for the first two kinds of steps
 
     @property
     def follows_failure(self) -> bool:
         """Whether a call that this thread submits now may be the answer to a failure."""
         return self._has_read_failure or bool(self._overdue) or sys.exception() is not None
 
+    def note_step(self) -> bool:
+        """The task begins or replays a step. Returns whether it has read the failure of a call."""
+        error = self._note_handling()
+        if not self._steps_for[1:] and not _is_among(error, self._steps_for):
+            self._steps_for.append(error)
+        return self._has_read_failure
+
+    def _note_handling(self) -> BaseException | None:
+        if (error := sys.exception()) is not None and not _is_among(error, self._handled):
+            self._handled = [*self._handled[-_HANDLED_MAX:], error]
+        return error
+
+    def note_raised(self, error: BaseException) -> None:
+        """The task's function has raised it. Records if steps or calls have cleaned up after it."""
+        causes = [error] if self._has_calls and self._steps_for else []
+        for one in causes:
+            group = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
+            more = (one.__cause__, one.__context__, *group)
+            causes += [it for it in more if it is not None and not _is_among(it, causes)]
+        if any(_is_among(one, causes) for one in self._handled):
+            is_alone = not self._steps_for[1:] and _is_among(self._steps_for[0], causes)
+            key = CLEANUP_ALONE if is_alone else CLEANUP_AFTER_STEPS
+            name = f"cleanup after {type(error).__name__[:100]}"
+            _blocking(functools.partial(_record, RecordStep(key=key, name=name, work=__name__)))
+
     def note_made(self, job: str) -> None:
         """The task has made the call, in any way."""
-        self._unread[job] = None
+        self._unread[job], self._has_calls = None, True
         if self._live:
             with self._lock:
                 self._live.pop(job, None)
@@ -115,6 +152,7 @@ class CallOrder:
         """
         earlier = self._earlier or _blocking(self._load)
         if not is_independent:
+            self._note_handling()
             self._shared.repeats_after = self._shared.direct_call or self._shared.repeats_after
         if not is_future and not earlier.has_futures:
             return None
@@ -150,7 +188,7 @@ class CallOrder:
         if not known.runs_again and not self._has_warned:
             self._has_warned = True
             name = self._shared.direct_call if earlier.has_steps else ""
-            cause = f"the direct call of {name}" if name else "a call before it"
+            cause = f"the direct call of {name}" if name else "a call or a step before it"
             _log.warning("titan: call %s runs again, because %s has", latest, cause)
         return following
 
@@ -179,6 +217,12 @@ class CallOrder:
                 self._live = {job: call.attempt for job, call in calls.items() if call.is_live}
                 if calls and found.first_attempt == self._number:
                     _log.warning("titan: attempt %d of the task makes its calls anew", self._number)
+                if found.kept_failure and not found.cleanup:
+                    _log.warning(
+                        "titan: call %s keeps its failure, because the task has gone on from it; only "
+                        "a new run repeats it",
+                        found.kept_failure,
+                    )
             return self._earlier
 
     def _replaced(self) -> list[str]:
@@ -210,6 +254,7 @@ class CallOrder:
         return earlier
 
     def _newest_read(self, earlier: EarlierCalls) -> int:
+        step = current_step.get()
         with self._lock:
             for job in self._read:
                 known = earlier.calls.get(JobId(job))
@@ -217,7 +262,8 @@ class CallOrder:
                 self._newest = max(self._newest, attempt)
             self._read.clear()
             is_behind_direct = self._shared.direct_call and earlier.has_steps
-            return self._number if is_behind_direct and earlier.has_futures else self._newest
+            is_behind_code = is_behind_direct or (step not in ("", *earlier.replayed_steps))
+            return self._number if is_behind_code and earlier.has_futures else self._newest
 
     async def warn_of_outdated(self, client: RunsApi, jobs: Iterable[str]) -> None:
         """Of calls that `namer` has left as they are."""
@@ -236,6 +282,15 @@ class CallOrder:
                     known.attempt,
                 )
                 return
+
+
+def _is_among(error: BaseException | None, errors: Iterable[BaseException | None]) -> bool:
+    return any(one is error for one in errors)
+
+
+async def _record(cleanup: RecordStep, client: RunsApi) -> None:
+    if (await read_earlier(client)).has_futures:
+        await client._write(cleanup, attempt=AttemptId(identity().attempt))
 
 
 async def _await_end(client: RunsApi, run: RunId, job: JobId, *, deadline: float) -> None:
@@ -300,9 +355,14 @@ class AskedFuture(Future[R]):
         self._condition.acquire = noting  # type: ignore[method-assign]
 
 
-def await_replaced_calls() -> None:
-    """Before the function of a task whose earlier attempts have made futures."""
-    _blocking(_of(identity().attempt)._await_replaced)
+def prepare_attempt() -> str:
+    """Before the function of a task that has made futures earlier. Returns why it must not run."""
+    if cleanup := _blocking(_of(identity().attempt)._await_replaced).cleanup:
+        return (
+            f"the task cannot be replayed: its {cleanup} may have undone steps, which never run again. "
+            "Start a new run. A call that undoes nothing, such as an alert, can have after=[]"
+        )
+    return ""
 
 
 def _blocking(work: Callable[[RunsApi], Coroutine[Any, Any, R]]) -> R:

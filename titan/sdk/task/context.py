@@ -61,6 +61,10 @@ def identity() -> Identity:
     )
 
 
+# The key of the step that this code is part of, if that runs and is not replayed.
+current_step: ContextVar[str] = ContextVar("current step", default="")
+
+
 class Shared:
     """What all clients and threads of an attempt's process have in common."""
 

@@ -56,7 +56,8 @@ from titan.limits import (
 )
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
-from titan.sdk.task.context import shared_by
+from titan.sdk.task.call_order import current_order
+from titan.sdk.task.context import current_step, shared_by
 from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_streams import RecordedStream
@@ -100,18 +101,19 @@ class Doing:
         self.above = above
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
-        self.is_known = False
+        self.is_known = self.follows_failure = False
         self.value: Any = None
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
         self._began_s = time.monotonic()
 
     def __enter__(self) -> None:
-        self._token = _DOING.set(self)
+        self._token = _DOING.set(self), current_step.set(self.key)
         self._under_way.add(self)
 
     def __exit__(self, kind: object, *error: object) -> None:
-        _DOING.reset(self._token)
+        _DOING.reset(self._token[0])
+        current_step.reset(self._token[1])
         self.inputs.note_changes()
         if kind is not None:
             self.close()
@@ -119,11 +121,12 @@ class Doing:
     @contextlib.contextmanager
     def resumed(self) -> Iterator[None]:
         """For one item of its stream: nested steps and spent units belong to it."""
-        token = _DOING.set(self)
+        token = _DOING.set(self), current_step.set(self.key)
         try:
             yield
         finally:
-            _DOING.reset(token)
+            _DOING.reset(token[0])
+            current_step.reset(token[1])
 
     def close(self) -> None:
         """It has failed or is committed: the end of the process would lose nothing of it."""
@@ -202,6 +205,8 @@ class Steps:
             name, key, work, above=above, attempt=self._me.attempt, inputs=inputs, old_key=old_key
         )
         doing.call = args, kwargs
+        if name_of(work) != WAIT_WORK and (order := current_order()) is not None:
+            doing.follows_failure = order.note_step()
         return doing
 
     async def recall(self, doing: Doing) -> Doing:
@@ -321,6 +326,8 @@ class Steps:
             },
             input=doing.input or "",
             result="" if doing.input is None else preview_of_value(shown, mask=secrets.masked),
+            follows_failure=doing.follows_failure
+            and await self._client._has_version(Since.ORDERED_CALLS),
         )
 
     async def secrets(self) -> OwnSecrets:
