@@ -9,7 +9,8 @@ from tests.differential.test_sessions import HEAD, python
 pytestmark = pytest.mark.cluster
 
 CLASSES = """
-import dataclasses, enum, typing
+import dataclasses, datetime, enum, typing
+import numpy as np
 
 class Base:
     width = 1
@@ -57,6 +58,48 @@ class Private:
     def __init__(self):
         self.__kept = 2
 
+class Numbered(enum.Enum):
+    def __new__(cls):
+        made = object.__new__(cls)
+        made._value_ = len(cls.__members__) + 1
+        cls._value2member_map_[-made._value_] = made
+        return made
+class Shade(Numbered):
+    DARK = ()
+    PALE = ()
+class Period(datetime.timedelta, enum.Enum):
+    WEEK = 7
+
+class Flat(typing.TypedDict):
+    x: int
+class Deep(Flat):
+    z: int
+
+ALL, COUNT = [], 0
+class Counted(type):
+    def __init__(cls, *given, **_):
+        global COUNT
+        super().__init__(*given)
+        COUNT += 1
+class Plugin(metaclass=Counted):
+    by_name = {}
+    def __init_subclass__(cls, name="default"):
+        cls.by_name[name] = cls
+        ALL.append(cls.__name__)
+class Plain(Plugin): ...
+class Fancy(Plugin, name="fancy"): ...
+class Quest:
+    def __init_subclass__(cls, swallow):
+        cls.swallow = swallow
+class Grail(Quest, swallow="african"): ...
+
+class Noted(np.ndarray): ...
+NOTED = np.arange(3).view(Noted)
+NOTED.note = "kept"
+
+def width():
+    return Middle.width
+
 def facts():
     return [
         [name for name in vars(Record) if name[0] != "_"], Record.width, Record.Inner.__qualname__,
@@ -64,6 +107,9 @@ def facts():
         Color(7).name, list(Color.__members__), int(~Color.RED), Planet((6, 2)).density,
         "k" + Unit.METRE, Unit(2).name, Unit.METRE.value, Animal.DOG.count, repr(Animal.DOG.value),
         hasattr(Point(), "__dict__"), Private()._Private__kept, Pair(1).left,
+        Shade.PALE.value, Shade(-1).name, Period.WEEK.days, sorted(Deep.__required_keys__),
+        Fancy.__name__, ALL[:], COUNT, Plugin.by_name["default"].__name__, Grail.swallow,
+        NOTED.note, NOTED.tolist(),
     ]
 
 def values(*given):
@@ -84,6 +130,13 @@ if __name__ == "__main__":
     with TitanExecutor() as pool:
         found += [pool.submit(facts).result(), task(facts).submit().result()]
         *back, inner = pool.submit(values, Point(2), Unit.METRE).result()
+    with TitanExecutor(1) as pool:
+        Middle.width = 9
+        pool.submit(width).result()
+        del Middle.width
+        assert pool.submit(width).result() == 2
+        pool.submit(lambda: (Fancy(), facts())).result()
+        found += [pool.submit(facts).result(), facts()]
     SCALE = 2
     assert (*back, inner.scale()) == (*values(Point(2), Unit.METRE)[:-1], 2)
     print(json.dumps(found))
@@ -93,7 +146,7 @@ if __name__ == "__main__":
 async def test_copies_of_classes_are_faithful(shared, tmp_path) -> None:
     (tmp_path / "main.py").write_text(HEAD + CLASSES)
     (here, *there), _ = await python(shared, tmp_path, "main.py")
-    assert there == [here, here]
+    assert there == [here] * 4
 
 
 TOP_LEVEL = """
@@ -115,8 +168,14 @@ def by_name():
 def tests():
     return doctest.testmod().failed
 
+class Model:
+    def __getstate__(self):
+        return {}
+MODEL = Model()
+MODEL.weights = [1]
+
 def plain():
-    return __name__
+    return __name__, vars(MODEL)
 
 if __name__ == "__main__":
     print(json.dumps([task(one).submit().result() for one in (by_name, tests, plain)]))
@@ -127,6 +186,7 @@ async def test_what_the_top_level_does_not_give_to_calls_is_named(shared, tmp_pa
     (tmp_path / "main.py").write_text(HEAD + TOP_LEVEL)
     _, said = await python(shared, tmp_path, "main.py")
     assert set(re.findall(r"\b(?:by_name|tests|plain)(?= finds)", said)) == {"by_name", "tests"}
+    assert re.findall("MODEL|weights", said) == ["MODEL", "weights"]
     assert set(re.findall(r"program's ([\w.]+)", said)) == {
         "copyreg.pickle",
         "logging",

@@ -35,7 +35,7 @@ def kind_of(value: Any) -> str:
     if kind.__module__ == "numpy" and getattr(value, "shape", None) == ():
         if not _is_beyond_python(value):
             return ""  # it travels as the Python value that it holds
-        name = "numpy.generic" if kind is value.dtype.type else name
+        name = "numpy.generic" if kind is value.dtype.type and kind.__name__ != "record" else name
     if package == "pandas" and any(base.__qualname__ == "Index" for base in kind.__mro__):
         return "pandas.Index"
     return name if name in _FORMATS else ""

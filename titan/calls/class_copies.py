@@ -9,11 +9,13 @@ from __future__ import annotations
 import abc
 import contextlib
 import enum
+import typing
 from collections.abc import Mapping
 from types import FunctionType
 from typing import Any, Final
 
 _MEMBERS: Final = "members"  # in the part of a class's state that cloudpickle passes over
+_VALUES: Final = "values"  # there too: further values, each with the name of its member
 _MADE_WITH_A_MEMBER: Final = frozenset(("_name_", "__objclass__", "_sort_order_", "_inverted_"))
 _DATA_TYPES: Final = (int, float, str, bytes, tuple)
 _ALWAYS_TRAVEL: Final = (type(None), bool, int, float, str, bytes, FunctionType)
@@ -26,12 +28,20 @@ def corrected(kind: type, reduced: Any) -> Any:
             pass
         case _:
             return reduced
-    extra = {}
+    extra: dict[str, Any] = {}
     if issubclass(kind, enum.Enum):
         members = kind.__members__
         given = (*given[:3], {name: _data_of(one) for name, one in members.items()}, *given[4:])
         attributes = {name: one for name, one in attributes.items() if name not in members}
         extra[_MEMBERS] = {name: _state_of(one) for name, one in members.items()}
+        by_value = kind._value2member_map_.items()
+        extra[_VALUES] = [
+            (value, one._name_)
+            for value, one in by_value
+            if one._name_ in members and value is not one._value_
+        ]
+    elif typing.is_typeddict(kind):  # its bases are not those that it could be made from
+        given = (*given[:2], (), *given[3:])
     else:
         attributes = _as_defined(kind, attributes)
         is_plain = type(kind) in (type, abc.ABCMeta) and FunctionType not in map(type, given[2])
@@ -63,6 +73,8 @@ def _has_own_slots(kind: type) -> bool:
 def _data_of(member: Any) -> Any:
     """The string or number that a member is, which its own `__new__` can make differ from its value."""
     data_type = type(member)._member_type_
+    if data_type.__module__ in ("datetime", "decimal"):
+        return data_type.__reduce__(member)[1]
     return data_type.__getnewargs__(member)[0] if data_type in _DATA_TYPES else member._value_
 
 
@@ -81,3 +93,5 @@ def fill_members(kind: Any, state: Any) -> None:
     for name in members:
         with contextlib.suppress(TypeError):  # its value cannot be hashed
             by_value.setdefault(kind[name]._value_, kind[name])
+    for value, name in state[1].get(_VALUES, ()):
+        by_value.setdefault(value, kind[name])

@@ -27,7 +27,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any, Final, NoReturn
 
-from titan.calls import class_copies, class_ids, markers, script_classes, views
+from titan.calls import class_copies, class_ids, class_loading, markers, script_classes, views
 from titan.calls.arrival import received
 from titan.calls.by_value import looked_up_by
 from titan.calls.contents import Contents
@@ -165,11 +165,36 @@ class _Pickler(pickle.Pickler):
             soft = value.view()
             soft.soften_mask()
             return operator.methodcaller("harden_mask"), (soft,)
+        if _is_array_with_attributes(value):
+            array = sys.modules["numpy"].ndarray
+            return (
+                array.view,
+                (value.view(array), type(value)),
+                vars(value),
+                None,
+                None,
+                _set_attributes,
+            )
         inherited = getattr(super(), "reducer_override", None)
         if inherited is None:
             return NotImplemented
         reduced = inherited(value)
         return class_copies.corrected(value, reduced) if issubclass(type(value), type) else reduced
+
+
+def _is_array_with_attributes(value: Any) -> bool:
+    """Whether it is of a user's subclass, whose attributes NumPy's pickle would drop."""
+    kind, array = type(value), getattr(sys.modules.get("numpy"), "ndarray", None)
+    if array is None or not issubclass(kind, array) or not getattr(value, "__dict__", None):
+        return False
+    is_installed = "-packages/" in str(getattr(sys.modules.get(kind.__module__), "__file__", ""))
+    methods = ("__reduce__", "__reduce_ex__", "__setstate__")
+    is_inherited = all(getattr(kind, one) is getattr(array, one) for one in methods)
+    return is_inherited and not is_installed and not hasattr(value, "_mmap")
+
+
+def _set_attributes(value: Any, attributes: Mapping[str, Any]) -> None:
+    vars(value).update(attributes)
 
 
 def _read_only(array: Any) -> Any:
@@ -226,18 +251,6 @@ def _is_plainly_importable(value: Any) -> bool:
     return getattr(sys.modules.get(value.__module__), value.__qualname__, None) is value
 
 
-def _fill_class(fill: Any, kind: type, state: Any) -> Any:
-    """Leave a class alone that comes home in a result. cloudpickle would replace its methods with copies,
-    which no longer see the variables of the notebook."""
-    home: object = sys.modules.get(kind.__module__)
-    for name in kind.__qualname__.split("."):
-        home = getattr(home, name, None)
-    if home is not kind and not script_classes.is_imported(kind):
-        fill(kind, state)
-        class_copies.fill_members(kind, state)
-    return kind
-
-
 class _Unpickler(pickle.Unpickler):
     """`modules`: the names that modules have here, by those they had where the pickle was made."""
 
@@ -257,10 +270,10 @@ class _Unpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> Any:
         """A script's classes are in `__main__` where it was started, and in a module where it was not."""
         if (module, name) == ("cloudpickle.cloudpickle", "_class_setstate"):
-            return functools.partial(_fill_class, super().find_class(module, name))
+            return functools.partial(class_loading.filled, super().find_class(module, name))
         if module == "cloudpickle.cloudpickle" and name.startswith("_make_skeleton_"):
             make = super().find_class(module, name)
-            return functools.partial(script_classes.made_or_imported, make)
+            return functools.partial(class_loading.made, make)
         if (module, name) == ("copyreg", "_reconstructor"):
             return markers.reconstruct
         if (here := self._modules.get(module)) is not None:

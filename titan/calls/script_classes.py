@@ -38,13 +38,6 @@ def return_as(pickles: Mapping[str, bytes]) -> None:
     copies.update((id(_imported[name]), one) for name, one in pickles.items() if name in _imported)
 
 
-def is_imported(kind: type) -> bool:
-    """Whether it stands for its copies."""
-    return _imported.get(kind.__name__) is kind
-
-
-def made_or_imported(make: Any, *given: Any) -> Any:
-    """In place of cloudpickle's functions that begin a class or an enumeration."""
-    is_enum = make.__name__.endswith("enum")
-    name, module = given[1], given[4] if is_enum else given[3].get("__module__")
-    return _imported[name] if module == "__main__" and name in _imported else make(*given)
+def imported(name: str) -> type | None:
+    """The class that stands for the copies of the script's class of that name."""
+    return _imported.get(name)

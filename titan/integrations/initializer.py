@@ -15,8 +15,6 @@ from collections.abc import Callable, Iterable
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
-import cloudpickle
-
 from titan.sdk import Task
 
 T = TypeVar("T")
@@ -38,9 +36,9 @@ class Initializer:
         self.anchors = tuple(FunctionType(_anchor.__code__, one) for one in modules.values())
         for anchor in self.anchors:  # as an argument, it brings the initializer's project along
             anchor.__module__ = getattr(_plain(function), "__module__", None) or "builtins"
-        data = task.encode_initializer(function, tuple(args), self.anchors)
+        load = task.encode_initializer(function, tuple(args), self.anchors)
         # Workers reuse a process for an equal setup, but a new executor must initialize anew.
-        self.setup = functools.partial(_initialize, uuid.uuid4().hex, data)
+        self.setup = functools.partial(_initialize, uuid.uuid4().hex, load)
 
 
 def _anchor() -> None:
@@ -103,8 +101,8 @@ _INITIALIZED: Final[list[_Variables]] = []  # by anchor; a process serves one ex
 _DIRECTORY: Final[list[str]] = []  # to which it has changed; a worker resets that after each call
 
 
-def _initialize(_executor: str, data: bytes) -> None:
-    function, args, anchors = cloudpickle.loads(data)
+def _initialize(_executor: str, load: Callable[[], Any]) -> None:
+    function, args, anchors = load()
     modules = [anchor.__globals__ for anchor in anchors]
     # An importable initializer sets the globals of its real module, not those of the anchor's copy.
     own = _globals_of(function)

@@ -279,6 +279,12 @@ def _warn_of_copies(function: FunctionType) -> None:
                 f"each call gets a copy of {name}, so none sees what another has written to it; "
                 "return the value, or keep it in a module"
             )
+    for name in sorted(reads & scope.keys()):
+        if dropped := _dropped_by_pickle(scope[name]):
+            say(
+                f"each call gets a copy of {name}, whose __getstate__ leaves out {dropped!r}; "
+                "keep it in a module"
+            )
     if _looks_into_script(tree, reads):
         say(
             f"in calls, the script's module is empty, so {function.__name__} finds none of its "
@@ -291,6 +297,21 @@ def _warn_of_copies(function: FunctionType) -> None:
         say(
             f"in calls, {min(used)}() finds only what {function.__name__} names; move it to a module"
         )
+
+
+def _dropped_by_pickle(value: object) -> str:
+    """An attribute with data that the user's own `__getstate__` neither keeps nor restores; or ""."""
+    kind = type(value)
+    method = getattr(kind, "__getstate__", None)
+    is_own = type(method) is FunctionType and is_users_module(method.__module__)
+    if (
+        not is_own
+        or hasattr(kind, "__setstate__")
+        or type(state := value.__getstate__()) is not dict
+    ):
+        return ""
+    attributes = getattr(value, "__dict__", {}).items()
+    return next((name for name, one in attributes if one is not state.get(name)), "")
 
 
 def _looks_into_script(tree: ast.Module, reads: set[str]) -> bool:

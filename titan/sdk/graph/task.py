@@ -395,9 +395,9 @@ class Task(Submits[P, R]):
 
     def encode_initializer(
         self, function: Callable[..., object], args: tuple[Any, ...], beside: object
-    ) -> bytes:
-        """Pickles the three together, with the checks of a call. Raises `TypeError`."""
-        from titan.calls.pickles import Pickled, serialize
+    ) -> Callable[[], Any]:
+        """Pickles the three with the checks of a call, and returns their loader. Raises `TypeError`."""
+        from titan.calls.pickles import Pickled, loads, serialize
         from titan.sdk.graph.lost_state import warn_of_initializer
 
         parts = [(f"initargs[{place}]", one) for place, one in enumerate(args)]
@@ -409,7 +409,7 @@ class Task(Submits[P, R]):
             raise
         made.contents.warn_of_copies([*parts, ("initializer", function)], name="initializer")
         warn_of_initializer(self, function, made.contents)
-        return bytes(made.data)
+        return functools.partial(loads, bytes(made.data))
 
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
         """Raises `CannotTravel` for the first argument that cannot be pickled."""
