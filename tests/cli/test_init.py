@@ -222,6 +222,20 @@ def test_every_module_of_a_workspace_without_tests_is_imported(
         assert done.returncode == bool(text)
 
 
+@pytest.mark.parametrize(
+    "files",
+    [
+        {
+            "tox.ini": "[testenv]\nx = 1\ndeps =\n  pytest<8\n  py27: mock\n  -rb.txt\n  trio\ncommands = a"
+        },
+        {"setup.py": "setup(tests_require=['pytest<8', 'trio'])"},
+    ],
+)
+def test_the_test_packages_of_older_tools_are_installed(tmp_path: Path, files: dict) -> None:
+    (job,) = jobs_for(tmp_path, {"pyproject.toml": PROJECT, "test_a.py": "", **files})
+    assert sorted(job.requirements) == ["pytest<8", "trio"]
+
+
 def test_a_test_group_joins_the_default_ones(tmp_path: Path) -> None:
     text = f'{PROJECT}[dependency-groups]\ndev = ["trio"]\ntest = ["pytest"]'
     (job,) = jobs_for(tmp_path, {"pyproject.toml": text, "test_a.py": ""})

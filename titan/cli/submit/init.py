@@ -130,6 +130,8 @@ _IMPORT_ALL: Final = (  # a package's `__init__.py` need not import its modules
     "[load(m.name) for top in sys.argv[1:] for m in pkgutil.walk_packages(load(top).__path__, top + '.')"
     " if not m.name.endswith('__main__')]"
 )
+_PLAIN_REQUIREMENT: Final = re.compile(r"\w[\w.-]*(\[[\w,-]+\])? *([<>=!~]=?[\w.*<>=!~, ]+)?")
+_TOX_DEPS: Final = re.compile(r"(?m)^\[testenv\]\n(?:(?!\[).*\n)*?deps *=(.*(?:\n[ \t].*)*)")
 _MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 _RULE: Final = re.compile(r"^(\w[^:=#\n]*)::?(?![:=])", re.MULTILINE)
 _NO_NODE_TEST: Final = "no test specified"  # in the failing script that `npm init` writes
@@ -415,7 +417,21 @@ def _with_pytest(folder: Path, declaration: Declaration, *, below: str) -> list[
             if re.search(rb"^(?:-[rce]|\.)", data, re.MULTILINE):
                 return [f"environment: {name}"]
             return [auto, f"requirements: {name}"]
-    return [auto, "requirements: [pytest]"]
+    listed = ", ".join(one if one.isalnum() else json.dumps(one) for one in _test_packages(folder))
+    return [auto, f"requirements: [{listed}]"]
+
+
+def _test_packages(folder: Path) -> list[str]:
+    """pytest, and what tox or `tests_require` adds to it in every environment."""
+    tox = _TOX_DEPS.search(_text(folder / "tox.ini"))
+    setup = re.search(r"tests_require *= *\[([^][]*)\]", _text(folder / "setup.py"))
+    lines = (
+        tox[1].splitlines()
+        if tox
+        else re.findall(r"[\"']([^\"']+)[\"']", setup[1] if setup else "")
+    )
+    found = [one for one in map(str.strip, lines) if _PLAIN_REQUIREMENT.fullmatch(one)]
+    return found if any(re.match(r"pytest(?![\w-])", one) for one in found) else ["pytest", *found]
 
 
 def _own_lists(declaration: Declaration) -> list[str]:
