@@ -36,7 +36,7 @@ CODES: Final = [
         (r" to be processed$", "settling"),
         (r"^budget: ", "budget"),
         (r"^waiting for the old version of ", "rollout"),
-        (r"^waiting for ('.+' to exit on worker |the next step of its deploy)", "rollout"),
+        (r"^waiting for (.+ to exit on worker |the next step of its deploy)", "rollout"),
         (r"^waiting for volume ", "volume circle"),
         (r"paused", "paused"),
         (r"concurrency|^deadlock: ", "concurrency circle"),

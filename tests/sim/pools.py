@@ -95,6 +95,8 @@ class Pools:
         """Now and then: change the pool's size or options."""
         if self._orders >= _ORDERS_MAX or self.rng.random() >= 0.1:
             return
+        if self.world.workload.is_stopping and not self.is_used:
+            return  # a client that was held up until the heal: nobody would remove the pool
         self._orders += 1
         self.has_orphan = self.has_orphan or not self.is_used
         self.is_used = True
