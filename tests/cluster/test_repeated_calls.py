@@ -160,6 +160,30 @@ def pays(way: str):
     assert not once("down")
     return len(read(["charge"]))
 
+@task(retries=1)
+def chained():
+    step("replays", int)
+    insert.map(task(str).map(clean.map(task(list).submit([1, 2])))).result()
+    return len(read())
+
+@task(retries=1)
+def refunds():
+    step("withdraw", int)
+    try:
+        step("deposit", fails_once.__wrapped__, "")
+    except AssertionError:
+        step("refund", int)
+        raise
+
+@task
+def races():
+    current().suspend_after(2)
+    try:
+        task(time.sleep).submit(1).result(timeout=0)
+    except TimeoutError:
+        current().sleep(3)
+        return current().number
+
 @task
 def holds():
     found = step("get", lambda: write.submit("rows").result())
@@ -353,6 +377,11 @@ async def test_a_task_that_cleaned_up_starts_over_unless_it_has_other_steps(star
 
 async def test_steps_and_calls_of_a_replay_fit_together(start):
     assert await start("stepped", "unfinished", "partial", "fallback") == ["12", "FAILED", "13"]
+
+
+async def test_a_replay_repeats_no_item_undoes_no_refund_and_forgets_no_timeout(start):
+    found = await asyncio.gather(*map(start, ("chained", "refunds", "races")))
+    assert found == [[len("1020")], ["FAILED"], [1]]
 
 
 async def test_an_independent_call_is_known_by_the_values_of_its_futures(start):

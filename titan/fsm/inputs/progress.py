@@ -20,7 +20,7 @@ from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
 from titan.api.states import JobState
-from titan.api.steps import CLEANUP_ALONE, RecordStep
+from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, RecordStep
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
 from titan.fsm.inputs.identity import input_identity
@@ -132,7 +132,17 @@ def _is_valid(run: Run, job: Job, before: Progress, now: Identity) -> bool:
         return False
     if job.added is not None and job.history[-1].assigned_ms < reset_ms(run, job.added.by):
         return False
+    if before.replays and _has_only_resumed(run, job, since=before.attempt):
+        return True  # a map behind a map, whose completed items are as they were
     return not sources.has_rerun_ancestor(run, job, attempt=before.attempt)
+
+
+def _has_only_resumed(run: Run, job: Job, *, since: int) -> bool:
+    """Whether neither it nor any job that was reopened after that attempt had completed before."""
+    jobs = read_only(run.jobs)
+    reopened = (name for name, at in inputs_of(run).reruns.items() if at > since and name in jobs)
+    ends = (one for name in reopened for one in jobs[name].history if one.attempt <= since)
+    return all(one.cause or one.exit_code for one in (*ends, *job.history))
 
 
 def reset_ms(run: Run, job: JobId) -> int:
@@ -170,6 +180,8 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
             progress = _record(turn, attempt)
             if isinstance(effect, RecordStep) and effect.follows_failure:
                 progress.went_on_ms = turn.at.now_ms
+            if isinstance(effect, RecordStep) and effect.key == CLEANUP_AFTER_STEPS:
+                progress.has_futures = True  # as far as a replay goes, also before its first call
 
 
 def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:

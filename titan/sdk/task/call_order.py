@@ -27,7 +27,8 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import Future
+from concurrent.futures import ALL_COMPLETED, Future
+from types import FrameType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from titan.api.calls import EarlierCalls, GetEarlierCalls
@@ -79,9 +80,12 @@ class CallOrder:
         """Whether a call that this thread submits now may be the answer to a failure."""
         return self._has_read_failure or bool(self._overdue) or sys.exception() is not None
 
-    def note_step(self) -> bool:
-        """The task begins or replays a step. Returns whether it has read the failure of a call."""
-        error = self._note_handling()
+    def note_step(self, *, is_users: bool) -> bool:
+        """The task begins or replays a step. Returns whether it has read the failure of a call.
+
+        A framework's adapter may record an error in a step, which undoes nothing.
+        """
+        error = self._note_handling() if is_users else None
         if not self._steps_for[1:] and not _is_among(error, self._steps_for):
             self._steps_for.append(error)
         return self._has_read_failure
@@ -93,13 +97,15 @@ class CallOrder:
 
     def note_raised(self, error: BaseException) -> None:
         """The task's function has raised it. Records if steps or calls have cleaned up after it."""
-        causes = [error] if self._has_calls and self._steps_for else []
+        causes = [error] if self._steps_for else []
         for one in causes:
             group = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
             more = (one.__cause__, one.__context__, *group)
             causes += [it for it in more if it is not None and not _is_among(it, causes)]
         if any(_is_among(one, causes) for one in self._handled):
             is_alone = not self._steps_for[1:] and _is_among(self._steps_for[0], causes)
+            if is_alone and not self._has_calls:
+                return  # there is nothing that it could have undone
             key = CLEANUP_ALONE if is_alone else CLEANUP_AFTER_STEPS
             name = f"cleanup after {type(error).__name__[:100]}"
             _blocking(functools.partial(_record, RecordStep(key=key, name=name, work=__name__)))
@@ -125,6 +131,7 @@ class CallOrder:
                 self._asked.add(job)
                 if has_timed_out:
                     self._overdue.add(job)
+                    self._shared.has_raced = True
                 self._take(job)
 
     def note_ended(self, job: str, state: str, *, is_asked: bool = False) -> None:
@@ -323,7 +330,15 @@ class AskedFuture(Future[R]):
     def done(self) -> bool:
         """Whether it has ended in any way."""
         self._note_asked()
-        return super().done()
+        if not (is_done := super().done()):
+            self._note_raced(sys._getframe(1))
+        return is_done
+
+    def _note_raced(self, asker: FrameType | None) -> None:
+        """The task may go on before this future has ended. In a replay it would have ended."""
+        is_ours = asker is not None and str(asker.f_globals.get("__name__")).startswith("titan.")
+        if self._order is not None and not is_ours:
+            self._order._shared.has_raced = True
 
     def add_done_callback(self, fn: Callable[[Future[R]], object]) -> None:
         """Calls `fn` with the future once it has ended."""
@@ -350,9 +365,17 @@ class AskedFuture(Future[R]):
         def noting(*args: Any, **kwargs: Any) -> bool:
             if (alive := weak()) is not None:
                 alive._note_asked()
+                if alive._order is not None and not _waits_for_all(waiting := sys._getframe(2)):
+                    alive._note_raced(waiting.f_back)
             return acquire(*args, **kwargs)
 
         self._condition.acquire = noting  # type: ignore[method-assign]
+
+
+def _waits_for_all(waiting: FrameType) -> bool:
+    """`waiting`: that of `concurrent.futures.wait` or `as_completed`."""
+    given = waiting.f_locals
+    return given.get("return_when") == ALL_COMPLETED and given.get("timeout") is None
 
 
 def prepare_attempt() -> str:

@@ -157,6 +157,12 @@ class Lender:
 
         name = self._shared.repeats_after
         client = cast("RunsApi", self._client)
+        if self._shared.has_raced and not self._stays and (await read_earlier(client)).has_futures:
+            self._stays = True
+            _log.warning(
+                "titan: not suspended, since it has used a future's timeout, done(), wait or "
+                "as_completed, which would give other answers when it resumes"
+            )
         if name and not self._stays and (await read_earlier(client)).has_futures:
             self._stays = True
             _log.warning(

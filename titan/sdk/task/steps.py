@@ -206,7 +206,9 @@ class Steps:
         )
         doing.call = args, kwargs
         if name_of(work) != WAIT_WORK and (order := current_order()) is not None:
-            doing.follows_failure = order.note_step()
+            doing.follows_failure = order.note_step(
+                is_users=not name_of(work).startswith("titan.") or work is _by_key
+            )
         return doing
 
     async def recall(self, doing: Doing) -> Doing:
