@@ -63,13 +63,13 @@ async def upload(
         stream.seek(0)
         whole = PutBlob(digest=digest, size=size)
         return await _send(connection, whole, partial(_next_pieces, stream), timeout_s=timeout_s)
-    asked = ask_offset(connection, digest, size, objects=objects, timeout_s=question_s)
+    ask_place = partial(ask_offset, connection, digest, size, objects=objects, timeout_s=question_s)
     at: BlobAt
     if is_probably_new:
-        at = await asked
+        at = await ask_place()
     else:
         is_published = _is_published(connection, digest, timeout_s=question_s)
-        at, is_there = await together(_or_error(asked), is_published)
+        at, is_there = await together(_or_error(ask_place), is_published)
         if is_there:
             return 0
         if isinstance(at, TitanError):
@@ -109,9 +109,10 @@ async def ask_offset(
     return at
 
 
-async def _or_error(answer: Awaitable[Message]) -> Message | TitanError:
+async def _or_error(ask: Callable[[], Awaitable[Message]]) -> Message | TitanError:
+    """It makes the coroutine itself, since it may be cancelled before it starts."""
     try:
-        return await answer
+        return await ask()
     except TitanError as error:
         return error
 
