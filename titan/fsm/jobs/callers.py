@@ -83,7 +83,7 @@ def why_in_steps(state: State, run: Run, job: Job) -> Rejected | None:
             continue
         recorded = (one for one in steps_of(state, run, task).values() if one.work != WAIT_WORK)
         if step := next((one for one in recorded if one.ended_ms >= job.ended_ms), None):
-            why = f"step {step.name!r} of job '{task.id}' may have used the outcome of '{job.id}'"
+            why = f"step '{step.name}' of job '{task.id}' may have used the outcome of '{job.id}'"
             return Rejected("not_ready", f"{why}, and does not run again; start a new run")
     return None
 
