@@ -97,6 +97,11 @@ class Noted(np.ndarray): ...
 NOTED = np.arange(3).view(Noted)
 NOTED.note = "kept"
 
+UserId, P = typing.NewType("UserId", int), typing.ParamSpec("P")
+
+def user(_: typing.Callable[P, UserId] = None):
+    return UserId(7)
+
 def width():
     return Middle.width
 
@@ -109,7 +114,7 @@ def facts():
         hasattr(Point(), "__dict__"), Private()._Private__kept, Pair(1).left,
         Shade.PALE.value, Shade(-1).name, Period.WEEK.days, sorted(Deep.__required_keys__),
         Fancy.__name__, ALL[:], COUNT, Plugin.by_name["default"].__name__, Grail.swallow,
-        NOTED.note, NOTED.tolist(),
+        NOTED.note, NOTED.tolist(), user(),
     ]
 
 def values(*given):
@@ -150,7 +155,7 @@ async def test_copies_of_classes_are_faithful(shared, tmp_path) -> None:
 
 
 TOP_LEVEL = """
-import copyreg, doctest, logging
+import copyreg, doctest, logging, yaml
 import pandas as pd
 
 logging.basicConfig(level=logging.INFO)
@@ -174,7 +179,14 @@ class Model:
 MODEL = Model()
 MODEL.weights = [1]
 
+class Monster(yaml.YAMLObject):
+    yaml_tag = "!Monster"
+
+LOG = logging.getLogger("own")
+LOG.setLevel(logging.DEBUG)
+
 def plain():
+    LOG.debug(yaml.dump(Monster()))
     return __name__, vars(MODEL)
 
 if __name__ == "__main__":
@@ -186,7 +198,8 @@ async def test_what_the_top_level_does_not_give_to_calls_is_named(shared, tmp_pa
     (tmp_path / "main.py").write_text(HEAD + TOP_LEVEL)
     _, said = await python(shared, tmp_path, "main.py")
     assert set(re.findall(r"\b(?:by_name|tests|plain)(?= finds)", said)) == {"by_name", "tests"}
-    assert re.findall("MODEL|weights", said) == ["MODEL", "weights"]
+    named = sorted(re.findall("MODEL|weights|Monster|LOG", said))
+    assert named == ["LOG", "MODEL", "Monster", "weights"]
     assert set(re.findall(r"program's ([\w.]+)", said)) == {
         "copyreg.pickle",
         "logging",

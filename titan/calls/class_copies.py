@@ -43,11 +43,37 @@ def corrected(kind: type, reduced: Any) -> Any:
     elif typing.is_typeddict(kind):  # its bases are not those that it could be made from
         given = (*given[:2], (), *given[3:])
     else:
+        _warn_of_metaclass(kind)
         attributes = _as_defined(kind, attributes)
         is_plain = type(kind) in (type, abc.ABCMeta) and FunctionType not in map(type, given[2])
         if is_plain and _has_own_slots(kind):  # `NamedTuple`, a function, declares them itself
             given = (*given[:3], {**given[3], "__slots__": vars(kind)["__slots__"]}, *given[4:])
     return make, given, (attributes, extra), *rest
+
+
+def _warn_of_metaclass(kind: type) -> None:
+    """A library's metaclass may register the class by its attributes, which a copy gets too late."""
+    start = type(kind).__init__
+    if type(start) is FunctionType and "-packages/" in start.__code__.co_filename:
+        from titan.calls.arrival import warn_once
+
+        if (package := start.__module__.partition(".")[0]) != "typing_extensions":
+            warn_once(
+                f"calls get a copy of the class {kind.__qualname__}, which {package} may not know; "
+                "move it to a module"
+            )
+
+
+def of_annotation(value: Any) -> Any:
+    """What `__reduce__` would return for a script's `NewType` and the like, whose own pickle is only a
+    name; None for anything else."""
+    kind = type(value)
+    if kind not in (typing.NewType, typing.ParamSpec, typing.TypeVarTuple):
+        return None
+    if value.__module__ != "__main__":
+        return None
+    more = (value.__supertype__,) if kind is typing.NewType else ()
+    return kind, (value.__name__, *more), {"__module__": "__main__"}
 
 
 def _as_defined(kind: type, sent: Mapping[str, Any]) -> dict[str, Any]:

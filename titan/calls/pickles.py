@@ -229,7 +229,8 @@ def _code_pickler() -> type[_Pickler]:
                 self.contents.sources.append(value.__globals__.get("__file__"))
             elif issubclass(type(value), type):
                 class_ids.id_of(value)
-            reduced = by_name(value) or of_dispatcher(value) or super().reducer_override(value)
+            reduced = by_name(value) or of_dispatcher(value) or class_copies.of_annotation(value)
+            reduced = reduced or super().reducer_override(value)
             if type(value) is types.FunctionType:
                 _add_looked_up(value, reduced)
             return reduced

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import functools
+import logging
 import operator
 import os
 import re
@@ -280,6 +281,8 @@ def _warn_of_copies(function: FunctionType) -> None:
                 "return the value, or keep it in a module"
             )
     for name in sorted(reads & scope.keys()):
+        if type(one := scope[name]) is logging.Logger and (one.handlers or one.level):
+            say(f"calls get {name} without its level and handlers; set it up in a module")
         if dropped := _dropped_by_pickle(scope[name]):
             say(
                 f"each call gets a copy of {name}, whose __getstate__ leaves out {dropped!r}; "
