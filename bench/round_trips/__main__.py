@@ -92,7 +92,8 @@ async def _watch_client(
         began = network.steps
         while line := await client.stdout.readline():
             if name := line.decode().strip():
-                found[name] = (network.steps - began) / 2
+                trips = (network.steps - began) / 2
+                found[name] = min(trips, found.get(name, trips))
             await network.drained()
             began = network.steps
             client.stdin.write(b"\n")
