@@ -92,8 +92,7 @@ async def _watch_client(
         began = network.steps
         while line := await client.stdout.readline():
             if name := line.decode().strip():
-                trips = (network.steps - began) / 2
-                found[name] = min(trips, found.get(name, trips))
+                found[name] = (network.steps - began) / 2
             await network.drained()
             began = network.steps
             client.stdin.write(b"\n")

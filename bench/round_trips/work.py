@@ -84,8 +84,7 @@ def main(home: Path, *, scale: int) -> None:
 
 
 def with_tls(home: Path) -> None:
-    """Encrypted pings look like work and can add a round trip, so the least of several counts is taken."""
-    for name in ("", *["status_with_tls"] * 5):  # the first waits for the master
+    for name in ("", "status_with_tls"):  # the first waits for the master
         command(name, "status", cwd=home)
 
 

@@ -26,3 +26,22 @@ async def test_whoever_has_not_spoken_yet_is_closed_with_the_door(turns, caplog)
             assert await asyncio.wait_for(asyncio.get_running_loop().sock_recv(caller, 1), 2) == b""
     gc.collect(1)  # warns of a socket that was only dropped
     assert not caplog.records
+
+
+async def test_an_accepted_connection_sends_small_writes_without_delay():
+    made = asyncio.get_running_loop().create_future()
+
+    class Noting(asyncio.Protocol):
+        def connection_made(self, transport):
+            made.set_result(transport)
+
+    door = Door(Noting, tls=ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), has_room=lambda _: True)
+    with socket.create_connection(("127.0.0.1", door.open("127.0.0.1", 0, backlog=1))) as caller:
+        caller.send(b"x")
+        transport = await asyncio.wait_for(made, 5)
+        option = transport.get_extra_info("socket").getsockopt(
+            socket.IPPROTO_TCP, socket.TCP_NODELAY
+        )
+        transport.close()
+        door.close()
+    assert option

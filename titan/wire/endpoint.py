@@ -369,6 +369,8 @@ class Door:
         loop = asyncio.get_running_loop()
         try:
             came.setblocking(False)
+            # asyncio's own loop sets this only on sockets that it has made.
+            came.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             async with asyncio.timeout(HELLO_TIMEOUT_S):
                 try:
                     await _readable(came)
