@@ -227,6 +227,8 @@ class WorkerSession(Refusing):
         if self.is_open and len(self._round_trips_s) == ROUND_TRIP_SAMPLES:
             self.is_distant = min(self._round_trips_s) >= DISTANT_WORKER_S
             self._sessions.on_round_trip(self, min(self._round_trips_s))
+            if seconds > 2 * min(self._round_trips_s):
+                self.measure()  # the link may have become slower: do not wait for the next job
 
     def confirm(self, attempt: AttemptId) -> None:
         """Tell the worker that a result is committed; in batches, since no job waits for it."""
