@@ -50,6 +50,11 @@ def count(name, fails=False):
         file.write("x")
     assert not (fails and once(name + "-failed"))
 
+def resumes():
+    "As a task with a checkpoint does, which may take another path."
+    current()._resumes_own_state()
+    step("replays", int)
+
 def polled(future):
     while not future.done():
         pass
@@ -72,7 +77,7 @@ WAYS = {
 def changed(way: str):
     "The second attempt loads other rows, and a third the same."
     number = current().number
-    step("replays", int)
+    resumes()
     count.submit("before").result()
     read.submit(write.submit("other", "other")).result()
     WAYS[way]("old" if number == 1 else "new")
@@ -95,7 +100,7 @@ def kept(way: str):
 @task(retries=1)
 def others(way: str):
     client, text = TitanClient(), "new" if current().number == 2 else "old"
-    step("replays", int)
+    resumes()
     client.submit(count, "before").result()
     with pipeline("built-early") as graph:
         node = read(names())
@@ -161,28 +166,132 @@ def pays(way: str):
     return len(read(["charge"]))
 
 @task(retries=1)
+def pays_below(way: str):
+    below = task(lambda: count.options(after=[]).submit("charge").result(), id="below")
+    (below.options(after=[]) if way == "kept" else below).submit().result()
+    assert not once("down")
+    return len(read(["charge"]))
+
+@task(retries=1)
+def tolerates():
+    step("replays", int)
+    failed = [one.exception() is not None for one in task(str).map(clean.map(task(list).submit([1, 2])))]
+    fails_once.submit("").result()
+    return failed
+
+@task(retries=1)
 def chained():
     step("replays", int)
     insert.map(task(str).map(clean.map(task(list).submit([1, 2])))).result()
     return len(read())
 
 @task(retries=1)
-def refunds():
+def refunds(way: str):
     step("withdraw", int)
     try:
         step("deposit", fails_once.__wrapped__, "")
     except AssertionError:
-        step("refund", int)
+        step("refund", int) if way == "step" else write("refund")
         raise
 
+def effect(name):
+    with place("ledger").open("a") as file:
+        file.write(name + " ")
+    return name
+
 @task
-def races():
-    current().suspend_after(2)
+def quote(name):
+    "The slow one ends once the task has made its choice."
+    while name == "slow" and not place("ledger").exists():
+        time.sleep(0.05)
+    return name
+
+def timed(slow, fast, cancels=False):
     try:
-        task(time.sleep).submit(1).result(timeout=0)
+        return slow.result(timeout=0.1)
     except TimeoutError:
+        return "fast" if not cancels or slow.cancel() else "uncancelled"
+
+def caught(slow, fast):
+    try:
+        return step("pay", fails_once.__wrapped__, "slow")
+    except AssertionError:
+        return "fast"
+
+async def async_first(*futures):
+    return await next(asyncio.as_completed([asyncio.ensure_future(one) for one in futures]))
+
+async def async_wait(*futures):
+    done, _ = await asyncio.wait(futures, return_when="FIRST_COMPLETED")
+    return max(one.result() for one in done)
+
+async def async_timed(slow, fast):
+    try:
+        return await asyncio.wait_for(slow, 0.3)
+    except TimeoutError:
+        return "fast"
+
+def waited(*futures, **how):
+    return max(["fast", *(one.result() for one in concurrent.futures.wait(futures, **how).done)])
+
+RACES = {
+    "timeout": timed,
+    "cancel": lambda *both: timed(*both, cancels=True),
+    "done": lambda slow, fast: "slow" if slow.done() else "fast",
+    "first": lambda *both: waited(*both, return_when="FIRST_COMPLETED"),
+    "wait": lambda *both: waited(*both, timeout=0.1),
+    "as_completed": lambda *both: next(concurrent.futures.as_completed(both)).result(),
+    "async-first": lambda *both: asyncio.run(async_first(*both)),
+    "async-wait": lambda *both: asyncio.run(async_wait(*both)),
+    "async-timeout": lambda *both: asyncio.run(async_timed(*both)),
+    "error": caught,
+    "own": lambda *_: "fast" if once("own") else "slow",
+}
+
+@task(retries=1)
+def races(way: str):
+    "Everything has ended when it is replayed, and would give another answer."
+    race, acts, stops = way.split()
+    step("replays", int)
+    both = quote.submit("slow"), quote.submit("fast")
+    choice = RACES[race](*both)
+    if acts == "step":
+        step("buy", effect, choice)
+    elif acts == "call":
+        task(effect).submit(choice).result()
+    elif acts == "maybe" and choice == "fast":
+        step("buy", effect, choice)
+    elif acts == "unrecorded":
+        step("buy", lambda: (once("killed") and effect(choice) and os.kill(os.getpid(), 9)))
+    concurrent.futures.wait(both)
+    if stops == "suspend":
+        current().suspend_after(0)
         current().sleep(3)
-        return current().number
+    elif once("killed"):
+        os.kill(os.getpid(), 9)
+    return [choice, read.__wrapped__(["ledger"]), current().number]
+
+@task(retries=1)
+def undoes_own_error(way: str):
+    step("withdraw", int)
+    try:
+        fails_once.__wrapped__("")
+    except AssertionError:
+        write("refund") if way == "direct" else step("refund", os.kill, os.getpid(), 9)
+        os.kill(os.getpid(), 9)
+
+@task(retries=1)
+def forgets():
+    step("enqueue", lambda: [count.submit("mail", fails=True)][1:])
+    return len(read(["mail"]))
+
+@task(retries=1)
+def side_by_side():
+    def work(name):
+        return step(name, count.__wrapped__, name, fails=name == "a")
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        made = [pool.submit(work, name) for name in "ab"]
+    return [one.result() or len(read([name])) for one, name in zip(made, "ab")]
 
 @task
 def holds():
@@ -379,13 +488,29 @@ async def test_steps_and_calls_of_a_replay_fit_together(start):
     assert await start("stepped", "unfinished", "partial", "fallback") == ["12", "FAILED", "13"]
 
 
-async def test_a_replay_repeats_no_item_undoes_no_refund_and_forgets_no_timeout(start):
-    found = await asyncio.gather(*map(start, ("chained", "refunds", "races")))
-    assert found == [[len("1020")], ["FAILED"], [1]]
+async def test_a_replay_repeats_no_item_undoes_no_refund_and_loses_no_failure(start):
+    plain = map(start, ("chained", "forgets", "side_by_side", "tolerates"))
+    undoing = (start(name, "step", "direct") for name in ("refunds", "undoes_own_error"))
+    found = await asyncio.gather(*plain, *undoing)
+    assert found == [[len("1020")], [2], [[2, 1]], [[False, True]], *[["FAILED"] * 2] * 2]
+
+
+async def test_a_replay_observes_what_the_earlier_attempt_did_or_fails(start):
+    races = ("timeout", "cancel", "done", "first", "wait", "as_completed", "error")
+    same = (
+        *(f"{race} step kill" for race in (*races, "async-first", "async-wait", "async-timeout")),
+        *("as_completed call kill", "timeout step suspend", "error unrecorded kill"),
+    )
+    expected = {
+        **dict.fromkeys(same, ["fast", "fast ", 2]),  # noqa: RUF024
+        **dict.fromkeys(("own step kill", "own call kill", "own maybe kill"), "FAILED"),
+    }
+    assert dict(zip(expected, await start("races", *expected), strict=True)) == expected
 
 
 async def test_an_independent_call_is_known_by_the_values_of_its_futures(start):
-    assert await start("pays", "one", "map") == [1, 1]
+    found = await asyncio.gather(start("pays", "one", "map"), start("pays_below", "kept", "anew"))
+    assert found == [[1, 1], [1, "FAILED"]]
 
 
 @pytest.mark.usefixtures("start")

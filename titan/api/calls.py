@@ -68,6 +68,8 @@ class EarlierCall(msgspec.Struct, frozen=True, array_like=True, gc=False):
     attempt: int
     runs_again: bool  # if the task adds it again
     is_live: bool = False  # a function call that has not ended, and is not detached
+    is_over: bool = False
+    is_outdated: bool = False  # a repair has named it
 
 
 class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,6 +84,9 @@ class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
     replayed_steps: tuple[str, ...] = ()  # unfinished ones, inside which it has recorded others
     kept_failure: str = ""  # a call whose failure it has gone on from, and finds again
     cleanup: str = ""  # what rules out a replay: the name of its step `CLEANUP_AFTER_STEPS`
+    history: dict[str, bytes] = {}  # since `first_attempt`
+    # What has run below tasks of the same name that were made anew, by task.
+    replaced_calls: dict[JobId, tuple[JobId, ...]] = {}
 
 
 class StreamView(msgspec.Struct, frozen=True, kw_only=True):

@@ -73,6 +73,7 @@ class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
     detached: Since5[tuple[JobId, ...]] = ()  # that go on when the task that adds them is cancelled
     follows_failure: Since8[bool] = False  # that task has seen one, and may be undoing its calls
     replays: Since8[bool] = False  # its later attempts reuse its calls
+    history: Since8[dict[str, bytes]] = {}  # entries for them: `titan/sdk/task/history.py`
 
 
 class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):

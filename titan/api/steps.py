@@ -18,11 +18,15 @@ DEADLINE_OF: Final = "deadline of "
 # The keys with which a task that has futures records that it has cleaned up, and is about to fail.
 CLEANUP_ALONE: Final = "cleanup"  # it has no other steps
 CLEANUP_AFTER_STEPS: Final = "cleanup after steps"
+# How the keys of effects begin in a task's history: see `titan/sdk/task/history.py`.
+STEP_ENTRY: Final = "s "
+CALL_ENTRY: Final = "c "
+HISTORY_FULL: Final = "full"
 
 
 class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     """A step of the attempt's job is done. The first record of a key counts: the answer is null, or where
-    another one was first, its value and blob."""
+    another one was first, its value and blob. Without a key and a function, it only adds to the history."""
 
     rules = Rules(Can.REPORT, ATTEMPT, audit=None)
     since: ClassVar[int] = 5
@@ -37,6 +41,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     input: Since7[str] = ""  # the beginning of its arguments, with secrets masked
     result: Since7[str] = ""  # the same of its value
     follows_failure: Since8[bool] = False  # as in `AddJobs`
+    history: Since8[dict[str, bytes]] = {}  # the same
 
 
 class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):

@@ -46,7 +46,7 @@ from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.hints import log_hint
 from titan.sdk.runs import RunsApi, checked
 from titan.sdk.streams import items_of
-from titan.sdk.task.call_order import current_order
+from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.task.folder import changed_project
 from titan.sdk.transport.thread_loop import if_interrupted
@@ -389,7 +389,7 @@ class CallsApi(RunsApi, ValuesApi):
         if may_undo and await self._has_version(Since.ORDERED_CALLS):
             command = msgspec.structs.replace(command, follows_failure=True)
         try:
-            await self._write(command)
+            await send_with_history(self, command)
         except InvalidSpec as error:
             if me.number == 1 or error.reason != "duplicate_job":
                 raise

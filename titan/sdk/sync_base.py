@@ -157,8 +157,8 @@ class TaskBase(TaskFacts):
         """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
         Later attempts of the job, on any worker, get the recorded result without calling `work`.
-        Exceptions are not recorded, so the next attempt calls it again. Raises `Conflict` if the
-        attempt has been superseded.
+        If it raises, the next attempt calls it again, unless a task with futures has gone on from
+        the error. Raises `Conflict` if the attempt has been superseded.
         """  # by hand because the work belongs to this thread
         work, given = split_key(work, kwargs)
         steps = self._there().steps
@@ -172,6 +172,13 @@ class TaskBase(TaskFacts):
     def _holds_secret(self, data: bytes) -> bool:
         """Whether a step would refuse to record this."""
         return bool(self._call(self._there().steps.secrets()).found_in(data))
+
+    def _resumes_own_state(self) -> None:
+        """So a replay need not reach the steps and calls that have made that state."""
+        from titan.sdk.task.call_order import current_order
+
+        if (order := current_order()) is not None and order.history.place():
+            order.history.may_skip = True
 
     def _spend_with_step(self, units: Mapping[str, int]) -> None:
         from titan.sdk.task.steps import spend_with_step

@@ -126,6 +126,9 @@ class FakeTask(TaskFacts):
         for unit, amount in units.items():
             self.spend(unit, amount)
 
+    def _resumes_own_state(self) -> None:
+        pass
+
     def _holds_secret(self, _data: bytes) -> bool:
         return False
 

@@ -125,6 +125,8 @@ class Functions:
             result = self._call(target, order)
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish_task()
+            if order.has_earlier_calls:
+                sys.modules[_CALL_ORDER].current_order().history.finish()
             return result
         except Exception as error:
             if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.current_order()):

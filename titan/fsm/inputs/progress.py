@@ -6,7 +6,7 @@ Each later attempt is checked against it as it is assigned, so nothing that chan
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -20,7 +20,14 @@ from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
 from titan.api.states import JobState
-from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, RecordStep
+from titan.api.steps import (
+    CALL_ENTRY,
+    CLEANUP_AFTER_STEPS,
+    CLEANUP_ALONE,
+    HISTORY_FULL,
+    STEP_ENTRY,
+    RecordStep,
+)
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
 from titan.fsm.inputs.identity import input_identity
@@ -32,6 +39,7 @@ from titan.fsm.state.inputs import Identity, Progress
 from titan.fsm.state.model import Attempt, Job, Run, State, inputs_of
 from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId
+from titan.limits import HISTORY_BYTES_MAX
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
 
@@ -60,7 +68,8 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
     if before is None and not job.features & Feature.CACHED:
         return False
     now = Progress(input_identity(turn, run, job), attempt.id)
-    if before is not None and _is_valid(run, job, before, now.identity):
+    is_valid = before is not None and _is_valid(run, job, before, now.identity)
+    if before is not None and is_valid:
         now.is_cacheable = before.is_cacheable and before.identity == now.identity
         now.reset_ms = before.reset_ms
     elif before is not None:
@@ -83,8 +92,30 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
         else:
             now.first_attempt = before.first_attempt
             now.went_on_ms = now.replays_ms = before.went_on_ms
+            if now.has_futures or (is_valid and is_below_submit(run, job)):
+                # New code, or code that resumes from a checkpoint, need not reach earlier effects.
+                may_skip = not is_valid or job.id in turn.state.checkpoints.get(run.id, ())
+                now.history = _without_effects(before.history) if may_skip else before.history
+                now.history_bytes = before.history_bytes
     inputs_of(run).progress[job.id] = now
     return now.has_futures and now.first_attempt == attempt.number
+
+
+def _without_effects(history: Mapping[str, bytes]) -> dict[str, bytes]:
+    effects = (STEP_ENTRY, CALL_ENTRY)
+    return {key: b"" if key.startswith(effects) else value for key, value in history.items()}
+
+
+def _extend_history(progress: Progress, entries: Mapping[str, bytes]) -> None:
+    for key, value in entries.items():
+        before = progress.history.get(key)
+        growth = len(value) + (len(key) if before is None else -len(before))
+        if progress.history_bytes + growth > HISTORY_BYTES_MAX:
+            progress.history[HISTORY_FULL] = b""
+            return
+        if value or not before or not key.startswith(STEP_ENTRY):  # its start may be told late
+            progress.history[key] = value
+            progress.history_bytes += growth
 
 
 def complete(run: Run, job: Job) -> Progress | None:
@@ -93,7 +124,10 @@ def complete(run: Run, job: Job) -> Progress | None:
     if run.inputs is None:
         return None
     known = run.inputs.progress
-    return known.get(job.id) if has_futures(run, job) else known.pop(job.id, None)
+    if not has_futures(run, job):
+        return known.pop(job.id, None)
+    known[job.id].history, known[job.id].history_bytes = {}, 0
+    return known[job.id]
 
 
 def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
@@ -178,6 +212,8 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
                 _note_addition(turn, attempt, effect)
         elif isinstance(effect, RecordStep | PublishCheckpoint):
             progress = _record(turn, attempt)
+            if isinstance(effect, RecordStep):
+                _extend_history(progress, effect.history)
             if isinstance(effect, RecordStep) and effect.follows_failure:
                 progress.went_on_ms = turn.at.now_ms
             if isinstance(effect, RecordStep) and effect.key == CLEANUP_AFTER_STEPS:
@@ -187,6 +223,7 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
 def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:
     progress, run = _record(turn, attempt), turn.state.runs[attempt.run]
     progress.replays |= cmd.replays
+    _extend_history(progress, cmd.history)
     if cmd.follows_failure:
         progress.went_on_ms = turn.at.now_ms
     if not progress.has_futures and cmd.run == run.id:

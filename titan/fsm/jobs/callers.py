@@ -36,6 +36,12 @@ def has_futures(run: Run, task: Job) -> bool:
     return progress is not None and progress.has_futures
 
 
+def has_past(run: Run, task: Job) -> bool:
+    """Whether its next attempt has to look at earlier calls or at its history."""
+    progress = progress_of(run, task)
+    return progress is not None and (progress.has_futures or bool(progress.history))
+
+
 def progress_of(run: Run, task: Job) -> Progress | None:
     """Its record, if it has one."""
     return None if run.inputs is None else run.inputs.progress.get(task.id)

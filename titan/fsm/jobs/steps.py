@@ -40,6 +40,7 @@ from titan.limits import (
     STEPS_PER_JOB_MAX,
 )
 from titan.spec.messages import msg
+from titan.spec.version_gates import Since
 
 _PAGE_BYTES: Final = 8 * OUTPUT_BYTES_MAX
 _TIMED_OUT: Final = b"[]"  # the value of a recorded wait without an outcome
@@ -82,7 +83,7 @@ def check_step(draft: Draft, cmd: RecordStep) -> Rejected | None:
             "unknown_blob", msg("blob {} not found on any master; upload it first", cmd.blob)
         )
     known = draft.state.steps.get(attempt.run, {}).get(attempt.job)
-    if known is None or cmd.key in known.made:
+    if known is None or cmd.key in known.made or _is_no_step(draft.state, cmd):
         return None
     if len(known.made) >= STEPS_PER_JOB_MAX:
         return Rejected("too_many", msg("a job can have at most {} steps", STEPS_PER_JOB_MAX))
@@ -92,9 +93,15 @@ def check_step(draft: Draft, cmd: RecordStep) -> Rejected | None:
     return None
 
 
+def _is_no_step(state: State, cmd: RecordStep) -> bool:
+    return not (cmd.key or cmd.work) and state.version >= Since.ORDERED_CALLS
+
+
 def apply_step(turn: Turn, cmd: RecordStep, _ticket: None) -> Any:
     """Keep it; answers what is there when another one was first."""
     state = turn.state
+    if _is_no_step(state, cmd):
+        return None
     attempt = state.attempts[turn.at.attempt]
     of_job = state.steps.setdefault(attempt.run, {}).setdefault(attempt.job, JobSteps())
     first = of_job.made.get(cmd.key)

@@ -6,17 +6,18 @@ says what that will do. The preview (`views.py`) and the handler share it, so th
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Collection, Container, Iterable
 from typing import NamedTuple
 
 from titan import limits
 from titan.api.mutations import Cancel, Rerun, RerunFailed, Skip
 from titan.api.repairs import Repaired, RepairRun
 from titan.api.states import JobState
+from titan.api.steps import CLEANUP_AFTER_STEPS
 from titan.fsm.gates import ways_around
 from titan.fsm.inputs import progress
 from titan.fsm.jobs import foreach, marks
-from titan.fsm.jobs.callers import has_futures, is_future, is_left_behind, is_made_again
+from titan.fsm.jobs.callers import has_futures, is_future, is_left_behind, is_made_again, steps_of
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.tolerance import has_failed
 from titan.fsm.jobs.triggers import assess
@@ -145,6 +146,8 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     kept = [name for name in (run.kept if upgrade is None else upgrade.kept) if name not in again]
     if cmd.action != "rerun":  # the named jobs do not run
         again = dict.fromkeys(following)
+    if upgrade is None and (refusal := _why_no_replay(state, run, again)):
+        return refusal
     tasks, calls = _tasks_and_calls(state, run, again)
     spared: list[JobId] = []
     if keep:
@@ -153,6 +156,17 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     result = _result(run, cmd, names, following, list(dict.fromkeys((*kept, *spared))))
     result = result._replace(kept_calls=len(spared), repeated_calls=len(calls) - len(spared))
     return Checked(draft, upgrade, result, tasks if keep else ())
+
+
+def _why_no_replay(state: State, run: Run, rerun: Collection[JobId]) -> Rejected | None:
+    """A task whose inputs are made again loses its steps, and so can start over."""
+    for name in state.steps.get(run.id, ()):
+        job = read_only(run.jobs)[name]
+        cleanup = steps_of(state, run, job).get(CLEANUP_AFTER_STEPS) if name in rerun else None
+        if cleanup is not None and not any(one in rerun for one in decode_spec(job).depends_on):
+            why = f"the {cleanup.name} of job '{name}' may have undone steps, which never run again"
+            return Rejected("not_ready", f"{why}; start a new run")
+    return None
 
 
 def _tasks_and_calls(

@@ -24,6 +24,7 @@ from titan.fsm.jobs.callers import (
     is_left_behind,
     progress_of,
     steps_of,
+    tasks_above,
 )
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import decode_spec
@@ -103,13 +104,15 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             attempt_of(job.added),
             runs_again(job),
             not (job.state.is_over or job.added.is_detached or decode_spec(job).call is None),
+            job.state.is_over,
+            job.added.is_outdated,
         )
         for job in read_only(run.jobs).values()
         if job.added is not None and job.added.by == task.id
     }
     progress, steps = progress_of(run, task), steps_of(state, run, task)
     around = dict.fromkeys(one.above for one in steps.values() if one.work != WAIT_WORK)
-    jobs = map(read_only(run.jobs).__getitem__, calls)
+    jobs = map(read_only(run.jobs).__getitem__, calls if progress and progress.replays_ms else ())
     cleanup = steps.get(CLEANUP_AFTER_STEPS)
     return EarlierCalls(
         first_attempt=(progress and progress.first_attempt) or 1,
@@ -119,7 +122,26 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         replayed_steps=tuple(key for key in around if key and key not in steps),
         kept_failure=next((job.id for job in jobs if _is_replayed(run, job, task)), ""),
         cleanup="" if cleanup is None else cleanup.name,
+        history={} if progress is None else dict(progress.history),
+        replaced_calls=_replaced_calls(run, task),
     )
+
+
+def _replaced_calls(run: Run, task: Job) -> dict[JobId, tuple[JobId, ...]]:
+    if all(above.attempts == 1 for _, above in tasks_above(run, task)):
+        return {}
+    jobs, name = read_only(run.jobs), task.id.split(".")[-2:-1]
+    found: dict[JobId, list[JobId]] = {}
+    for job in jobs.values():
+        by = job.added.by if job.added is not None else task.id
+        has_run = job.state is JobState.COMPLETED or not job.state.is_over
+        if has_run and by != task.id and by.split(".")[-2:-1] == name:
+            found.setdefault(by, []).append(job.id)
+    return {
+        by: tuple(calls)
+        for by, calls in found.items()
+        if any(is_left_behind(run, call) for call, _ in tasks_above(run, jobs[by]))
+    }
 
 
 def sign(

@@ -37,6 +37,8 @@ class Progress(msgspec.Struct, array_like=True):
     has_futures: Since8[bool] = False  # it has made calls, in a program that uses `task.submit`
     keeps_calls: Since8[bool] = False  # a repair has told its next attempt to reuse them
     replays: Since8[bool] = False  # as in `AddJobs`
+    history: Since8[dict[str, bytes]] = {}  # the same, since `first_attempt`
+    history_bytes: Since8[int] = 0
 
 
 class ReplacedCode(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -13,6 +13,7 @@ import asyncio
 import builtins
 import contextlib
 import hashlib
+import os
 import threading
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -33,11 +34,12 @@ from langgraph.checkpoint.base import (
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
+from titan.errors import UserError
 from titan.integrations.langgraph.chunks import Chunks, Ref
 from titan.integrations.langgraph.process_state import note_changes
 from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.record_threads import in_record_thread
-from titan.sdk import TitanClient
+from titan.sdk import TitanClient, current
 
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
@@ -96,6 +98,9 @@ class TitanSaver(BaseCheckpointSaver[int]):
             chunks = self._chunks(thread, self._recent.get((thread, namespace), ("", {}))[1])
             found = self._tuple(thread, row, chunks)
             self._remember(thread, row, chunks)
+            if os.environ.get("TITAN_ATTEMPT_NUMBER", "1") != "1":
+                with contextlib.suppress(UserError):  # it is no task
+                    current()._resumes_own_state()
             return found
         return None
 

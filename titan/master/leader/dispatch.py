@@ -17,7 +17,7 @@ from titan.errors import Conflict, NotFound
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.inputs.code import code_of
 from titan.fsm.inputs.scans import date_variables, parameters_for
-from titan.fsm.jobs.callers import has_futures
+from titan.fsm.jobs.callers import has_past
 from titan.fsm.jobs.filling import filled_spec, source_of
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.namespaces.generations import generation_of
@@ -190,7 +190,7 @@ def _order(
         warnings=warnings,
         version=state.version,
         generation=generation_of(state, run.namespace),
-        has_earlier_calls=attempt.number > 1 and has_futures(run, run.jobs[attempt.job]),
+        has_earlier_calls=attempt.number > 1 and has_past(run, run.jobs[attempt.job]),
         borrows_cards=attempt.borrows_cards,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),
         inputs=_inputs(state, run, spec) if spec.artifacts_in else {},

@@ -10,6 +10,7 @@ import operator
 import os
 import threading
 import weakref
+import zlib
 from collections.abc import (
     AsyncIterator,
     Callable,
@@ -27,8 +28,8 @@ from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
 from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
 from titan.sdk.open_runs.edges import CallFuture, error_of
-from titan.sdk.task.call_order import AskedFuture
 from titan.sdk.task.context import attempt_id
+from titan.sdk.task.looks import AskedFuture
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -91,19 +92,10 @@ class TaskFuture(AskedFuture[R]):
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """Waits, and returns what `result` would raise; None if the call succeeded."""
-        self._note_asked()
-        try:
-            error = super().exception(timeout)
-        except TimeoutError:
-            self._note_asked(has_timed_out=True)
-            raise
-        if error is not None:
+        self._await_end(timeout)
+        if (error := super().exception()) is not None:
             _note_seen(self._calls())
         return error
-
-    def _note_asked(self, *, has_timed_out: bool = False) -> None:
-        self._note_used()
-        super()._note_asked(has_timed_out=has_timed_out)
 
     def _note_used(self) -> None:
         if self._use is not None:
@@ -134,7 +126,7 @@ class TaskFuture(AskedFuture[R]):
         return cast("R", self)
 
     def __await__(self) -> Generator[Any, None, R]:
-        return self._awaited().__await__()
+        return self._in_turn(self._awaited).__await__()
 
     async def _awaited(self) -> R:
         """Others may wait for the same call, so a cancelled wait does not cancel it."""
@@ -282,6 +274,10 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         )
         return f"<future {self.job_id}: {'cancelled' if self.cancelled() else state}>"
 
+    def __hash__(self) -> int:
+        """The sets that `wait` returns have the same order in a replay."""
+        return zlib.crc32(self.job_id.encode()) if self._order and self.job_id else id(self) >> 4
+
     def __reduce__(self) -> Any:
         self._note_used()
         return super().__reduce__()
@@ -297,6 +293,12 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
 
     def cancel(self) -> bool:
         """Cancels the call, also a running one. Returns False if it has ended in another way."""
+        if (order := self._recording()) is not None:
+            order.before_own_effect()
+            if order.is_earlier(self.job_id):  # it exists, even if this attempt has not sent it yet
+                self._await_run()
+                self._catch_up()
+                self._cancel_again()
         with self._condition:
             self.wants_cancel = self._is_taken
         if not self.wants_cancel:
@@ -305,6 +307,16 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
             with contextlib.suppress(concurrent.futures.CancelledError):
                 Future.exception(self)
         return self.cancelled()
+
+    def _may_fail_unseen(self) -> bool:
+        return not self._is_seen and (not Future.done(self) or self in unseen_failures)
+
+    def _cancel_again(self) -> None:
+        """A replay learns of the cancellation before it asks for it."""
+        with self._condition:
+            if getattr(self._exception, "state", "") == "CANCELLED":
+                self._state, self._is_seen = "CANCELLED_AND_NOTIFIED", True
+                unseen_failures.pop(self, None)
 
     def set_running_or_notify_cancel(self) -> bool:
         """The sender takes the call."""
@@ -390,6 +402,9 @@ class PartFuture(TaskFuture[Any]):
 
     def _decoded(self) -> Any:
         return self._part_of(self._whole._decoded())
+
+    def _part(self) -> str:
+        return f"{self._whole._part()}[{'' if self._keys else repr(self._key)}]"
 
     def _part_of(self, whole: Any) -> Any:
         return whole[self._keys[0]._value() if self._keys else self._key]
@@ -520,7 +535,11 @@ class MapFuture(JobFuture[list[T]]):
             _note_seen([earlier])
         views = await client._all_results(self._run, error.args[1])
         items = [await self._item(view, client) for view in views]
-        self._needed = failed = [one for one in items if one._failure() is not None]
+        failed = [one for one in items if one._failure() is not None]
+        if self._items is not None:  # its end was told twice
+            _note_seen(failed)
+            return Future.exception(self._items) or error
+        self._needed = failed
         if not failed:  # they were repaired meanwhile
             return error
         self._items, was_seen, self._is_seen = ListFuture(self._mapped, items), self._is_seen, True

@@ -21,7 +21,7 @@ from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen
 from titan.sdk.futures.holders import Resolved
 from titan.sdk.graph import main_guard
 from titan.sdk.open_runs.run import OpenRun
-from titan.sdk.task.context import attempt_id
+from titan.sdk.task.context import attempt_id, current_step
 from titan.spec.namespaces import VARIABLE
 from titan.user_log import UserLog
 
@@ -66,6 +66,8 @@ def submit(
             if not run._sender.is_closing:  # otherwise `finish` has overtaken a callback
                 raise
         else:
+            if (step := current_step.get()) and made._order is not None:
+                made._order.in_steps.setdefault(step, []).append(made)
             return made
     raise LimitExceeded(f"{CALL_RUNS_TRIED_MAX} runs in a row closed before they took the call")
 
@@ -180,7 +182,21 @@ def _close_runs(*, cancels: bool) -> bool:
 
 def finish_task() -> None:
     """The task's function has returned. It fails with an error of its calls that it has not seen."""
-    if (unseen := finish()) and (error := unseen[0]._failure()) is not None:
+    _raise_first(finish())
+
+
+def finish_step(futures: Sequence[JobFuture[Any]]) -> None:
+    """The same for the calls of a step, which a replay will not submit again."""
+    for one in futures:
+        one._settle()
+    unseen = [one for one in futures if one in unseen_failures]
+    for one in unseen:
+        one.exception()
+    _raise_first(unseen)
+
+
+def _raise_first(unseen: Sequence[JobFuture[Any]]) -> None:
+    if unseen and (error := unseen[0]._failure()) is not None:
         error.add_note(f"raised by {unseen[0].job_id}; nothing asked for the result of that call")
         raise error
 

@@ -236,8 +236,8 @@ def _values_if_kept(
         return args, kwargs
     if is_call(job := identity().job) and not shared_by(attempt).replays:
         say(
-            f"after=[] keeps {task.__qualname__} only while {job} is kept; give the call of that "
-            "task after=[] too, or use cache"
+            f"after=[] keeps {task.__qualname__} only while {job} is kept, and fails it "
+            "otherwise; give the call of that task after=[] too, or use cache"
         )
     failures: list[BaseException] = []
 

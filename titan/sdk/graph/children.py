@@ -36,20 +36,26 @@ def child_id(
     `pickled`: the values of a call that travel as a pickle, whose bytes differ from process to process.
     `files`: stands for the changes to the project that the call gets.
     """
+    parent = os.environ.get("TITAN_JOB_ID", "")
+    found = id_below(parent, spec=spec, name=name, pickled=pickled, files=files)
+    number = next(_made_by(attempt).setdefault(found, itertools.count(1)))
+    return found if number == 1 else f"{found}-{number}"
+
+
+def id_below(parent: str, *, spec: JobSpec, name: str, pickled: object, files: bytes) -> str:
+    """That of the first of equal calls."""
     if pickled is not None and spec.call is not None:
         call = spec.call.without_arguments(instead=of_content(pickled))
         spec = msgspec.structs.replace(spec, call=call)
     elif spec.call is not None and spec.call.alias:
         spec = msgspec.structs.replace(spec, call=spec.call.without_alias())
-    parent = os.environ.get("TITAN_JOB_ID", "")
     made = hashlib.sha256(parent.encode() + b"\0" + name.encode() + b"\0" + _encoder.encode(spec))
     made.update(files)
     key = made.hexdigest()[:_KEY_CHARS]
     found = f"{parent}.{name}.{key}"
     if len(found) > _ID_CHARS:  # deep below others: the key knows the parent
         found = f"{name[: _ID_CHARS - _KEY_CHARS - 1]}.{key}"
-    number = next(_made_by(attempt).setdefault(found, itertools.count(1)))
-    return found if number == 1 else f"{found}-{number}"
+    return found
 
 
 def is_call(job: str) -> bool:

@@ -330,7 +330,7 @@ class Pipeline:
                 return job_id
 
     def _child_id(self, task: Task[..., Any], spec: JobSpec, pickled: object) -> str:
-        from titan.sdk.graph.children import child_id
+        from titan.sdk.graph.children import child_id, id_below
         from titan.sdk.task.call_order import current_order
         from titan.sdk.task.folder import changes_key
 
@@ -341,6 +341,12 @@ class Pipeline:
         job = child_id(spec, name, attempt=self._attempt, pickled=pickled, files=self._files)
         job = job if self._namer is None else self._namer(job)
         if (order := current_order()) is not None:
+            if task.task_options.get("after") == [] and not name.endswith((".length", ".part")):
+                order.refuse_repeat(
+                    functools.partial(
+                        id_below, spec=spec, name=name, pickled=pickled, files=self._files
+                    )
+                )
             order.note_made(job)
         return job
 

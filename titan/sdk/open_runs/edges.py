@@ -17,8 +17,8 @@ from titan.calls.values import Noted
 from titan.errors import UserError
 from titan.sdk.graph.node import Node, as_argument
 from titan.sdk.graph.task import Task
-from titan.sdk.task.call_order import AskedFuture
 from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.task.looks import AskedFuture
 from titan.spec.model import Call, JobSpec
 
 if TYPE_CHECKING:
@@ -85,13 +85,13 @@ class NestedFuture(AskedFuture[R], CallFuture[R]):
 
     def result(self, timeout: float | None = None) -> R:
         """As that of any future."""
-        self._note_asked()
-        return super().result(timeout)
+        self._await_end(timeout)
+        return super().result()
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
         """As that of any future."""
-        self._note_asked()
-        return super().exception(timeout)
+        self._await_end(timeout)
+        return super().exception()
 
     def _job_ids(self) -> Sequence[str]:
         return (self.job_id,)

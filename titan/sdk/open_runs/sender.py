@@ -34,7 +34,7 @@ from titan.sdk.open_runs.echo import Echo
 from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
 from titan.sdk.open_runs.files import CallFiles
 from titan.sdk.open_runs.results import Awaited, RunResults
-from titan.sdk.task.call_order import current_order
+from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import identity, shared_by
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
@@ -277,7 +277,7 @@ class Sender:
             command = replace(command, follows_failure=True)
         if is_for_caller and shared_by(client._attempt).replays:
             command = replace(command, replays=True)
-        await client._write(command)
+        await send_with_history(client, command)
 
     def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()

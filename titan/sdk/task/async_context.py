@@ -142,8 +142,9 @@ class AsyncTaskContext(TaskFacts):
         """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
         Later attempts of the job, on any worker, get the recorded result without calling `work`.
-        Exceptions are not recorded, so the next attempt calls it again. A synchronous function runs
-        in a thread. Raises `Conflict` if the attempt has been superseded.
+        If it raises, the next attempt calls it again, unless a task with futures has gone on from
+        the error. A synchronous function runs in a thread. Raises `Conflict` if the attempt has been
+        superseded.
         """
         work, given = split_key(work, kwargs)
         doing = await self.steps.begin(name, work, args, given)

@@ -9,8 +9,9 @@ for a call makes no edge, but the next call may read what that one wrote. So a c
 outcomes that the task has read before submitting it are no newer than the call itself. Otherwise it gets
 another name, and with it all calls that take its result: none of them runs before it is submitted.
 
-Steps never run again, so they must fit the calls around them. A step after a failed call fixes that
-failure. The calls of an unfinished step start over with its code. A task that has cleaned up after an error
+`history.py` keeps a replay on the path of the earlier attempt. Steps never run again, so they must fit
+the calls around them. A step after a failed call fixes that failure.
+The calls of an unfinished step start over with its code. A task that has cleaned up after an error
 and raised it may have undone anything: it starts over if it has no other steps, and otherwise stays failed.
 
 Released programs, which have no `task.submit`, rely on a call never running twice. They only get a warning.
@@ -19,26 +20,30 @@ Released programs, which have no `task.submit`, rely on a call never running twi
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import functools
 import itertools
 import os
 import sys
 import threading
-import weakref
+from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import ALL_COMPLETED, Future
-from types import FrameType
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from msgspec.structs import replace
+
 from titan.api.calls import EarlierCalls, GetEarlierCalls
+from titan.api.runs import AddJobs
 from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, RecordStep
 from titan.api.waits import Wait
-from titan.errors import TimedOut
+from titan.errors import Conflict, TimedOut
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
-from titan.sdk.graph.children import variant_of
+from titan.sdk.graph.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
+from titan.sdk.task.history import History
+from titan.spec.version_gates import Since
 from titan.user_log import UserLog
 
 if TYPE_CHECKING:
@@ -59,6 +64,10 @@ class CallOrder:
     def __init__(self) -> None:
         self._number, self._shared = identity().number, shared_by(identity().attempt)
         self._lock = threading.RLock()
+        self.history = History()
+        self.looks: Counter[str] = Counter()  # equal ones so far: see `looks.py`
+        self.in_steps: dict[str, list[Any]] = {}  # the futures of each step that is under way
+        self.is_function = False  # its end is checked by whatever has called it
         self._earlier = EarlierCalls() if self._number == 1 else None
         self._unread: dict[str, bool | None] = {}  # whether it has failed; None: it has not ended
         self._asked: set[str] = set()
@@ -67,7 +76,9 @@ class CallOrder:
         self._newest = 0  # the latest attempt that made an outcome which was read
         self._live: dict[str, int] = {}  # earlier calls, not made again, with their attempts
         self._none_live_before = 0
-        self._has_read_failure = self._has_warned = self._has_calls = False
+        self._replaced_calls: dict[JobId, tuple[JobId, ...]] | None = None
+        self._has_read_failure = self._has_new_failure = False
+        self._has_warned = self._has_calls = False
         self._handled: list[
             BaseException
         ] = []  # the latest errors that steps or calls were made for
@@ -109,6 +120,10 @@ class CallOrder:
             key = CLEANUP_ALONE if is_alone else CLEANUP_AFTER_STEPS
             name = f"cleanup after {type(error).__name__[:100]}"
             _blocking(functools.partial(_record, RecordStep(key=key, name=name, work=__name__)))
+        else:
+            self.history.note_unhandled(causes)
+            if self.history.must_flush:
+                _blocking(self.history.flush)
 
     def note_made(self, job: str) -> None:
         """The task has made the call, in any way."""
@@ -121,23 +136,65 @@ class CallOrder:
         """The task is about to call another one in its own process."""
         if not self._shared.doing:
             self._shared.direct_call = name
-            if self._replaced():
+            may_undo = self._note_handling() is not None and (
+                self._has_calls or bool(self._steps_for)
+            )
+            if self._earlier is None or self._replaced():
                 _blocking(self._await_replaced)
+            self.history.note_direct(name, may_undo=may_undo)
+            self.before_own_effect(may_undo=may_undo and self._has_calls)
 
-    def note_asked(self, job: str, *, has_timed_out: bool = False) -> None:
+    def before_own_effect(self, *, may_undo: bool = False) -> None:
+        """Of one that leaves no record."""
+        self.history.commit()
+        if may_undo or self.history.must_flush or self._has_new_failure:
+            _blocking(functools.partial(self.flush, may_undo=may_undo))
+
+    async def flush(self, client: RunsApi, *, may_undo: bool = False) -> None:
+        """Records what the task has observed, before an effect in its own process."""
+        follows_failure, self._has_new_failure = may_undo or self._has_new_failure, False
+        await self.history.flush(client, follows_failure=follows_failure)
+
+    def had_ended(self, jobs: Iterable[str]) -> bool:
+        """Whether these are calls of earlier attempts, with the outcomes that they had then."""
+        calls = self._earlier.calls if self._earlier and self._earlier.has_futures else {}
+        found = (calls.get(JobId(job)) for job in jobs)
+        return bool(calls) and all(one and one.is_over and not one.runs_again for one in found)
+
+    def refuse_repeat(self, id_below: Callable[[str], str]) -> None:
+        """Of a call with `after=[]`. `id_below` gives the id that it would have below another task."""
+        if not is_call(identity().job) or self._has_read_failure or sys.exception() is not None:
+            return
+        if self._replaced_calls is None:
+            self._replaced_calls = _blocking(read_earlier).replaced_calls
+        for task, calls in self._replaced_calls.items():
+            if (job := id_below(task)) in calls:
+                self.history.leave(
+                    f"{job} has after=[], but would run again, because its task was submitted anew",
+                    hint="give the call of that task after=[] too, and start a new run",
+                )
+
+    def is_earlier(self, job: str) -> bool:
+        """Whether an earlier attempt has made the call."""
+        return self._earlier is not None and job in self._earlier.calls
+
+    def note_asked(self, job: str) -> None:
         """The task waits for the call, or looks whether it has ended."""
         with self._lock:
             if job in self._unread:
                 self._asked.add(job)
-                if has_timed_out:
-                    self._overdue.add(job)
-                    self._shared.has_raced = True
                 self._take(job)
+
+    def note_overdue(self, jobs: Iterable[str]) -> None:
+        """A wait for them has timed out."""
+        with self._lock:
+            self._overdue.update(job for job in jobs if self._unread.get(job, False) is None)
 
     def note_ended(self, job: str, state: str, *, is_asked: bool = False) -> None:
         """Before the task can learn of it."""
         with self._lock:
             if job in self._unread:
+                self._overdue.discard(job)
                 self._unread[job] = state not in ("COMPLETED", "CANCELLED")
                 if is_asked or job in self._asked:
                     self._take(job)
@@ -146,23 +203,21 @@ class CallOrder:
         if (has_failed := self._unread[job]) is not None:
             del self._unread[job]
             self._asked.discard(job)
-            self._overdue.discard(job)
             self._has_read_failure |= has_failed
+            self._has_new_failure |= has_failed
             if self._number > 1:
                 self._read.append(job)
 
-    def namer(self, *, is_future: bool, is_independent: bool) -> Callable[[str], str] | None:
-        """Gives the id of a call that is submitted now; None if that is the one of `child_id`.
+    def namer(self, *, is_future: bool, is_independent: bool) -> Callable[[str], str]:
+        """Gives the id of a call that is submitted now, from that of `child_id`.
 
         `is_future`: it is from `task.submit`. `is_independent`: it has `after=[]`. Raises what reading
         from the cluster raises.
         """
-        earlier = self._earlier or _blocking(self._load)
+        earlier = self._earlier or _blocking(self.load)
         if not is_independent:
             self._note_handling()
             self._shared.repeats_after = self._shared.direct_call or self._shared.repeats_after
-        if not is_future and not earlier.has_futures:
-            return None
         if self._replaced():
             earlier = _blocking(self._await_replaced)
         return self._namer(earlier, is_future=is_future, is_independent=is_independent)
@@ -170,12 +225,22 @@ class CallOrder:
     def _namer(
         self, earlier: EarlierCalls, *, is_future: bool, is_independent: bool
     ) -> Callable[[str], str]:
-        if is_independent:
-            return functools.partial(self._name, earlier, 0, ())
-        with self._lock:
-            overdue = sorted(self._overdue) if is_future else []
-            salt = (earlier.first_attempt, *overdue) if earlier.first_attempt > 1 or overdue else ()
-            return functools.partial(self._name, earlier, self._newest_read(earlier), salt)
+        newest = 0 if is_independent or not earlier.has_futures else self._newest_read(earlier)
+        salt = () if is_independent or earlier.first_attempt == 1 else (earlier.first_attempt,)
+        is_alert = is_independent and (self._has_read_failure or sys.exception() is not None)
+        place = self.history.place()
+
+        def name(base: str) -> str:
+            job = (
+                self._name(earlier, newest, salt, base)
+                if earlier.has_futures or is_future
+                else base
+            )
+            if not is_alert and not self._shared.replays:
+                self.history.note_call(base, job, place=place, is_known=self.is_earlier(job))
+            return job
+
+        return name
 
     def _name(self, earlier: EarlierCalls, newest: int, salt: tuple[object, ...], job: str) -> str:
         """That of the call's latest variant, or of the next one if that is older than attempt `newest`."""
@@ -188,10 +253,12 @@ class CallOrder:
         known = earlier.calls.get(JobId(latest))
         if known is None:
             return latest
+        self.history.calls_differ |= known.is_outdated
         # Running it again in place would also run the replaced calls that take its result.
         is_left_behind = known.runs_again and known.attempt < earlier.first_attempt
         if known.attempt >= newest and not is_left_behind:
             return latest
+        self.history.calls_differ |= not known.runs_again
         if not known.runs_again and not self._has_warned:
             self._has_warned = True
             name = self._shared.direct_call if earlier.has_steps else ""
@@ -201,10 +268,7 @@ class CallOrder:
 
     async def name_graph(self, client: RunsApi, graph: Pipeline) -> None:
         """The same for the calls of a graph, which count from now and not from when they were added."""
-        earlier = await self._load(client)
         self._shared.repeats_after = self._shared.direct_call or self._shared.repeats_after
-        if not earlier.has_futures:
-            return
         earlier = await self._await_replaced(client)
         names: dict[str, str] = {}
         for node in graph:
@@ -213,12 +277,17 @@ class CallOrder:
             new = [names[one.id] for one in node.parents if names[one.id] != one.id]
             names[node.id] = namer(variant_of(node.id, *new) if new else node.id)
             self.note_made(names[node.id])
-        graph.rename(names)
+        if earlier.has_futures:
+            graph.rename(names)
 
-    async def _load(self, client: RunsApi) -> EarlierCalls:
+    async def load(self, client: RunsApi) -> EarlierCalls:
+        """Reads what earlier attempts have left, once."""
         found = self._earlier or await read_earlier(client)
         with self._lock:
             if self._earlier is None:
+                self.history.load(found)
+                if found.history and not self.is_function:
+                    atexit.register(_finish_script, self.history)
                 self._earlier = found
                 calls = found.calls if found.has_futures else {}
                 self._live = {job: call.attempt for job, call in calls.items() if call.is_live}
@@ -246,7 +315,7 @@ class CallOrder:
 
     async def _await_replaced(self, client: RunsApi) -> EarlierCalls:
         """Returns the earlier calls, as they have ended."""
-        earlier, run = await self._load(client), RunId(identity().run)
+        earlier, run = await self.load(client), RunId(identity().run)
         if not (jobs := self._replaced()):
             return earlier
         _log.warning("titan: waiting for %s, which an earlier attempt has submitted", jobs[0])
@@ -276,7 +345,7 @@ class CallOrder:
         """Of calls that `namer` has left as they are."""
         if self._number == 1 or self._has_warned:
             return
-        earlier = await self._load(client)
+        earlier = await self.load(client)
         newest = 0 if earlier.has_futures else self._newest_read(earlier)
         for job in jobs:
             known = earlier.calls.get(JobId(job))
@@ -316,71 +385,24 @@ async def _await_end(client: RunsApi, run: RunId, job: JobId, *, deadline: float
         raise TimedOut(why, hint=f"titan cancel {run} {job}") from None
 
 
-class AskedFuture(Future[R]):
-    """Tells the order when its task looks at it."""
-
-    _is_hooked = False
-
-    def __init__(self) -> None:
-        super().__init__()
-        self._order, self._is_asked = current_order(), False
-        if self._order is not None:
-            self._hook_waits()
-
-    def done(self) -> bool:
-        """Whether it has ended in any way."""
-        self._note_asked()
-        if not (is_done := super().done()):
-            self._note_raced(sys._getframe(1))
-        return is_done
-
-    def _note_raced(self, asker: FrameType | None) -> None:
-        """The task may go on before this future has ended. In a replay it would have ended."""
-        is_ours = asker is not None and str(asker.f_globals.get("__name__")).startswith("titan.")
-        if self._order is not None and not is_ours:
-            self._order._shared.has_raced = True
-
-    def add_done_callback(self, fn: Callable[[Future[R]], object]) -> None:
-        """Calls `fn` with the future once it has ended."""
-        self._note_asked()
-        super().add_done_callback(fn)
-
-    def _note_asked(self, *, has_timed_out: bool = False) -> None:
-        if self._order is not None and (has_timed_out or not self._is_asked):
-            for job in self._job_ids():
-                self._order.note_asked(job, has_timed_out=has_timed_out)
-            self._is_asked = True
-
-    def _job_ids(self) -> Iterable[str]:
-        """Of the calls that this process has submitted for it."""
-        raise NotImplementedError
-
-    def _hook_waits(self) -> None:
-        """`concurrent.futures.wait` and `as_completed` call no method of a future. Only they take its
-        lock with `acquire`."""
-        if self._is_hooked:
-            return
-        acquire, weak, self._is_hooked = self._condition.acquire, weakref.ref(self), True
-
-        def noting(*args: Any, **kwargs: Any) -> bool:
-            if (alive := weak()) is not None:
-                alive._note_asked()
-                if alive._order is not None and not _waits_for_all(waiting := sys._getframe(2)):
-                    alive._note_raced(waiting.f_back)
-            return acquire(*args, **kwargs)
-
-        self._condition.acquire = noting  # type: ignore[method-assign]
-
-
-def _waits_for_all(waiting: FrameType) -> bool:
-    """`waiting`: that of `concurrent.futures.wait` or `as_completed`."""
-    given = waiting.f_locals
-    return given.get("return_when") == ALL_COMPLETED and given.get("timeout") is None
+def _finish_script(history: History) -> None:
+    """A script has no other way to fail once its code has ended."""
+    if history.is_in_child() or hasattr(sys, "last_value"):
+        return
+    try:
+        history.finish()
+    except Conflict as error:
+        sys.stdout.flush()
+        sys.stderr.write(f"titan: {error}\n")
+        sys.stderr.flush()
+        os._exit(1)
 
 
 def prepare_attempt() -> str:
     """Before the function of a task that has made futures earlier. Returns why it must not run."""
-    if cleanup := _blocking(_of(identity().attempt)._await_replaced).cleanup:
+    order = _of(identity().attempt)
+    order.is_function = True
+    if cleanup := _blocking(order._await_replaced).cleanup:
         return (
             f"the task cannot be replayed: its {cleanup} may have undone steps, which never run again. "
             "Start a new run. A call that undoes nothing, such as an alert, can have after=[]"
@@ -393,6 +415,16 @@ def _blocking(work: Callable[[RunsApi], Coroutine[Any, Any, R]]) -> R:
 
     client = default_client(os.getpid())
     return client._call(work(client._there()))
+
+
+async def send_with_history(client: RunsApi, command: AddJobs) -> None:
+    """Adds the jobs of a task."""
+    order = current_order()
+    sent = {} if order is None else order.history.due()
+    has_history = sent and await client._has_version(Since.ORDERED_CALLS)
+    await client._write(replace(command, history=sent) if has_history else command)
+    if order is not None:
+        order.history.confirm(sent)
 
 
 async def read_earlier(client: RunsApi) -> EarlierCalls:

@@ -76,7 +76,7 @@ class Shared:
         self.waited: Counter[str] = Counter()  # equal waits so far
         self.direct_call = ""  # the latest task that was called directly, outside a step
         self.repeats_after = ""  # such a task, if calls have followed it
-        self.has_raced = False  # it may have gone on with whichever futures had ended
+        self.has_raced = False  # its futures, against others that no history records
         self.replays = False  # later attempts are to reuse its calls
 
 

@@ -160,8 +160,8 @@ class Lender:
         if self._shared.has_raced and not self._stays and (await read_earlier(client)).has_futures:
             self._stays = True
             _log.warning(
-                "titan: not suspended, since it has used a future's timeout, done(), wait or "
-                "as_completed, which would give other answers when it resumes"
+                "titan: not suspended, since it has passed other futures than those of calls to "
+                "wait or as_completed, which may give other answers when it resumes"
             )
         if name and not self._stays and (await read_earlier(client)).has_futures:
             self._stays = True
@@ -172,6 +172,14 @@ class Lender:
                 name,
             )
         return self._stays
+
+    async def _record_observations(self) -> None:
+        """The resumed task has to get to the same waits."""
+        from titan.sdk.task.call_order import current_order
+
+        if (order := current_order()) is not None:
+            order.history.commit()
+            await order.history.flush(cast("RunsApi", self._client))
 
     async def _suspend_if_due(self) -> None:
         """Only when these waits are all that the task does: a step under way would be paid for twice."""
@@ -188,6 +196,7 @@ class Lender:
                 return
             within_ms = 0 if left_ms > SUSPENDED_MS_MAX else math.ceil(left_ms)
             _flush()
+            await self._record_observations()
             command = SuspendAttempt(waits=self._told(), within_ms=within_ms)
             if await self._client._write(command, attempt=self.attempt):
                 await (

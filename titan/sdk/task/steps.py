@@ -3,12 +3,14 @@
 A step is known by its name, the step around it, its arguments and its other inputs (`step_inputs.py`),
 or by an explicit key in place of those two, so the code may take another way in the next attempt:
 what it asks for again is there, and what it asks for the first time is worked out. Equal
-calls count: the second one is a step of its own. Nothing else about the code has to be repeatable.
+calls count: the second one is a step of its own. A task with futures must also keep to its path:
+see `history.py`.
 """
 
 from __future__ import annotations
 
 import ast
+import asyncio
 import contextlib
 import dataclasses
 import datetime
@@ -21,6 +23,7 @@ import json
 import logging
 import os
 import re
+import sys
 import textwrap
 import threading
 import time
@@ -56,7 +59,7 @@ from titan.limits import (
 )
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
-from titan.sdk.task.call_order import current_order
+from titan.sdk.task.call_order import CallOrder, current_order
 from titan.sdk.task.context import current_step, shared_by
 from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
@@ -101,7 +104,10 @@ class Doing:
         self.above = above
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
-        self.is_known = self.follows_failure = False
+        self.is_known = self.follows_failure = self.may_undo = False
+        self.order: CallOrder | None = None  # of its task, unless it is a wait
+        self.place: bytes | None = None  # as in `History`; None if it is a framework adapter's
+        self.secrets: OwnSecrets | None = None
         self.value: Any = None
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
@@ -111,12 +117,21 @@ class Doing:
         self._token = _DOING.set(self), current_step.set(self.key)
         self._under_way.add(self)
 
-    def __exit__(self, kind: object, *error: object) -> None:
+    def __exit__(self, _kind: object, error: BaseException | None, _at: object) -> None:
         _DOING.reset(self._token[0])
         current_step.reset(self._token[1])
         self.inputs.note_changes()
-        if kind is not None:
-            self.close()
+        if error is not None:
+            self.fail(error)
+
+    def fail(self, error: BaseException) -> None:
+        """A replay gets the error again if the task goes on from it."""
+        futures = self.order.in_steps.pop(self.key, ()) if self.order else ()
+        may_lose_failure = any(one._may_fail_unseen() for one in futures)
+        if self.order and self.secrets and self.place is not None and isinstance(error, Exception):
+            is_refused = bool if may_lose_failure else self.secrets.found_in
+            self.order.history.note_error(self.key, error, place=self.place, is_refused=is_refused)
+        self.close()
 
     @contextlib.contextmanager
     def resumed(self) -> Iterator[None]:
@@ -188,6 +203,8 @@ class Steps:
         if isinstance(work, Keyed):
             doing = self.name(name, _by_key, (), {_KEYED: work.key})
             doing.work, doing.call = unwrapped(work), all_arguments(work, args, kwargs)
+            if name_of(doing.work).startswith("titan."):
+                doing.place = None
             return doing
         around = _DOING.get()
         above = "" if around is None else around.key
@@ -206,9 +223,10 @@ class Steps:
         )
         doing.call = args, kwargs
         if name_of(work) != WAIT_WORK and (order := current_order()) is not None:
-            doing.follows_failure = order.note_step(
-                is_users=not name_of(work).startswith("titan.") or work is _by_key
-            )
+            is_users = not name_of(work).startswith("titan.") or work is _by_key
+            doing.order, doing.follows_failure = order, order.note_step(is_users=is_users)
+            doing.place = order.history.place() if is_users else None
+            doing.may_undo = sys.exception() is not None
         return doing
 
     async def recall(self, doing: Doing) -> Doing:
@@ -217,6 +235,9 @@ class Steps:
         known = recorded.get(doing.key) or recorded.get(doing.old_key)
         if known is None:
             self._explain_miss(doing)
+        if doing.order is not None:
+            await self._follow_history(doing, doing.order, is_known=known is not None)
+        if known is None:
             await self._preview_input(doing)
             return doing
         _refuse_changed(doing, made_by=known.work)
@@ -233,6 +254,19 @@ class Steps:
         self._has_reused |= known.work != WAIT_WORK
         doing.value = await self._loaded(doing, known.value, known.blob)
         return doing
+
+    async def _follow_history(self, doing: Doing, order: CallOrder, *, is_known: bool) -> None:
+        await order.load(self._client)
+        if doing.place is not None:
+            doing.secrets = secrets = None if is_known else await self.secrets()
+            name = secrets.masked(doing.name) if secrets else ""
+            order.history.note_step(
+                doing.key, name, place=doing.place, is_known=is_known, may_undo=doing.may_undo
+            )
+        elif not is_known:  # an adapter also records steps while an error passes
+            order.history.commit(with_errors=False)
+        if not is_known:
+            await order.flush(self._client)
 
     def _explain_miss(self, doing: Doing) -> None:
         """An earlier attempt may have a step of this name and arguments that nothing has claimed."""
@@ -286,16 +320,20 @@ class Steps:
         others = (*costs, *(() if together is None else (together,)))
         with contextlib.closing(doing):
             try:
+                await _finish_calls(doing)
                 step = await self._record_of(doing, value)
                 if others:
                     both = CommitEffects(effects=(step, *others))
                     first, *_ = await self._client._write(both, attempt=attempt)
                 else:
                     first = await self._client._write(step, attempt=attempt)
-            except UserError:
+            except UserError as error:
+                doing.fail(error)
                 for cost in costs:  # the work was done, although it is refused
                     await self._client._write(cost, attempt=attempt)
                 raise
+        if doing.order is not None:
+            doing.order.history.confirm(step.history)
         return value if first is None else await self._loaded(doing, *first)
 
     async def _record_of(self, doing: Doing, value: Any) -> RecordStep:
@@ -315,7 +353,11 @@ class Steps:
         else:
             blob = Digest(hashlib.sha256(data).hexdigest())
             await self._client._put(blob, len(data), lambda: BytesIO(data))
+        history = {}
+        if doing.order is not None and await self._client._has_version(Since.ORDERED_CALLS):
+            history = doing.order.history.with_step(doing.key, name, place=doing.place or b"")
         return RecordStep(
+            history=history,
             key=doing.key,
             name=name,
             work=_label(doing.work),
@@ -363,6 +405,18 @@ class Steps:
         if hint is None or hint is Any:
             return plain
         return as_type(plain, _awaited(hint), where=f"step {doing.name!r}")
+
+
+async def _finish_calls(doing: Doing) -> None:
+    """A step ends after its futures, and fails with an error of theirs that it has not seen."""
+    if doing.order is not None and (futures := doing.order.in_steps.pop(doing.key, None)):
+        from titan.sdk.futures.session import finish_step
+
+        try:
+            await asyncio.to_thread(finish_step, futures)
+        except Exception as error:
+            doing.fail(error)
+            raise
 
 
 def _by_key() -> None:
