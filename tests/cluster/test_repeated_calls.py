@@ -15,6 +15,7 @@ pytestmark = pytest.mark.cluster
 FLOWS = """
 import asyncio, concurrent.futures, logging, os, time
 from pathlib import Path
+from titan.errors import TimedOut
 from titan.integrations.futures import TitanExecutor
 from titan.sdk import TitanClient, current, pipeline, step, task
 
@@ -280,6 +281,17 @@ def undoes_own_error(way: str):
         write("refund") if way == "direct" else step("refund", os.kill, os.getpid(), 9)
         os.kill(os.getpid(), 9)
 
+@task
+def expires():
+    me = current()
+    me.suspend_after(100)
+    try:
+        me.wait_signal("approve", timeout=0.1 if me.number == 1 else 100)
+    except TimedOut:
+        step("expire", effect, "expired")
+    assert not once("down")
+    return read(["ledger"])
+
 @task(retries=1)
 def forgets():
     step("enqueue", lambda: [count.submit("mail", fails=True)][1:])
@@ -529,6 +541,10 @@ async def test_a_call_whose_result_a_step_holds_is_not_repaired(tmp_path):
 async def test_a_repair_continues_at_the_failure_on_request(start):
     assert await start("chain", repairs={"keep_completed": True}) == [[1, 2, 1]]
     assert await start("chain", repairs={}) == [[2, 2, 1]]
+
+
+async def test_a_repair_keeps_a_timeout_that_a_step_has_followed(start):
+    assert await start("expires", repairs={}) == ["expired "]
 
 
 async def test_a_killed_task_finds_the_failure_that_it_had_handled(start):

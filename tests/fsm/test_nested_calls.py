@@ -11,7 +11,7 @@ from titan.api.jobs import FinishAttempt
 from titan.api.mutations import MutateRun, Rerun, RerunFailed, Skip, UseCode
 from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
-from titan.api.steps import RecordStep
+from titan.api.steps import CLEANUP_AFTER_STEPS, RecordStep
 from titan.fsm.inputs.progress import keep_calls
 from titan.fsm.jobs.callers import why_used
 from titan.fsm.views import read
@@ -164,6 +164,35 @@ def test_a_task_starts_over_unless_it_has_steps(
     assert (found.first_attempt, found.calls["leaf"].runs_again) == (first_attempt, runs_again)
     machine.wait(5)
     assert machine.states(run)["cleanup"] == ("CANCELLED" if first_attempt == 2 else "PENDING")
+
+
+@pytest.mark.parametrize(
+    ("has_futures", "has_steps", "is_kept"),
+    [(True, True, True), (True, False, False), (False, True, False)],
+)
+def test_only_a_replay_of_a_task_with_futures_gets_its_history(
+    machine, *, has_futures, has_steps, is_kept
+):
+    run, history = machine.submit([job("top", retries=1)]), {"m a": b"1"}
+    end = adds(machine, run, "top", "leaf", allow_failure=CALLER if has_futures else "")
+    attempt = machine.state.runs[run].jobs["top"].live
+    machine.do(RecordStep(key="", name="", work="", history=history), attempt=attempt)
+    if has_steps:
+        records_a_step(machine, run, "top")
+    end(1)
+    machine.wait(60_000)
+    machine.assign(run, "top")
+    assert earlier(machine, run).history == (history if is_kept else {})
+
+
+def test_a_task_that_cannot_be_replayed_is_not_repaired(machine):
+    run = machine.submit([job("top", retries=0)])
+    end = adds(machine, run, "top", "leaf")
+    attempt = machine.state.runs[run].jobs["top"].live
+    machine.do(RecordStep(key=CLEANUP_AFTER_STEPS, name="cleanup", work="m"), attempt=attempt)
+    machine.run_job(run, "leaf", 1)
+    end(1)
+    assert machine.refuse(RepairRun(run=run)) == "not_ready"
 
 
 def test_a_future_of_a_failed_task_runs_again_only_through_that_task(machine):

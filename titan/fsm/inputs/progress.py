@@ -22,10 +22,10 @@ from titan.api.runs import AddJobs, CancelJob, RetryJob, SubmitRun
 from titan.api.states import JobState
 from titan.api.steps import (
     CALL_ENTRY,
-    CLEANUP_AFTER_STEPS,
     CLEANUP_ALONE,
     HISTORY_FULL,
     STEP_ENTRY,
+    WAIT_WORK,
     RecordStep,
 )
 from titan.fsm.files import checkpoints
@@ -216,8 +216,6 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
                 _extend_history(progress, effect.history)
             if isinstance(effect, RecordStep) and effect.follows_failure:
                 progress.went_on_ms = turn.at.now_ms
-            if isinstance(effect, RecordStep) and effect.key == CLEANUP_AFTER_STEPS:
-                progress.has_futures = True  # as far as a replay goes, also before its first call
 
 
 def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:
@@ -261,4 +259,15 @@ def job_is_reopened(turn: Turn, run: Run, job: Job) -> None:
     if job.state is JobState.COMPLETED:
         checkpoints.discard(turn, run.id, job.id)
     elif turn.state.steps:
-        steps.discard_timeouts(turn, run.id, job.id)
+        steps.discard_timeouts(
+            turn, run.id, job.id, after_ms=_replayed_until_ms(turn.state, run, job)
+        )
+
+
+def _replayed_until_ms(state: State, run: Run, job: Job) -> int:
+    """The last effect of a task that must keep to its path, or 0."""
+    known = run.inputs.progress.get(job.id) if run.inputs is not None else None
+    ends = [one.ended_ms for one in steps_of(state, run, job).values() if one.work != WAIT_WORK]
+    if known is None or not (ends and known.history):
+        return 0
+    return max(*ends, known.went_on_ms) if known.has_futures or is_below_submit(run, job) else 0

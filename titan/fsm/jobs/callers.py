@@ -10,7 +10,7 @@ from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 from titan.api.states import SUSPENDED, JobState
-from titan.api.steps import CLEANUP_ALONE, WAIT_WORK
+from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, WAIT_WORK
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.jobs.tolerance import FAILURES
 from titan.fsm.kernel.outcomes import Rejected
@@ -36,10 +36,12 @@ def has_futures(run: Run, task: Job) -> bool:
     return progress is not None and progress.has_futures
 
 
-def has_past(run: Run, task: Job) -> bool:
+def has_past(state: State, run: Run, task: Job) -> bool:
     """Whether its next attempt has to look at earlier calls or at its history."""
     progress = progress_of(run, task)
-    return progress is not None and (progress.has_futures or bool(progress.history))
+    if progress is not None and (progress.has_futures or progress.history):
+        return True
+    return CLEANUP_AFTER_STEPS in steps_of(state, run, task)
 
 
 def progress_of(run: Run, task: Job) -> Progress | None:

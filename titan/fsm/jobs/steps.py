@@ -162,9 +162,10 @@ def discard(turn: Turn, run: RunId, job: JobId) -> None:
             del turn.state.steps[run]
 
 
-def discard_timeouts(turn: Turn, run: RunId, job: JobId) -> None:
+def discard_timeouts(turn: Turn, run: RunId, job: JobId, *, after_ms: int) -> None:
     """Delete the deadlines of waits, and the timeouts since the last wait that succeeded, so that a rerun
-    waits again. Earlier timeouts stay: the code has to take the same path to that wait."""
+    waits again. Earlier timeouts stay: the code has to take the same path to that wait. So do those
+    until `after_ms`."""
     of_job = turn.state.steps.get(run, {}).get(job)
     if of_job is None:
         return
@@ -173,7 +174,8 @@ def discard_timeouts(turn: Turn, run: RunId, job: JobId) -> None:
         if step.work != WAIT_WORK:
             continue
         is_wait = step.name.startswith(WAIT_FOR)
-        if is_wait and step.value != _TIMED_OUT and step.blob != _TIMED_OUT_BLOB:
+        has_outcome = step.value != _TIMED_OUT and step.blob != _TIMED_OUT_BLOB
+        if is_wait and (has_outcome or (after_ms and step.ended_ms <= after_ms)):
             is_trailing = False
         if (is_wait and is_trailing) or step.name.startswith(DEADLINE_OF + WAIT_FOR):
             of_job.size -= len(of_job.made.pop(key).value)

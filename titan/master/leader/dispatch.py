@@ -190,7 +190,7 @@ def _order(
         warnings=warnings,
         version=state.version,
         generation=generation_of(state, run.namespace),
-        has_earlier_calls=attempt.number > 1 and has_past(run, run.jobs[attempt.job]),
+        has_earlier_calls=attempt.number > 1 and has_past(state, run, run.jobs[attempt.job]),
         borrows_cards=attempt.borrows_cards,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),
         inputs=_inputs(state, run, spec) if spec.artifacts_in else {},
