@@ -21,6 +21,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+import zoneinfo
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from fractions import Fraction
@@ -29,6 +30,7 @@ from pathlib import Path
 from types import FunctionType, SimpleNamespace
 from typing import Any, NamedTuple
 
+import dateutil.tz
 import numpy as np
 import pandas as pd
 import pydantic
@@ -349,6 +351,40 @@ def test_a_table_without_rows_keeps_its_categories() -> None:
     frame = pd.DataFrame({"k": pd.Categorical(["a", "b"], ordered=True), "n": [1, 2]})
     for table in (frame, frame.k, frame.set_index("k"), frame.astype("category")):
         assert outcomes([table.iloc[:0]]) == ["same"] * 3
+
+
+def test_a_table_keeps_the_class_of_its_time_zone() -> None:
+    for zone in (datetime.UTC, zoneinfo.ZoneInfo("UTC"), dateutil.tz.gettz("Europe/Paris")):
+        times = pd.date_range("2020", periods=2, tz=zone)
+        (table,) = Trip("").arguments([pd.Series(times, index=times)])
+        assert repr(table.dt.tz) == repr(table.index.tz) == repr(zone)
+
+
+def test_a_record_of_numpy_is_refused() -> None:
+    record = np.rec.array([(1, 2.0)], names="a,b")[0]
+    assert all("serializer='pickle'" in one for one in outcomes([record]))
+
+
+class Open(pydantic.BaseModel, extra="allow"):
+    name: str = ""
+
+
+class Nested(pydantic.BaseModel):
+    first: str = pydantic.Field(validation_alias=pydantic.AliasPath("names", 0))
+
+
+class Numbers(pydantic.RootModel[list[int]]): ...
+
+
+class Anything(pydantic.RootModel[dict[str, Any]]): ...
+
+
+def test_models_arrive_whatever_their_constructor_takes() -> None:
+    extra = Open(name="a", **{"x, y": 1})
+    for value in (extra, Open(z=1), Nested(names=["a"]), Numbers([1]), Anything({"a": 1})):
+        (arrived,) = Trip("").arguments([value], taking(type(value)))
+        for one in (arrived, Trip("").result(value, type(value))):
+            assert (one, one.model_fields_set) == (value, value.model_fields_set)
 
 
 def annotated_containers(pairs: st.SearchStrategy[Any]) -> st.SearchStrategy[Any]:

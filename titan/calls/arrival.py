@@ -520,6 +520,7 @@ class _ClassCheck:
         name = _name_in(text) if text[0] == notes.NAMED else text[1:]
         if notes.name_of(kind) == name:
             if type(sent) is dict and _has_hooks(kind):
+                self._arrival.needs_classes |= named_data.restore_root(arrived, sent)
                 _check_fields(sent, arrived)
             return
         if text[0] != notes.NAMED:

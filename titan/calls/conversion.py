@@ -198,7 +198,7 @@ def _foreign(kind: Any, value: Any) -> Any:
     if kind is complex and isinstance(value, int | float):
         return complex(value)
     if is_model(kind):
-        return kind.model_validate(value)  # type: ignore[attr-defined]
+        return _model(kind, value)
     if kind in MAPPINGS and isinstance(value, dict):
         keys, values = (*parts, Any, Any)[:2]
         items = {_part(key, keys): _part(one, values) for key, one in value.items()}
@@ -210,6 +210,19 @@ def _foreign(kind: Any, value: Any) -> Any:
             if made == value:
                 return made
     raise NotImplementedError
+
+
+def _model(kind: Any, value: Any) -> Any:
+    """A model travels as its fields, which a root model or one with paths as aliases does not take."""
+    try:
+        return kind.model_validate(value)
+    except ValueError:
+        if type(value) is dict and value.keys() == _names_of(kind):
+            with contextlib.suppress(TypeError, ValueError):
+                if kind.__pydantic_root_model__:
+                    return kind.model_validate(value["root"])
+                return kind.model_validate(value, by_name=True)
+        raise
 
 
 def _is_of_numpy(kind: type) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 import functools
 from typing import Any, Final
+from urllib.parse import unquote
 
 import msgspec
 
@@ -16,6 +17,7 @@ from titan.calls import other_attributes, subclasses
 from titan.calls.data_classes import fields_of, is_model
 
 _MODULE, _SET = " @", " +"
+_QUOTED: Final = str.maketrans({"%": "%25", ",": "%2C", " ": "%20"})  # in names of extra fields
 _is_model: Final[Any] = functools.lru_cache(maxsize=1024)(is_model)  # it is asked for each object
 
 
@@ -31,8 +33,8 @@ def words_of(value: Any) -> str:
     if has_others or (is_pydantic and _has_hidden_state(value)):
         word, is_whole = other_attributes.word_of(other_attributes.of(value, names))
         words = words * is_whole + word
-    if is_pydantic and not names.issubset(value.model_fields_set):
-        words += _SET + ",".join(sorted(value.model_fields_set))
+    if is_pydantic and names != value.model_fields_set:
+        words += _SET + ",".join(sorted(one.translate(_QUOTED) for one in value.model_fields_set))
     return words
 
 
@@ -78,12 +80,26 @@ def put(one: Any, name: str, value: Any) -> None:
         object.__setattr__(one, name, value)
 
 
+def restore_root(model: Any, fields: dict[str, Any]) -> bool:
+    """Returns whether a root model, such as one of a dictionary, has taken its fields for its root."""
+    kind = type(model)
+    if not getattr(kind, "__pydantic_root_model__", False) or fields.keys() != {"root"}:
+        return False
+    try:
+        kind.model_validate(fields)
+        root = kind.model_validate(fields["root"]).root
+    except ValueError:
+        return False
+    put(model, "root", root)
+    return True
+
+
 def restore_set_fields(model: Any, text: str) -> bool:
-    """Returns whether the text says that some were not set."""
+    """Returns whether the text says which were set."""
     _, found, names = text.partition(_SET)
     if not found or not is_model(type(model)):
         return False
-    object.__setattr__(model, "__pydantic_fields_set__", set(names.split(",")) - {""})
+    object.__setattr__(model, "__pydantic_fields_set__", set(map(unquote, names.split(","))) - {""})
     return True
 
 

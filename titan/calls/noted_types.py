@@ -7,6 +7,7 @@ a client that reads it runs no code of the sender's. These texts are stored with
 from __future__ import annotations
 
 import collections
+import contextlib
 import datetime
 import decimal
 import functools
@@ -54,7 +55,7 @@ def note_of(value: Any) -> str | None:
     if kind in _NEED_NO_NOTE:
         return ""
     if kind in (datetime.datetime, datetime.time):
-        zone = _zone_of(value)
+        zone = zone_of(value)
         return None if zone is None else f"time {value.fold} {zone}" if value.fold or zone else ""
     if kind is collections.defaultdict:
         names = (name for name, one in _FACTORIES.items() if one is value.default_factory)
@@ -75,7 +76,7 @@ def note_of(value: Any) -> str | None:
     if package == "pandas" and kind.__name__ == "Timedelta":
         return f"Timedelta {_unit_of(value)} {value.value if value.nanoseconds else '-'}"
     if package == "pandas" and kind.__name__ == "Timestamp":
-        zone, exact = _zone_of(value), value.value if value.nanosecond else "-"
+        zone, exact = zone_of(value), value.value if value.nanosecond else "-"
         return None if zone is None else f"Timestamp {_unit_of(value)} {exact} {value.fold} {zone}"
     if package.startswith("pydantic") and hasattr(value, "scheme"):
         return ""  # an address
@@ -92,7 +93,7 @@ def _unit_of(value: Any) -> str:
     return getattr(value, "unit", "ns")
 
 
-def _zone_of(value: Any) -> str | None:
+def zone_of(value: Any) -> str | None:
     """What the plain form, which has an offset or the key of a date's `ZoneInfo`, leaves out."""
     zone = value.tzinfo
     if zone is None:
@@ -175,23 +176,36 @@ def _of_pandas(plain: Any, name: str, detail: str) -> Any:
 
 def _in_zone(plain: Any, detail: str) -> Any:
     fold, _, zone = detail.partition(" ")
-    library, _, name = zone.partition(":")
     made = plain.replace(fold=int(fold))
-    try:
-        if library == "name":
-            return made.replace(tzinfo=datetime.timezone(plain.utcoffset(), name))
-        if library == "zoneinfo":
-            import zoneinfo
-
-            return made.replace(tzinfo=zoneinfo.ZoneInfo(name))
-        if library == "dateutil":
-            made = made.replace(tzinfo=_imported("dateutil.tz").gettz(name) or plain.tzinfo)
-        elif library == "pytz":
-            made = plain.astimezone(_imported("pytz").timezone(name))
-    except (ModuleNotFoundError, OverflowError):
-        return plain
+    if (found := zone_named(zone, plain.tzinfo)) is not plain.tzinfo:
+        try:
+            made = (
+                plain.astimezone(found) if zone.startswith("pytz:") else made.replace(tzinfo=found)
+            )
+        except OverflowError:
+            return plain
+    if zone.startswith("zoneinfo:"):
+        return made
     # The moment counts more than the zone, should the two machines disagree about its rules.
     return made if plain.utcoffset() in (None, made.utcoffset()) else plain
+
+
+def zone_named(text: str, plain: Any) -> Any:
+    """The inverse of `zone_of`. `plain`: the zone that has arrived, which stays if a library is missing."""
+    library, _, name = text.partition(":")
+    with contextlib.suppress(ModuleNotFoundError):
+        if library == "utc":
+            return datetime.UTC
+        if library == "name":
+            return datetime.timezone(plain.utcoffset(None), name)
+        if library == "zoneinfo":
+            return _imported("zoneinfo").ZoneInfo(name)
+        if library == "dateutil":
+            zones = _imported("dateutil.tz")
+            return (zones.gettz(name) or plain) if name else zones.UTC
+        if library == "pytz":
+            return _imported("pytz").timezone(name)
+    return plain
 
 
 def _imported(module: str) -> Any:

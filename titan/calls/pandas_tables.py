@@ -7,14 +7,19 @@ the rest. The result is converted back once and compared, so that what would cha
 
 from __future__ import annotations
 
+import datetime
 from typing import Any, Final
 
 import msgspec
+
+from titan.calls.noted_types import zone_named, zone_of
 
 _METADATA: Final = b"titan"
 _EXTENDED: Final = b"titan.extended"  # present if release 0.3.0 would misread the table
 _CATEGORIES: Final = b"titan.categories"  # of a field: an Arrow stream of them
 _SCALARS: Final = b"titan.scalars"  # of a field of objects: each row's NumPy type code, or a space
+_ZONE: Final = b"titan.zone"  # of a field of times: which library's object its zone is
+_UTC: Final = {"datetime.timezone.utc": "utc", "<UTC>": "pytz:UTC", "tzutc()": "dateutil:"}
 _SAMPLE_ROWS: Final = 3  # enough to compare typed columns, whose values Arrow keeps
 # Arrow keeps these Python objects. It would merge the keys of dictionaries, and make arrays of lists.
 _OBJECTS: Final = frozenset(
@@ -265,7 +270,7 @@ def _table_of(columns: list[tuple[str, Any]]) -> Any:
     import pandas as pd
     import pyarrow as pa
 
-    named, own, scalars = {}, [], {}
+    named, own, about = {}, [], {}
     for number, (where, column) in enumerate(columns):
         name = str(number)
         if (special := _special(name, column.array)) is not None:
@@ -277,17 +282,31 @@ def _table_of(columns: list[tuple[str, Any]]) -> Any:
             nulls = column.to_numpy()[pd.isna(column.to_numpy())]
             name += ":nan" if len(nulls) and isinstance(nulls[0], float) else ":none"
             if codes := _scalar_codes(column.to_numpy()):
-                scalars[number] = codes
+                about[number] = {_SCALARS: codes}
+        elif zone := _zone_text(column.dtype):
+            about[number] = {_ZONE: zone.encode()}
         named[name] = pd.Series(column.array, dtype=column.dtype, copy=False)
     if own and not named:
         return pa.table([one[2] for one in own], schema=pa.schema([one[1] for one in own]))
     table = pa.Table.from_pandas(pd.DataFrame(named, copy=False), preserve_index=False, nthreads=1)
     for one in own:
         table = table.add_column(*one)
-    for number, codes in scalars.items():
-        field = table.field(number).with_metadata({_SCALARS: codes})
+    for number, metadata in about.items():
+        field = table.field(number).with_metadata(metadata)
         table = table.set_column(number, field, table.column(number))
     return table
+
+
+def _zone_text(dtype: Any) -> str:
+    """Arrow keeps only a zone's name or offset."""
+    if (zone := getattr(dtype, "tz", None)) is None:
+        return ""
+    return _UTC.get(repr(zone)) or zone_of(datetime.datetime(2000, 1, 1, tzinfo=zone)) or ""
+
+
+def _in_zone(field: Any, column: Any) -> Any:
+    text = (field.metadata or {}).get(_ZONE, b"").decode()
+    return column.dt.tz_convert(zone_named(text, column.dt.tz)) if text else column
 
 
 def _scalar_codes(values: Any) -> bytes:
@@ -325,7 +344,9 @@ def _series_of(table: Any) -> list[Any]:
     typed = [name for name in table.column_names if ":" not in name]
     found = dict(table.select(typed).to_pandas(split_blocks=True, use_threads=False).items())
     return [
-        found[field.name] if field.name in found else _marked(field, table.column(field.name))
+        _in_zone(field, found[field.name])
+        if field.name in found
+        else _marked(field, table.column(field.name))
         for field in table.schema
     ]
 
