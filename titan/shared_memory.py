@@ -5,9 +5,12 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Iterable
+from contextvars import ContextVar
 from typing import Any, Final
 
 KINDS: Final = frozenset(("ndarray", "memmap", "Tensor", "Parameter"))  # of arrays and tensors
+# Set while a call of joblib is serialized, whose own workers share memory maps, unlike a process pool's.
+expects_shared_maps: Final = ContextVar("expects_shared_maps", default=False)
 
 
 def warn_if_shared(values: Iterable[Any], *, name: str) -> None:

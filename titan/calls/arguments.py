@@ -101,7 +101,9 @@ def from_objects(
     given = {id(one): one for one in (*args, *kwargs.values())}
     own = {key: dumps(one) for key, one in given.items()}
     room = CALL_BLOBS_MAX - 1 - first - with_code  # a function by value takes a blob too
-    chosen = _chosen({key: len(one.data) for key, one in own.items()}, total=len(data), room=room)
+    sizes = {key: len(one.data) for key, one in own.items()}
+    # Their sum is larger if one argument holds another, which then gets a blob too.
+    chosen = _chosen(sizes, total=max(len(data), sum(sizes.values())), room=room)
     rest = dumps(whole, large={key: place for place, key in enumerate(chosen, first)})
     if not _overlap(rest, [own[key] for key in chosen], wrappers=(args, kwargs)):
         return _fitted(rest.data, [own[key].data for key in chosen])._replace(contents=contents)

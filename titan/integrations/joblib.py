@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+import collections
+import functools
 import os
 import secrets
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
+from types import FunctionType, MethodType
 from typing import Any, Final
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
+from titan.calls.by_value import variables_of
 from titan.integrations.futures import TitanExecutor, cluster_slots
+from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
+from titan.shared_memory import expects_shared_maps
 
 _PROGRAM: Final = secrets.token_hex(8)
+_OF_DATA: Final = ("numpy", "pandas", "scipy", "pyarrow", "polars", "torch", "xarray")
+_ITEMS_MANY: Final = 1000  # a container of so many is data itself
+_DEPTH: Final = 3
 
 
 class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc]
@@ -61,9 +70,15 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         self, func: Callable[[], Any], callback: Callable[[Future[Any]], object] | None = None
     ) -> Future[Any]:
         """Runs a batch as one job."""
+        data = _shared_data(func)
+        call: Callable[..., Any] = _batch_with_data() if data else batch
         with self._lock:
             self._executor = self._executor or TitanExecutor(self._limit, **self._options)
-            future = self._executor.submit(batch, func)
+            before = expects_shared_maps.set(True)
+            try:
+                future = self._executor.submit(call, func, **data)
+            finally:
+                expects_shared_maps.reset(before)
         if callback is not None:
             future.add_done_callback(callback)
         return future
@@ -87,6 +102,58 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         with self._lock:
             executor, self._executor = self._executor, None
         return executor
+
+
+def _shared_data(calls: Any) -> dict[str, Any]:
+    """The large data that other batches may have too. As an argument of its own, each is stored once."""
+    found, counts = {}, collections.Counter[int]()
+    items = getattr(calls, "items", ())
+    functions = {id(one[0]): one[0] for one in items}
+    for part in (*functions.values(), *(one[1:] for one in items)):
+        for key, one in {id(it): it for it in _data_in(part, _DEPTH)}.items():
+            found[key] = one
+            counts[key] += len(items) if callable(part) else 1
+    shared = [key for key, count in counts.items() if count >= min(2, len(items))]
+    return {f"data_{n}": found[key] for n, key in enumerate(shared[: CALL_BLOBS_MAX // 4])}
+
+
+def _data_in(value: Any, depth: int) -> Iterator[Any]:
+    kind = type(value)
+    if kind in (str, bytes):
+        yield from [value] * (len(value) > CALL_VALUE_BYTES_MAX)
+    elif kind in (list, tuple, dict, set) and len(value) >= _ITEMS_MANY:
+        yield value
+    elif str(kind.__module__).partition(".")[0] in _OF_DATA and hasattr(kind, "shape"):
+        size = getattr(value, "nbytes", None) if hasattr(kind, "nbytes") else None
+        yield from [value] * (type(size) is not int or size > CALL_VALUE_BYTES_MAX)
+    elif depth and kind not in (int, float):
+        for one in _parts_of(value):
+            yield from _data_in(one, depth - 1)
+
+
+def _parts_of(value: Any) -> Iterable[Any]:
+    kind = type(value)
+    if kind in (list, tuple, dict):
+        return value.values() if kind is dict else value  # type: ignore[no-any-return]
+    if kind is functools.partial:
+        return value.func, *value.args, *value.keywords.values()
+    if kind is MethodType:
+        return getattr(value.__self__, "__dict__", {}).values()
+    is_copied = kind is FunctionType and (
+        value.__module__ == "__main__" or "<" in value.__qualname__
+    )
+    return variables_of(value).values() if is_copied else ()
+
+
+@functools.cache
+def _batch_with_data() -> Callable[..., Any]:
+    """Travels by value, because the `batch` of earlier releases takes no data."""
+
+    def call(calls: Callable[[], Any], **_data: Any) -> Any:
+        return batch(calls)
+
+    call.__name__ = batch.__name__
+    return call
 
 
 def batch(calls: Callable[[], Any]) -> Any:
