@@ -9,8 +9,8 @@ from tests.differential.test_sessions import HEAD, python
 pytestmark = pytest.mark.cluster
 
 CLASSES = """
-import dataclasses, datetime, enum, typing
-import numpy as np
+import argparse, collections, dataclasses, datetime, enum, numbers, pickle, typing
+import msgspec, numpy as np, pandas as pd, pydantic, typing_extensions, yaml
 
 class Base:
     width = 1
@@ -102,6 +102,70 @@ UserId, P = typing.NewType("UserId", int), typing.ParamSpec("P")
 def user(_: typing.Callable[P, UserId] = None):
     return UserId(7)
 
+T = typing_extensions.TypeVar("T", default=int)
+Many = typing_extensions.TypeAliasType("Many", list[T], type_params=(T,))
+class Box(pydantic.BaseModel, typing.Generic[T]):
+    item: T
+    by_kind: typing.ClassVar[dict] = {}
+    @classmethod
+    def __pydantic_init_subclass__(cls):
+        cls.by_kind[getattr(cls, "kind", "")] = cls.__name__
+class Crate(Box):
+    kind: typing.ClassVar[str] = "crate"
+
+@pydantic.validate_call
+def checked(count: int):
+    return count
+
+class Monster(yaml.YAMLObject):
+    yaml_tag = "!Monster"
+    @classmethod
+    def from_yaml(cls, loader, node):
+        return node.value
+
+class Message(msgspec.Struct, tag=True, rename="camel"):
+    user_id: int
+    tags: list = []
+    def __post_init__(self):
+        self.user_id *= 2
+
+class Amount: ...
+numbers.Number.register(Amount)
+
+class Fixed(type):
+    def __setattr__(cls, name, value): ...
+class Limits(metaclass=Fixed):
+    top = 3
+
+class Named:
+    def __str__(self):
+        return "named"
+class Table(dict):
+    def __setitem__(self, key, value):
+        self.setdefault(key, []).append(value)
+class Mixed(Table, Named):
+    __str__ = Named.__str__
+class Key(str):
+    def __new__(cls, text):
+        return super().__new__(cls, "id-" + text)
+class Tally(collections.Counter):
+    unit = ""
+class Failure(Exception):
+    def __init__(self, code):
+        super().__init__(f"code {code}")
+OBJECTS = [Table(), Key("a"), Tally("aa"), Failure(1), Message(1), pd.DataFrame({"a": [1]})]
+OBJECTS[0]["a"], OBJECTS[2].unit, OBJECTS[5].title = 1, "kg", "sales"
+PARSER = argparse.ArgumentParser()
+
+def of_libraries():
+    return [
+        Box(item="1").item, pydantic.TypeAdapter(Many[int]).validate_python(["1"]), checked("2"),
+        Crate.by_kind, yaml.load(f"{Monster.yaml_tag} x", yaml.Loader),
+        msgspec.json.encode(Message(2)).decode(),
+        isinstance(Amount(), numbers.Number), Limits.top, str(Mixed()), repr(OBJECTS), OBJECTS[2].unit,
+        OBJECTS[5].title, vars(PARSER.parse_args([])), pickle.loads(pickle.dumps(Point(4))).x,
+    ]
+
 def width():
     return Middle.width
 
@@ -114,7 +178,7 @@ def facts():
         hasattr(Point(), "__dict__"), Private()._Private__kept, Pair(1).left,
         Shade.PALE.value, Shade(-1).name, Period.WEEK.days, sorted(Deep.__required_keys__),
         Fancy.__name__, ALL[:], COUNT, Plugin.by_name["default"].__name__, Grail.swallow,
-        NOTED.note, NOTED.tolist(), user(),
+        NOTED.note, NOTED.tolist(), user(), of_libraries(),
     ]
 
 def values(*given):
@@ -155,7 +219,7 @@ async def test_copies_of_classes_are_faithful(shared, tmp_path) -> None:
 
 
 TOP_LEVEL = """
-import copyreg, doctest, logging, yaml
+import copyreg, doctest, logging
 import pandas as pd
 
 logging.basicConfig(level=logging.INFO)
@@ -179,14 +243,11 @@ class Model:
 MODEL = Model()
 MODEL.weights = [1]
 
-class Monster(yaml.YAMLObject):
-    yaml_tag = "!Monster"
-
 LOG = logging.getLogger("own")
 LOG.setLevel(logging.DEBUG)
 
 def plain():
-    LOG.debug(yaml.dump(Monster()))
+    LOG.debug("plain")
     return __name__, vars(MODEL)
 
 if __name__ == "__main__":
@@ -198,8 +259,8 @@ async def test_what_the_top_level_does_not_give_to_calls_is_named(shared, tmp_pa
     (tmp_path / "main.py").write_text(HEAD + TOP_LEVEL)
     _, said = await python(shared, tmp_path, "main.py")
     assert set(re.findall(r"\b(?:by_name|tests|plain)(?= finds)", said)) == {"by_name", "tests"}
-    named = sorted(re.findall("MODEL|weights|Monster|LOG", said))
-    assert named == ["LOG", "MODEL", "Monster", "weights"]
+    named = sorted(re.findall("MODEL|weights|LOG", said))
+    assert named == ["LOG", "MODEL", "weights"]
     assert set(re.findall(r"program's ([\w.]+)", said)) == {
         "copyreg.pickle",
         "logging",

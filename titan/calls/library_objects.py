@@ -11,9 +11,10 @@ import functools
 import importlib
 import sys
 from types import FunctionType, ModuleType
-from typing import Any, Final, cast
+from typing import Any, Final, Generic, cast
 
-from titan.calls import markers
+from titan.calls import libraries, markers
+from titan.calls.object_copies import Calling
 
 # By the name of their class.
 _OF_THE_PROCESS: Final = {
@@ -23,6 +24,7 @@ _OF_THE_PROCESS: Final = {
     "_Environ": ("os", "environ"),
 }
 _CACHED: Final[type] = type(functools.cache(id))
+_OF_GENERIC: Final = getattr(vars(Generic)["__class_getitem__"], "__func__", object())
 _DISPATCHER: Final = cast("Any", functools.singledispatch(id)).__code__
 
 
@@ -57,14 +59,16 @@ def by_name(value: Any) -> Any:
     if issubclass(kind, type):
         return _renamed_class(value)
     if kind is FunctionType:  # one that a factory has made, as `mpmath.sqrt`
-        is_made = "<locals>" in value.__qualname__ and "-packages/" in value.__code__.co_filename
+        is_made = "<locals>" in value.__qualname__ and libraries.is_in_package(
+            value.__code__.co_filename
+        )
         return _attribute(str(value.__module__).partition(".")[0], value) if is_made else None
     if kind.__module__ in sys.stdlib_module_names and getattr(value, "__dict__", None) == {}:
         return _attribute(kind.__module__, value)  # a marker, as `dataclasses.MISSING`
     is_copied = callable(value) and cast("Any", kind).__reduce__ is object.__reduce__
     if is_copied:  # as `mpmath.pi`
         package = str(kind.__module__).partition(".")[0]
-        is_installed = "-packages/" in str(getattr(sys.modules.get(package), "__file__", ""))
+        is_installed = libraries.is_installed(package)
         return _attribute(package, value) if is_installed and package != "titan" else None
     return None
 
@@ -89,7 +93,7 @@ def _markers(_module_count: int) -> dict[int, tuple[str, str]]:
     found: dict[int, tuple[str, str]] = {}
     for module, loaded in sys.modules.copy().items():
         scope = vars(loaded).copy() if type(loaded) is ModuleType else {}
-        is_installed = "-packages/" in str(scope.get("__file__"))
+        is_installed = libraries.is_in_package(scope.get("__file__"))
         is_library = is_installed or module.partition(".")[0] in sys.stdlib_module_names
         if is_library and scope.get("__name__") == module != "__main__":
             for name, one in scope.items():
@@ -111,7 +115,7 @@ def _renamed_class(kind: type) -> Any:
     module = sys.modules.get(getattr(kind, "__module__", ""))
     if getattr(module, kind.__qualname__, None) is kind:
         return None
-    is_installed = "-packages/" in str(getattr(module, "__file__", ""))
+    is_installed = libraries.is_in_package(getattr(module, "__file__", ""))
     return _attribute(kind.__module__, kind) if is_installed else None
 
 
@@ -128,7 +132,10 @@ def of_dispatcher(value: Any) -> Any:
     """The same for a script's `singledispatch`, `lru_cache` or `cached_property`, without its cache."""
     if type(value) is _CACHED and value.__module__ == "__main__":
         cached = cast("Any", value)
-        return _cached, (cached.__wrapped__, cached.cache_parameters())
+        attributes = {name: one for name, one in vars(value).items() if name != "cache_parameters"}
+        return _cached, (cached.__wrapped__, cached.cache_parameters()), attributes
+    if value is _OF_GENERIC:  # a generic named tuple has it
+        return getattr, (Calling(getattr, Generic, "__class_getitem__"), "__func__")
     if type(value) is functools.cached_property:  # in Python 3.11 it holds a lock
         return functools.cached_property, (value.func,), {"attrname": value.attrname}
     is_one = type(value) is FunctionType and value.__code__ is _DISPATCHER

@@ -17,6 +17,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from titan.calls.by_value import SCRIPT_MODULE
+from titan.calls.libraries import is_in_package
 
 _OF_A_MARKER: Final = frozenset((
     "__module__", "__doc__", "__dict__", "__weakref__", "__slots__", "__slotnames__", "__qualname__",
@@ -55,7 +56,7 @@ def _of_modules(_module_count: int) -> dict[int, tuple[str, str]]:
         scope = vars(loaded).copy() if type(loaded) is ModuleType else {}
         file, package = str(scope.get("__file__")), module.partition(".")[0]
         is_other = package in ("__main__", SCRIPT_MODULE, "titan", *sys.builtin_module_names)
-        if is_other or package in sys.stdlib_module_names or "-packages/" in file:
+        if is_other or package in sys.stdlib_module_names or is_in_package(file):
             continue
         is_named = getattr(scope.get("__spec__"), "name", None) == module
         if is_named and (bare := {name for name, one in scope.items() if is_bare(one)}):

@@ -23,16 +23,25 @@ import sys
 import types
 import uuid
 import warnings
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any, Final, NoReturn
 
-from titan.calls import class_copies, class_ids, class_loading, markers, script_classes, views
+from titan.calls import (
+    class_copies,
+    class_ids,
+    class_loading,
+    markers,
+    object_copies,
+    script_classes,
+    views,
+)
 from titan.calls.arrival import received
 from titan.calls.by_value import looked_up_by
 from titan.calls.contents import Contents
+from titan.calls.object_copies import Calling
 from titan.calls.values import MARK, PICKLED
-from titan.shared_memory import KINDS, is_local_handle, maps_for_writing
+from titan.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
 
@@ -131,7 +140,6 @@ class _Pickler(pickle.Pickler):
         super().__init__(out, protocol=5)
         self._large = large
         self.contents = Contents()
-        self._is_for_joblib = False  # whose own workers share memory maps, unlike a process pool's
 
     def persistent_id(self, value: Any) -> int | None:
         kind = type(value)  # this runs for every object
@@ -148,11 +156,9 @@ class _Pickler(pickle.Pickler):
         """NumPy's own pickle of a masked array forgets that its mask is hard, and cloudpickle's of a
         memoryview the type of its items."""
         self.contents.meet(value)
-        if type(value).__name__ == "BatchedCalls" and type(value).__module__ == "joblib.parallel":
-            self._is_for_joblib = True
-        elif type(value).__name__ in KINDS:
+        if type(value).__name__ in KINDS:
             self.contents.arrays.append(value)
-            if self._is_for_joblib and maps_for_writing(value) and value.flags.writeable:
+            if expects_shared_maps.get() and maps_for_writing(value) and value.flags.writeable:
                 return _read_only(value)
         if is_local_handle(value):
             raise TypeError(
@@ -165,36 +171,13 @@ class _Pickler(pickle.Pickler):
             soft = value.view()
             soft.soften_mask()
             return operator.methodcaller("harden_mask"), (soft,)
-        if _is_array_with_attributes(value):
-            array = sys.modules["numpy"].ndarray
-            return (
-                array.view,
-                (value.view(array), type(value)),
-                vars(value),
-                None,
-                None,
-                _set_attributes,
-            )
+        if corrected := object_copies.corrected(value):
+            return corrected
         inherited = getattr(super(), "reducer_override", None)
         if inherited is None:
             return NotImplemented
         reduced = inherited(value)
         return class_copies.corrected(value, reduced) if issubclass(type(value), type) else reduced
-
-
-def _is_array_with_attributes(value: Any) -> bool:
-    """Whether it is of a user's subclass, whose attributes NumPy's pickle would drop."""
-    kind, array = type(value), getattr(sys.modules.get("numpy"), "ndarray", None)
-    if array is None or not issubclass(kind, array) or not getattr(value, "__dict__", None):
-        return False
-    is_installed = "-packages/" in str(getattr(sys.modules.get(kind.__module__), "__file__", ""))
-    methods = ("__reduce__", "__reduce_ex__", "__setstate__")
-    is_inherited = all(getattr(kind, one) is getattr(array, one) for one in methods)
-    return is_inherited and not is_installed and not hasattr(value, "_mmap")
-
-
-def _set_attributes(value: Any, attributes: Mapping[str, Any]) -> None:
-    vars(value).update(attributes)
 
 
 def _read_only(array: Any) -> Any:
@@ -229,7 +212,7 @@ def _code_pickler() -> type[_Pickler]:
                 self.contents.sources.append(value.__globals__.get("__file__"))
             elif issubclass(type(value), type):
                 class_ids.id_of(value)
-            reduced = by_name(value) or of_dispatcher(value) or class_copies.of_annotation(value)
+            reduced = by_name(value) or of_dispatcher(value) or object_copies.of_annotation(value)
             reduced = reduced or super().reducer_override(value)
             if type(value) is types.FunctionType:
                 _add_looked_up(value, reduced)
@@ -267,6 +250,14 @@ class _Unpickler(pickle.Unpickler):
         self._inputs = inputs
         self._large = large
         self._modules = modules
+        self._postponed: list[Callable[[], None]] = []
+
+    def value(self) -> Any:
+        """What the pickle holds, once its classes are complete."""
+        value = self.load()
+        for hook in self._postponed:
+            hook()
+        return value
 
     def find_class(self, module: str, name: str) -> Any:
         """A script's classes are in `__main__` where it was started, and in a module where it was not."""
@@ -274,7 +265,7 @@ class _Unpickler(pickle.Unpickler):
             return functools.partial(class_loading.filled, super().find_class(module, name))
         if module == "cloudpickle.cloudpickle" and name.startswith("_make_skeleton_"):
             make = super().find_class(module, name)
-            return functools.partial(class_loading.made, make)
+            return functools.partial(class_loading.made, self._postponed, make)
         if (module, name) == ("copyreg", "_reconstructor"):
             return markers.reconstruct
         if (here := self._modules.get(module)) is not None:
@@ -368,20 +359,10 @@ def serialize(value: Any, where: str, *, with_code: bool = False, prefix: bytes 
     made = Pickled(value, where, with_code=with_code, prefix=prefix)
     is_result = prefix == PICKLED and made.contents.arrays
     if is_result and (text := views.warning_for(made.contents.arrays, [(where, value)])):
-        warning = _Calling(warnings.warn, f"titan: {text}")  # whoever reads it, in any release
-        warned = _Calling(operator.getitem, (warning, value), 1)
+        warning = Calling(warnings.warn, f"titan: {text}")  # whoever reads it, in any release
+        warned = Calling(operator.getitem, (warning, value), 1)
         made = Pickled(warned, where, with_code=with_code, prefix=prefix)
     return made.data
-
-
-class _Calling:
-    """Unpickles as the result of a call."""
-
-    def __init__(self, function: Any, *args: Any) -> None:
-        self._call = function, args
-
-    def __reduce__(self) -> Any:
-        return self._call
 
 
 def loads(
@@ -401,8 +382,8 @@ def loads(
         if has_prefix(one, MARK):  # from `client.put`
             large.append(load_result(one, modules=modules))
         else:
-            large.append(_Unpickler(one, inputs, large, modules).load())
-    return _Unpickler(data, inputs, large, modules).load()
+            large.append(_Unpickler(one, inputs, large, modules).value())
+    return _Unpickler(data, inputs, large, modules).value()
 
 
 class _DataUnpickler(pickle.Unpickler):

@@ -6,12 +6,15 @@ each copy as the imported class, and returns each imported class as the caller's
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator, Mapping
 from types import ModuleType
 from typing import Any, Final
 
 _imported: Final[dict[str, type]] = {}
 copies: Final[dict[int, bytes]] = {}  # the caller's pickles, by the `id` of the imported class
+_published: Final[dict[str, type]] = {}
+_is_in_call = False
 
 
 def classes_of(script: ModuleType) -> Iterator[type]:
@@ -25,8 +28,22 @@ def classes_of(script: ModuleType) -> Iterator[type]:
                 yield one
 
 
-def begin_call(script: ModuleType | None) -> None:
-    """`script`: the one that the call has imported, if any."""
+def publish(kind: type) -> None:
+    """In a call, a copy gets its name in `__main__`, where `pickle` looks for it."""
+    scope, name = vars(sys.modules["__main__"]), kind.__qualname__
+    is_free = scope.get(name) is _published.get(name)
+    if _is_in_call and is_free and kind.__module__ == "__main__" and name.isidentifier():
+        scope[name] = _published[name] = kind
+
+
+def begin_call(script: ModuleType | None, *, has_setup: bool = False) -> None:
+    """`script`: the one that the call has imported, if any. What a setup has loaded stays."""
+    global _is_in_call
+    _is_in_call = True
+    while _published and not has_setup:
+        name, kind = _published.popitem()
+        if vars(sys.modules["__main__"]).get(name) is kind:
+            delattr(sys.modules["__main__"], name)
     _imported.clear()
     copies.clear()
     if script is not None:

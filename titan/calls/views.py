@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
+from titan.calls.libraries import is_installed
 from titan.shared_memory import KINDS
 
 _PAIRS_MAX: Final = 1000  # whose bounds overlap, as those of a table's columns do
@@ -49,8 +50,7 @@ def _named(parts: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
         elif (fields := fields_of(kind)) is not None:
             left += ((f"{name}.{key}", getattr(value, key, None)) for key, _ in fields)
         elif not isinstance(value, type | type(sys)):
-            file = str(getattr(sys.modules.get(kind.__module__), "__file__", ""))
-            own = {} if "-packages/" in file else getattr(value, "__dict__", {})
+            own = {} if is_installed(kind.__module__) else getattr(value, "__dict__", {})
             left += ((f"{name}.{key}", one) for key, one in own.items())
 
 

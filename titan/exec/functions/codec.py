@@ -84,7 +84,7 @@ class Functions:
 
     def find(self, order: CallOrder) -> Target:
         """The function, imported and set up. Raises whatever the user's code raises, and `CallFailed`."""
-        script_classes.begin_call(None)
+        script_classes.begin_call(None, has_setup=bool(order.setup))
         if order.setup:
             return self._set_up(order)
         if order.module == BY_VALUE:
