@@ -150,15 +150,41 @@ class Key(str):
         return super().__new__(cls, "id-" + text)
 class Tally(collections.Counter):
     unit = ""
-class Failure(Exception):
+class Failure(OSError):
     def __init__(self, code):
         super().__init__(f"code {code}")
 OBJECTS = [Table(), Key("a"), Tally("aa"), Failure(1), Message(1), pd.DataFrame({"a": [1]})]
 OBJECTS[0]["a"], OBJECTS[2].unit, OBJECTS[5].title = 1, "kg", "sales"
 PARSER = argparse.ArgumentParser()
 
+class Lenient(enum.EnumType):
+    def __getitem__(cls, name):
+        return super().__getitem__(name.upper())
+class Side(enum.Enum, metaclass=Lenient):
+    LEFT = 1
+
+class Shared:
+    state = {}
+    def __init__(self):
+        self.__dict__ = self.state
+class Doubling:
+    __slots__ = ("x",)
+    def __setattr__(self, name, value):
+        object.__setattr__(self, name, 2 * value)
+SHARED, DOUBLING = Shared(), Doubling()
+DOUBLING.x = 1
+
+def variable():
+    value = 0
+    def put(new):
+        nonlocal value
+        value = new
+    return put, lambda: value
+PUT, GET = variable()
+
 def of_libraries():
     return [
+        PUT(5) or GET(), PUT(0), Side["left"].value, vars(SHARED) is Shared.state, DOUBLING.x,
         Box(item="1").item, pydantic.TypeAdapter(Many[int]).validate_python(["1"]), checked("2"),
         Crate.by_kind, yaml.load(f"{Monster.yaml_tag} x", yaml.Loader),
         msgspec.json.encode(Message(2)).decode(),

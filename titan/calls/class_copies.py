@@ -52,6 +52,8 @@ def corrected(kind: type, reduced: Any) -> Any:
         attributes = {name: one for name, one in attributes.items() if name not in members}
         if getattr(own := kind._generate_next_value_, "__module__", "") == "__main__":
             attributes["_generate_next_value_"] = staticmethod(own)
+        if type(kind) is not type(kind.__bases__[-1]):  # the copy is made with that metaclass
+            attributes["__class__"] = type(kind)
         extra[_MEMBERS] = {name: _state_of(one) for name, one in members.items()}
         by_value = kind._value2member_map_.items()
         extra[_VALUES] = [
@@ -63,7 +65,10 @@ def corrected(kind: type, reduced: Any) -> Any:
         given = (*given[:2], (), *given[3:])
     else:
         attributes = _as_defined(kind, attributes)
-        is_plain = type(kind) in (type, abc.ABCMeta) and FunctionType not in map(type, given[2])
+        metas = (one for one in inspect.getmro(type(kind)) if one.__module__ != "__main__")
+        is_plain = {type, abc.ABCMeta, object}.issuperset(metas) and FunctionType not in map(
+            type, given[2]
+        )
         if is_plain and _has_own_slots(kind):  # `NamedTuple`, a function, declares them itself
             given = (*given[:3], {**given[3], "__slots__": vars(kind)["__slots__"]}, *given[4:])
         elif issubclass(kind, msgspec.Struct):
@@ -156,12 +161,12 @@ def complete(kind: Any, state: Any) -> None:
         abc.ABCMeta.register(abstract, kind)
     members = state[1].get(_MEMBERS, {})
     for name, attributes in members.items():
-        vars(kind[name]).update(attributes)
+        vars(kind._member_map_[name]).update(attributes)
     by_value = kind._value2member_map_ if members else {}
     for value in [value for value, one in by_value.items() if one._name_ in members]:
         del by_value[value]
     for name in members:
         with contextlib.suppress(TypeError):  # its value cannot be hashed
-            by_value.setdefault(kind[name]._value_, kind[name])
+            by_value.setdefault(kind._member_map_[name]._value_, kind._member_map_[name])
     for value, name in state[1].get(_VALUES, ()):
-        by_value.setdefault(value, kind[name])
+        by_value.setdefault(value, kind._member_map_[name])

@@ -84,21 +84,53 @@ def _correction_of(classes: tuple[Any, ...]) -> Callable[[Any], Any] | None:
     if libraries.is_standard(kind.__module__):
         return None
     if not owners and not issubclass(kind, (*_IMMUTABLE, *_WITH_ITEMS)):
-        return _past_getattr if _fails_when_empty(kind) else None
+        return _correction_of_plain(kind)
     if libraries.is_installed(kind.__module__):
         return None
     if owners == {getattr(sys.modules.get("numpy"), "ndarray", None)}:
         return _of_array
+    if any(one.startswith("numpy.ma") for one in modules) and all(
+        "numpy" in one for one in modules
+    ):
+        return _of_table
     if issubclass(kind, msgspec.Struct) and all(one.startswith("msgspec") for one in modules):
         return _of_struct if hasattr(kind, "__post_init__") else None
     if not all(map(libraries.is_standard, modules)):
         return None
-    if owners == {BaseException} and _is_own(kind, "__init__") and _has_only_args(kind):
+    if modules == {"builtins"} and _is_own(kind, "__init__") and _takes_any_args(kind):
         return _of_exception
     base = next((one for one in classes if _is_data(one)), None)
     if base is not None and _is_replayed(kind):
         return functools.partial(_of_data, base)
     return _with_attributes if owners and base not in _IMMUTABLE else None
+
+
+def _correction_of_plain(kind: Any) -> Callable[[Any], Any] | None:
+    """For a class without a pickle of its own or a built-in base."""
+    if _fails_when_empty(kind):
+        return _past_hooks
+    if libraries.is_installed(kind.__module__) or kind.__new__ is not object.__new__:
+        return None
+    if slots_of(kind) and _is_own(kind, "__setattr__"):
+        return _past_hooks
+    tables = [
+        (owner, name)
+        for owner in kind.__mro__
+        for name, one in vars(owner).items()
+        if type(one) is dict and not name.startswith("__")
+    ]
+    return functools.partial(_of_shared_state, tables) if tables and kind.__dictoffset__ else None
+
+
+def _of_shared_state(tables: list[tuple[type, str]], value: Any) -> Any:
+    """Of an object whose `__dict__` is an attribute of its class."""
+    own = object.__getattribute__(value, "__dict__")
+    for owner, name in tables:
+        if vars(owner).get(name) is own:
+            shared = own if owner.__module__ == "__main__" else Calling(getattr, owner, name)
+            steps = [*_setting(value, {"__dict__": shared}), *_setting(value, _attributes(value))]
+            return _then((object.__new__, (type(value),)), steps)
+    return None
 
 
 def _owner(kind: type, name: str) -> Any:
@@ -158,9 +190,9 @@ def _with_attributes(value: Any) -> Any:
 
 
 def _of_table(value: Any) -> Any:
-    """pandas keeps only the attributes that `_metadata` lists."""
+    """pandas keeps only the attributes that `_metadata` lists, and a masked array none."""
     kind = type(value)
-    public = (name for name in vars(value) if not name.startswith("_"))
+    public = (name for name in vars(value) if name == "_name" or not name.startswith("_"))
     added = (
         one for one in public if not hasattr(inspect.getattr_static(kind, one, None), "__get__")
     )
@@ -197,15 +229,25 @@ def _of_struct(value: Any) -> Any:
     return _then(value.__reduce__(), fields)
 
 
-def _has_only_args(kind: type) -> bool:
-    """Whether the built-in bases of an exception keep nothing else."""
-    bases = (one for one in kind.__mro__ if one.__module__ == "builtins")
-    return all(one.__basicsize__ <= BaseException.__basicsize__ for one in bases)
+def _takes_any_args(kind: type) -> bool:
+    """Whether it is an exception whose built-in base does."""
+    others = UnicodeError | SyntaxError | BaseExceptionGroup
+    return issubclass(kind, BaseException) and not issubclass(kind, others)
 
 
 def _of_exception(value: Any) -> Any:
-    made = BaseException.__new__, (type(value), *value.args)
-    return _then(made, _setting(value, _attributes(value)))
+    bases = (one for one in type(value).__mro__ if one.__module__ == "builtins")
+    base: Any = max(bases, key=lambda one: one.__basicsize__)
+    reduced: Any = (*value.__reduce__(), None)
+    given, state = reduced[1:3]
+    own = _attributes(value)
+    steps = [Calling(base.__init__, value, *given), *_setting(value, own)]
+    steps += (
+        Calling(object.__setattr__, value, *one)
+        for one in (state or {}).items()
+        if one[0] not in own
+    )
+    return _then((base.__new__, (type(value), *given)), steps)
 
 
 def _of_argparse(value: Any) -> Any:
@@ -219,7 +261,7 @@ def _of_argparse(value: Any) -> Any:
 
 def _of_validated(value: Any) -> Any:
     """`validate_call` holds all globals of its module, and needs them only to build its validators."""
-    names: tuple[str, ...] = (one for one in getattr(value, "__slots__", ()) if hasattr(value, one))
+    names = (one for one in getattr(value, "__slots__", ()) if hasattr(value, one))
     slots = {name: getattr(value, name) for name in names if name != "ns_resolver"}
     is_built = slots.get("__pydantic_complete__")
     return (object.__new__, (type(value),), (None, slots)) if is_built else None
@@ -239,7 +281,7 @@ def _fails_when_empty(kind: Any) -> bool:
         return True
 
 
-def _past_getattr(value: Any) -> Any:
+def _past_hooks(value: Any) -> Any:
     return _then((object.__new__, (type(value),)), _setting(value, _attributes(value)))
 
 

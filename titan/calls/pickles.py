@@ -196,6 +196,10 @@ def _code_pickler() -> type[_Pickler]:
     from titan.calls.library_objects import by_name, of_dispatcher
 
     class CodePickler(_Pickler, cloudpickle.Pickler):  # type: ignore[misc]
+        @functools.cached_property
+        def _cells(self) -> dict[int, Any]:
+            return {}
+
         def reducer_override(self, value: Any) -> Any:
             if _is_plainly_importable(value) and not cloudpickle.list_registry_pickle_by_value():
                 self.contents.code[id(value)] = value
@@ -216,6 +220,8 @@ def _code_pickler() -> type[_Pickler]:
             reduced = reduced or super().reducer_override(value)
             if type(value) is types.FunctionType:
                 _add_looked_up(value, reduced)
+                if value.__closure__:
+                    return _with_shared_cells(value, reduced, self._cells)
             return reduced
 
     return CodePickler
@@ -227,6 +233,15 @@ def _add_looked_up(function: types.FunctionType, reduced: Any) -> None:
         case (_, _, (_, {"__globals__": dict() as sent}), *_):
             names, scope = looked_up_by(function.__code__).names, function.__globals__
             sent.update((one, scope[one]) for one in names if one in scope)
+
+
+def _with_shared_cells(function: Any, reduced: Any, cells: dict[int, Any]) -> Any:
+    """cloudpickle gives each function its own enclosing variables. `cells`: by the `id` of the original."""
+    match reduced:
+        case (make, (types.CodeType() as code, scope, name, defaults, tuple() as empty), *rest):
+            shared = tuple(map(cells.setdefault, map(id, function.__closure__), empty))
+            return make, (code, scope, name, defaults, shared), *rest
+    return reduced
 
 
 def _is_plainly_importable(value: Any) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import contextlib
 import functools
 import os
 import secrets
@@ -14,7 +15,6 @@ from typing import Any, Final
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
-from titan.calls.by_value import variables_of
 from titan.integrations.futures import TitanExecutor, cluster_slots
 from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
 from titan.shared_memory import expects_shared_maps
@@ -139,10 +139,15 @@ def _parts_of(value: Any) -> Iterable[Any]:
         return value.func, *value.args, *value.keywords.values()
     if kind is MethodType:
         return getattr(value.__self__, "__dict__", {}).values()
-    is_copied = kind is FunctionType and (
-        value.__module__ == "__main__" or "<" in value.__qualname__
-    )
-    return variables_of(value).values() if is_copied else ()
+    if kind is not FunctionType or (
+        value.__module__ != "__main__" and "<" not in value.__qualname__
+    ):
+        return ()
+    found = [value.__globals__.get(one) for one in value.__code__.co_names]
+    for cell in value.__closure__ or ():
+        with contextlib.suppress(ValueError):  # not assigned yet
+            found.append(cell.cell_contents)
+    return found
 
 
 @functools.cache
