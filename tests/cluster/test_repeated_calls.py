@@ -13,11 +13,13 @@ from titan.sdk import AsyncClient
 pytestmark = pytest.mark.cluster
 
 FLOWS = """
-import asyncio, concurrent.futures, logging, os, time
+import asyncio, concurrent.futures, contextlib, itertools, logging, os, time
 from pathlib import Path
+from unittest import mock
 from titan.errors import TimedOut
 from titan.integrations.futures import TitanExecutor
 from titan.sdk import TitanClient, current, pipeline, step, task
+from titan.sdk.transport.session import ClientCore
 
 def place(name):
     return Path(FOLDER, f"{os.environ['TITAN_RUN_ID']}-{name}")
@@ -281,6 +283,35 @@ def undoes_own_error(way: str):
         write("refund") if way == "direct" else step("refund", os.kill, os.getpid(), 9)
         os.kill(os.getpid(), 9)
 
+@contextlib.contextmanager
+def killed_before(point):
+    "At that write of the history, a step or a call. Earlier ones have arrived."
+    write, count = ClientCore._write, itertools.count(1)
+    async def counted(self, command, **how):
+        if hasattr(command, "history") and next(count) == point and once("killed"):
+            os.kill(os.getpid(), 9)
+        return await write(self, command, **how)
+    with mock.patch.object(ClientCore, "_write", counted):
+        yield
+
+@task(retries=1, isolated=True)
+def saga(way: str):
+    with killed_before(int(way)):
+        step("withdraw", effect, "withdraw")
+        try:
+            step("deposit", lambda: fails_once.__wrapped__("") or effect("deposit"))
+        except AssertionError:
+            step("refund", effect, "refund")
+        approval = task(time.sleep).submit(1)
+        try:
+            approval.result(timeout=0.1)
+            step("ship", effect, "ship")
+        except TimeoutError:
+            step("expire", effect, "expire")
+        approval.result()
+        task(effect).submit("notify").result()
+    return [" ".join(dict.fromkeys(read.__wrapped__(["ledger"]).split())), current().number]
+
 @task
 def expires():
     me = current()
@@ -541,6 +572,17 @@ async def test_a_call_whose_result_a_step_holds_is_not_repaired(tmp_path):
 async def test_a_repair_continues_at_the_failure_on_request(start):
     assert await start("chain", repairs={"keep_completed": True}) == [[1, 2, 1]]
     assert await start("chain", repairs={}) == [[2, 2, 1]]
+
+
+async def test_a_saga_is_right_after_a_kill_at_each_durable_write(start):
+    ledgers, attempts = zip(*await start("saga", *map(str, range(1, 9))), strict=True)
+    possible = {
+        f"withdraw {paid} {sent} notify"
+        for paid in ("deposit", "refund")
+        for sent in ("ship", "expire")
+    }
+    assert set(ledgers) <= possible
+    assert (attempts[0], attempts[-1]) == (2, 1)
 
 
 async def test_a_repair_keeps_a_timeout_that_a_step_has_followed(start):
