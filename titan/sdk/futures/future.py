@@ -128,17 +128,21 @@ class TaskFuture(AskedFuture[R]):
     def __await__(self) -> Generator[Any, None, R]:
         return self._in_turn(self._awaited).__await__()
 
-    async def _awaited(self) -> R:
+    async def _ended(self) -> None:
         """Others may wait for the same call, so a cancelled wait does not cancel it."""
-        if not self.done():
+        if not Future.done(self):
             loop, is_done = asyncio.get_running_loop(), asyncio.Event()
 
             def wake(_: object) -> None:
                 with contextlib.suppress(RuntimeError):  # the loop has closed
                     loop.call_soon_threadsafe(is_done.set)
 
-            self.add_done_callback(wake)
+            Future.add_done_callback(self, wake)
             await is_done.wait()
+
+    async def _awaited(self) -> R:
+        self._note_asked()
+        await self._ended()
         if self.cancelled():
             raise asyncio.CancelledError
         return self.result() if self._is_at_hand() else await asyncio.to_thread(self.result)

@@ -185,10 +185,10 @@ def finish_task() -> None:
     _raise_first(finish())
 
 
-def finish_step(futures: Sequence[JobFuture[Any]]) -> None:
+async def finish_step(futures: Sequence[JobFuture[Any]]) -> None:
     """The same for the calls of a step, which a replay will not submit again."""
     for one in futures:
-        one._settle()
+        await one._ended()
     unseen = [one for one in futures if one in unseen_failures]
     for one in unseen:
         one.exception()

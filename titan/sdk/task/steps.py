@@ -10,7 +10,6 @@ see `history.py`.
 from __future__ import annotations
 
 import ast
-import asyncio
 import contextlib
 import dataclasses
 import datetime
@@ -413,7 +412,7 @@ async def _finish_calls(doing: Doing) -> None:
         from titan.sdk.futures.session import finish_step
 
         try:
-            await asyncio.to_thread(finish_step, futures)
+            await finish_step(futures)
         except Exception as error:
             doing.fail(error)
             raise
