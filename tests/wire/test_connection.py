@@ -179,6 +179,17 @@ async def test_deadlines_stand_still_only_while_an_upload_fills_the_link(
         await slow_client.call(GetCluster(), timeout_s=0.3)
 
 
+async def test_deadlines_stand_still_only_while_a_download_fills_the_link(
+    slow_client: Connection,
+) -> None:
+    channel = slow_client.open(GetBlob(digest=Digest("d")))  # its window takes four seconds
+    await anext(aiter(channel))
+    assert await slow_client.call(BlobMissing(digests=()), timeout_s=1) == BlobList(digests=())
+    channel.cancel()
+    with pytest.raises(TimedOut):
+        await slow_client.call(GetCluster(), timeout_s=0.3)
+
+
 async def test_uploads_that_begin_together_arrive_one_after_the_other(
     server: tuple[Server, Listener], client: Connection
 ) -> None:

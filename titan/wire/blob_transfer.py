@@ -202,7 +202,7 @@ async def _send(
                 while pieces:
                     if sent >= CHANNEL_WINDOW_BYTES and not connection.is_backed_up:
                         await turn.aclose()
-                    connection.note_upload()
+                    connection.note_transfer()
                     await channel.send(piece := pieces.pop(0))
                     sent += len(piece)
                     if not (pieces or is_over):

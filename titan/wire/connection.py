@@ -5,7 +5,7 @@ decides what a message means: that is the `Handler`'s. `endpoint.py` makes conne
 Frames of one loop turn leave in one write; a peer that does not read is cut off at a bound; a silent
 one is pinged and then given up. A side that only receives sends pongs unasked, because on a slow link
 the sender's pings wait behind its data. For the same reason, a client's deadlines stand still while its
-uploads fill the link. A closed connection is in no reference cycle: see `master/gc_tuning.py`.
+data fills the link. A closed connection is in no reference cycle: see `master/gc_tuning.py`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ SILENCE_S: Final = 3.0  # then the peer is taken for dead
 GOODBYE_S: Final = 1.0  # for the other side to end TLS as well
 _LARGE_PAYLOAD_BYTES: Final = 128 * 1024  # cheaper to write separately than to copy
 _PROBE: Final = 1  # the ID of a ping that measures the round-trip time
-_MARK: Final = 2  # of one that follows uploaded data: its echo says that the data has arrived
+_MARK: Final = 2  # of one that queues behind data: its echo says that the data has arrived
+_BUSY_BYTES: Final = 4096  # received between two looks of the watchdog; less fills no link
 _EARLY_FRAMES_MAX: Final = 64  # that may follow a greeting before it has been looked at
 
 
@@ -56,6 +57,7 @@ class Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._decoder = FrameDecoder()
         self._handler: Handler | None = None
+        self._is_dialler = is_dialler
         self._next_id = 1 if is_dialler else 2
         self._calls: dict[int, asyncio.Future[Message]] = {}
         self._deadlines = Deadlines(self._loop, refusal=_too_late(weakref.proxy(self)))
@@ -73,10 +75,11 @@ class Connection(asyncio.Protocol):
         self._error: TitanError = ConnectionLost("closed")
         self._heard_s = self._loop.time()
         self._has_sent = False  # since the watchdog last looked
+        self._heard_bytes = 0  # the same
         self._watchdog: asyncio.TimerHandle | None = None
         self._early: list[Frame] = []
         self._probe: tuple[float, Callable[[float], None]] | None = None
-        self._is_unmarked = False  # data was uploaded since the last mark
+        self._is_unmarked = False  # data has travelled since the last mark
         self._marks = 0  # that were not echoed yet
         self._timeouts: dict[asyncio.Timeout, None] = {}
         self.upload_turn = asyncio.Lock()  # see `blob_transfer.py`
@@ -138,15 +141,15 @@ class Connection(asyncio.Protocol):
             self._probe = self._loop.time(), tell
             self.send_frame(Kind.PING, _PROBE)
 
-    def note_upload(self) -> None:
-        """Data has been sent that can fill a slow link."""
+    def note_transfer(self) -> None:
+        """Data is on its way that can fill a slow link."""
         self._is_unmarked = (
             self.hello.role == ROLE_CLIENT and self.welcome.cluster_version >= Since.ECHOED_PINGS
         )
 
     @property
     def is_backed_up(self) -> bool:
-        """Whether uploaded data is known not to have arrived yet."""
+        """Whether data on the link is known not to have arrived yet."""
         return self._marks > 0
 
     @contextlib.asynccontextmanager
@@ -309,6 +312,7 @@ class Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         """Bytes came."""
         self._heard_s = self._loop.time()
+        self._heard_bytes += len(data)
         try:
             for frame in self._decoder.feed(data):
                 if self.is_closed:
@@ -350,6 +354,8 @@ class Connection(asyncio.Protocol):
             return
         if self.is_backed_up:
             self._postpone(PING_AFTER_S)
+        if self._heard_bytes >= _BUSY_BYTES and self._is_dialler and self._handler is not None:
+            self.note_transfer()
         if self._is_unmarked:
             self._is_unmarked, self._marks = False, self._marks + 1
             self.send_frame(Kind.PING, _MARK)
@@ -358,7 +364,7 @@ class Connection(asyncio.Protocol):
                 self.send_frame(Kind.PING, 0)
             elif not self._has_sent:
                 self.send_frame(Kind.PONG, 0)
-        self._has_sent = False
+        self._has_sent, self._heard_bytes = False, 0
         self._watchdog = self._loop.call_later(PING_AFTER_S, self._watch)
 
     def _postpone(self, by_s: float) -> None:
