@@ -106,6 +106,26 @@ def test_packing_names_ignored_data_once(
     assert [named in one for one in caplog.messages] == [True] * bool(named)
 
 
+@pytest.mark.parametrize(
+    ("rule", "code", "named"),
+    [
+        ("*.log", "glob('logs/*.log')", "logs/a.log"),
+        ("logs/", "os.listdir('logs')", "logs/"),
+        ("logs/", "open('logs/a.log', 'w')", ""),
+        (".env", "from dotenv import dotenv_values", ".env"),
+        (".env", "glob('logs/*.log')", ""),
+    ],
+)
+def test_logs_and_settings_are_named_if_code_would_not_miss_them(
+    rule: str, code: str, named: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    Path("logs").mkdir()
+    for name, text in {"logs/a.log": "", ".env": "", "src/a.py": code, ".gitignore": rule}.items():
+        Path(name).write_text(text)
+    bundle_project(".").close()
+    assert [named in one for one in caplog.messages] == [True] * bool(named)
+
+
 def test_data_that_is_sent_or_excluded_on_purpose_is_not_named(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

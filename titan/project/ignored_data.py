@@ -7,11 +7,12 @@ uploads.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import re
 import time
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Collection, Container, Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -48,6 +49,13 @@ _OUTPUT: Final = re.compile(
 _CREDENTIALS: Final = re.compile(
     r"(?:^|/)(?:secret|credential)s?(?:[./]|$)|\.(?:pem|key)$", re.IGNORECASE
 )
+_LOGS: Final = re.compile(r"\.log$|(?:^|[/_])logs?/$", re.IGNORECASE)
+_READS_LOGS: Final = re.compile(
+    r"""\*[\w.-]*\.log\b|\blogs?/\*|(?:listdir|scandir|walk)\(["']logs?\b|logs?/?["']\)\.iterdir"""
+)
+_READS_SETTINGS: Final = re.compile(r"dotenv|env_file|read_env")
+_SOURCES: Final = (".py", ".sh", ".R", ".js", ".ts")
+_SOURCE_BYTES_MAX: Final = 64 * 1024  # that are searched in each file
 _GENERATED_SIGNS: Final = ("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG", "CMakeCache.txt")
 _DATA_FILE: Final = re.compile(
     r"\.(?:[ct]sv|jsonl|ndjson|parquet|feather|arrow|avro|orc|xlsx?|np[yz]|h5|hdf5|nc|mat|pkl|pickle"
@@ -66,12 +74,36 @@ class IgnoredData:
         self._rules: dict[str, tuple[Rules, ...]] = {}  # of `.titanignore` files, by folder
         self._named: set[str] = set()  # a loop that writes files of one kind is warned once
         self._warnings_left = _WARNINGS_MAX
+        self._has_searched_sources = False
         self._empty: dict[str, dict[str, Status | None]] = {}  # with the status of their folders
 
-    def packed(self, ignored: Iterable[str], *, sent: Container[str]) -> None:
+    def packed(self, ignored: Collection[str], *, sent: Collection[str]) -> None:
         """`ignored`: what the walk passed over. `sent`: the bundle's names."""
         self._sent, self._rules, self._empty = sent, {}, {}
         self.check(ignored)
+        if self._warnings_left and not self._has_searched_sources:
+            self._check_quiet_reads(ignored, sent=sent)
+
+    def _check_quiet_reads(self, ignored: Collection[str], *, sent: Collection[str]) -> None:
+        """Settings and logs are rarely worth a word, unless code reads them and would not miss them."""
+        found: dict[re.Pattern[str], str] = {}
+        for name in (one for one in ignored if one not in sent):
+            if name.rpartition("/")[2] == ".env":
+                reads = _READS_SETTINGS
+            elif _LOGS.search(name) and not self._is_data(name):
+                reads = _READS_LOGS
+            else:
+                continue
+            if reads not in found and not is_ignored(name, self._own_rules(_parent(name))):
+                found[reads] = name
+        self._has_searched_sources = bool(found)
+        for text in _sources(self._root, sent) if found else ():
+            for reads in [one for one in found if one.search(text)]:
+                name = found.pop(reads)
+                if reads is _READS_LOGS:
+                    _warn(self._root, (name,))
+                else:
+                    _warn_of_settings(self._root, name)
 
     def check(self, ignored: Iterable[str]) -> None:
         """Warn of the data among these, and in ignored folders that had none before."""
@@ -169,6 +201,25 @@ def _files_in(folder: Path, *, entered: list[str]) -> Iterator[str]:
         yield from (
             f"{parent}/{one}" for one in files[:_LOOKS_MAX] if not _GENERATED.fullmatch(one)
         )
+
+
+def _sources(root: Path, sent: Iterable[str]) -> Iterator[str]:
+    """Those nearest to the root."""
+    names = sorted((one.count("/"), one) for one in sent if one.endswith(_SOURCES))
+    for _, name in names[:_LOOKS_MAX]:
+        with contextlib.suppress(OSError), (root / name).open("rb") as file:
+            yield file.read(_SOURCE_BYTES_MAX).decode(errors="replace")
+
+
+@functools.lru_cache(maxsize=64)
+def _warn_of_settings(root: Path, name: str) -> None:
+    log.warning(
+        "%s is ignored by Git and not uploaded, so jobs lack its variables: give them as `env` or "
+        "secrets. A line '%s' in %s silences this warning",
+        name,
+        line_for(name).removeprefix("!"),
+        root / IGNORE_FILES[-1],
+    )
 
 
 @functools.lru_cache(maxsize=64)  # a loop of submissions warns once
