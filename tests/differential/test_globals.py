@@ -540,3 +540,64 @@ async def test_a_global_from_a_file_that_has_changed_stays_the_callers_or_is_nam
     names = ("Options", "RATE", "LOADED", "PARSER", "DOUBLE", "read.__defaults__", "FILLED")
     assert set(re.findall(r"settings\.([\w.]+)", said)) >= set(names)
     assert not re.search("SAME|PLACE", said)
+
+
+COPIES = """
+import functools, io, random, urllib.parse
+from decimal import *
+import numpy as np, pandas as pd
+
+DefaultContext.prec = 5
+urllib.parse.uses_relative.append("s3")
+
+class Noise:
+    rng, seen = random.Random(1), set()
+    def __init__(self):
+        self.parts = dict(seeds=np.random.SeedSequence(1))
+    @functools.cached_property
+    def size(self):
+        return 1
+
+NOISE, READ, TEXT, OWN = Noise(), Noise(), io.StringIO("a\\nb\\n"), random.Random()
+FRAME, LEAST, TABLE = pd.DataFrame(dict(a=[1, 2, 2])), 1, {1: [np.nan]}
+
+def jittered(function):
+    hidden = np.random.default_rng()
+    return lambda: function() + hidden.random()
+
+def quiet(given):
+    given.append(OWN.seed(1) or OWN.random())
+    return READ.size + FRAME.query("a > @LEAST").a.sum() + len(TABLE[1]) + scaled(0)
+
+def draws(rng=np.random.default_rng()):
+    NOISE.parts["seeds"].spawn(1), NOISE.seen.add(1), TEXT.readline()
+    return rng.random() + NOISE.rng.random()
+
+def scaled(x):
+    return x * getattr(scaled, "by", 1)
+
+def initialize(by):
+    scaled.by = by
+
+if __name__ == "__main__":
+    with TitanExecutor(1, initializer=initialize, initargs=(5,)) as pool:
+        found = [pool.submit(scaled, 2).result(), int(pool.submit(quiet, []).result())]
+    print("quiet", file=sys.stderr)
+    task(jittered(draws)).submit().result()
+    print(json.dumps(found))
+"""
+
+
+async def test_what_a_call_changes_in_its_copy_of_a_script_is_named(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "main.py").write_text(HEAD + COPIES)
+    found, said = await python(shared, tmp_path, "main.py")
+    first, _, then = said.partition("quiet")
+    assert found == [10, 6]
+    assert set(re.findall(r"program's ([\w.]+)|copy of", first)) == {
+        "decimal.DefaultContext.prec",
+        "urllib.parse.uses_relative.append",
+    }
+    names = {"NOISE", "TEXT", "Noise.rng", "Noise.seen", "hidden", "the default of rng"}
+    assert set(re.findall(r"copy of ([\w. ]+):", then)) == names

@@ -110,10 +110,14 @@ def looked_up_by(code: CodeType) -> LookedUp:
     """Also in the functions inside of it."""
     import dis
     import inspect
+    import re
 
     found = [looked_up_by(one) for one in code.co_consts if isinstance(one, CodeType)]
     if not code.co_flags & inspect.CO_OPTIMIZED:
         found.append(LookedUp(_read_by_class(code)))
+    if "query" in code.co_names or "eval" in code.co_names:  # pandas reads `@name` from the caller
+        texts = (one for one in code.co_consts if type(one) is str and "@" in one)
+        found += (LookedUp(tuple(re.findall(r"@(\w+)", one))) for one in texts)
     steps = dis.get_instructions(code) if "globals" in code.co_names else ()
     words = [
         (one.opname, one.argval)

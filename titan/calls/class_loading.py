@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from types import FunctionType
 from typing import Any, Final
 
-from titan.calls import class_copies, libraries, script_classes
+from titan.calls import class_copies, copied_state, libraries, script_classes
 from titan.calls.by_value import globals_named_by
 
 _OF_A_MODEL: Final = ("__pydantic_init_subclass__", "__pydantic_on_complete__")
@@ -69,6 +69,7 @@ def filled(fill: Callable[[type, Any], type], kind: type, state: Any) -> type:
         class_copies.complete(kind, state)
         _copies[kind] = set(state[0])
         script_classes.publish(kind)
+        copied_state.note(kind)
     return kind
 
 

@@ -31,6 +31,7 @@ from titan.calls import (
     class_copies,
     class_ids,
     class_loading,
+    copied_state,
     markers,
     object_copies,
     script_classes,
@@ -278,6 +279,8 @@ class _Unpickler(pickle.Unpickler):
         """A script's classes are in `__main__` where it was started, and in a module where it was not."""
         if (module, name) == ("cloudpickle.cloudpickle", "_class_setstate"):
             return functools.partial(class_loading.filled, super().find_class(module, name))
+        if (module, name) == ("cloudpickle.cloudpickle", "_function_setstate"):
+            return functools.partial(_filled_function, super().find_class(module, name))
         if module == "cloudpickle.cloudpickle" and name.startswith("_make_skeleton_"):
             make = super().find_class(module, name)
             return functools.partial(class_loading.made, self._postponed, make)
@@ -290,6 +293,11 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, position: Any) -> Any:
         return self._inputs[position] if position >= 0 else self._large[-1 - position]
+
+
+def _filled_function(fill: Callable[[Any, Any], None], function: Any, state: Any) -> None:
+    fill(function, state)
+    copied_state.note(function)
 
 
 class Pickled:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
+from titan.calls import copied_state
 from titan.sdk import Task
 
 T = TypeVar("T")
@@ -57,7 +58,8 @@ def _globals_of(function: Callable[..., object]) -> dict[str, Any]:
 
 
 class _Variables:
-    """Of one module: the globals that the initializer has used or set, and its classes' attributes."""
+    """Of one module: the globals that the initializer has used or set, and the attributes of its classes
+    and functions."""
 
     def __init__(self, initialized: dict[str, Any], *, before: dict[str, Any]) -> None:
         self._globals = initialized
@@ -67,23 +69,40 @@ class _Variables:
             if not name.startswith("__")
             and not (value is before.get(name) and isinstance(value, FunctionType))
         ]
+        self._functions = {
+            name: vars(one)
+            for name, one in initialized.items()
+            if type(one) is FunctionType and one.__module__ == "__main__" and _has_data(one)
+        }
         self._classes = {
             one: _attributes(one)
             for one in initialized.values()
             if isinstance(one, type) and one.__module__ == "__main__"
         }
 
-    def lend(self, copy: dict[str, Any]) -> None:
+    def lend(self, copy: dict[str, Any], *, called: object) -> None:
         copy.update((name, self._globals[name]) for name in self._names if name in self._globals)
         for kind, attributes in self._classes.items():  # unpickling the call has reset them
             for name, value in attributes.items():
                 setattr(kind, name, value)
+        for name, attributes in self._functions.items():
+            for one in (copy.get(name), called):
+                if type(one) is FunctionType and (one.__name__, one.__module__) == (
+                    name,
+                    "__main__",
+                ):
+                    one.__dict__ = attributes
+        copied_state.keep((*self._names, *self._functions, *(it.__name__ for it in self._classes)))
 
     def take_back(self, copy: dict[str, Any], *, lent: dict[str, Any]) -> None:
         """Keeps what the call has assigned."""
         changed = (name for name in self._names if copy.get(name) is not lent.get(name))
         self._globals.update((name, copy[name]) for name in changed if name in copy)
         self._classes = {kind: _attributes(kind) for kind in self._classes}
+
+
+def _has_data(function: FunctionType) -> bool:
+    return bool(vars(function)) and "__wrapped__" not in vars(function)
 
 
 def _attributes(kind: type) -> dict[str, Any]:
@@ -124,7 +143,7 @@ def call_initialized(function: Callable[..., T], /, *args: Any, **kwargs: Any) -
     count = len(_INITIALIZED)
     copies = [anchor.__globals__ for anchor in args[:count]]
     for variables, copy in zip(_INITIALIZED, copies, strict=True):
-        variables.lend(copy)
+        variables.lend(copy, called=function)
     lent = [dict(copy) for copy in copies]
     try:
         return function(*args[count:], **kwargs)

@@ -60,6 +60,7 @@ from titan.user_log import UserLog
 from titan.wire.attempt_details import (
     CALL_FILES_DROPPED,
     CALL_FILES_UNKNOWN,
+    changed_copies,
     has_lost_work,
     is_of_call,
     read_call_finding,
@@ -715,6 +716,10 @@ class CallsApi(RunsApi, ValuesApi):
                 view.id,
                 view.reason,
             )
+        for name in changed_copies(view.reason) if view.reason else ():
+            from titan.calls import arrival, copied_state
+
+            arrival.warn_once(copied_state.warning(name))
         self._warn_of_dropped(view)
 
     async def _result_bytes(self, view: ResultView) -> bytes | bytearray:

@@ -26,6 +26,7 @@ ONLY_RANK_0: Final = "only rank 0's files are kept"  # ends the remark of anothe
 # In the detail of a success whose background work nobody waits for. A finding has no room for it.
 LEFT_RUNNING: Final = "it left background"
 BACKGROUND_KILLED: Final = "its background processes were killed"
+CHANGED_COPIES: Final = "it changed its own copy of "  # followed by the names of variables
 CALL_CHANGES_FILE: Final = ".titan-changes"  # the artifact with a call's `CallChanges`, if any
 
 _OF_CALLS: Final = (CALL_FILES, CALL_FILES_ON_WORKER, CALL_FILES_LOST, CALL_FILES_UNKNOWN)
@@ -64,6 +65,12 @@ def is_of_call(finding: Finding) -> bool:
 def has_lost_work(detail: str) -> bool:
     """Whether threads or processes were still running when the attempt ended."""
     return LEFT_RUNNING in detail or BACKGROUND_KILLED in detail
+
+
+def changed_copies(detail: str) -> list[str]:
+    """The variables that a call has changed, although no other call sees that."""
+    names = detail.partition(CHANGED_COPIES)[2].partition(";")[0]
+    return names.split(", ") if names else []
 
 
 def program_not_found(name: str, *, path: str) -> str:

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from titan.calls import notes, script_classes
+from titan.calls import copied_state, notes, script_classes
 from titan.calls.arrival import Arrival
 from titan.calls.by_value import SCRIPT_MODULE, OtherPython, check_python, load_function
 from titan.calls.conversion import check_arrival, is_plain, keeps_plain
@@ -86,7 +86,10 @@ class Functions:
         """The function, imported and set up. Raises whatever the user's code raises, and `CallFailed`."""
         script_classes.begin_call(None, has_setup=bool(order.setup))
         if order.setup:
-            return self._set_up(order)
+            target = self._set_up(order)
+            copied_state.begin_loading()  # what the setup has loaded lasts
+            return target
+        copied_state.begin_loading()
         if order.module == BY_VALUE:
             return Target(self._unpickled(order), order.name)
         key = (order.path, order.module, order.name)
@@ -138,15 +141,14 @@ class Functions:
 
     def _call(self, target: Target, order: CallOrder) -> Noted:
         args: Sequence[Any] = ()
+        kwargs: dict[str, Any] = {}
         if order.takes_parameters:
             args, kwargs = _run_parameters(order, target)
-            result = target.function(*args, **kwargs)
             order = msgspec.structs.replace(order, serializer="")  # people read its result
-        elif not order.args and not order.args_are_blob:
-            result = target.function()
-        else:
+        elif order.args or order.args_are_blob:
             args, kwargs = _arguments(order, target, self._files.read)
-            result = target.function(*args, **kwargs)
+        copied_state.begin_call()
+        result = target.function(*args, **kwargs)
         if isinstance(result, CoroutineType):
             result = run_coroutine(result)
         elif isinstance(result, (GeneratorType, AsyncGeneratorType)):

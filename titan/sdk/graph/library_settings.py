@@ -32,11 +32,13 @@ _OTHER_EFFECT: Final = re.compile(
 _SCOPE: Final = re.compile(
     r".*(config|context|options|_mode|_grad|_enabled)|work(dps|prec)|autocast|freeze_time"
 )
+_MUTATORS: Final = frozenset(("append", "extend", "insert", "remove", "pop", "clear", "setdefault"))
 _CALLS: Final = frozenset(("submit", "map", "Parallel", "compute", "run_in_executor"))
 _WRAPPERS: Final = frozenset(("delayed", "partial", "task"))
 # They concern the caller's process alone, or `lost_state.py` compares their values.
 _PASSED_OVER: Final = re.compile(
-    r"(asyncio|atexit|dask|decimal|faulthandler|gc|joblib|loguru|multiprocessing|pytest|signal"
+    r"decimal\.(?!DefaultContext\.).*|"
+    r"(asyncio|atexit|dask|faulthandler|gc|joblib|loguru|multiprocessing|pytest|signal"
     r"|structlog|threading|titan|titan_sdk|uvloop)\..*|sys\.(?!setrecursionlimit|set_int_max).*|os\.(?!umask|environ\.).*"
     r"|.*\.(seterr|set_seed|set_start_method|get_context)|matplotlib\.use|setuptools\..*"
 )
@@ -151,7 +153,7 @@ def _set_by(node: ast.AST, libraries: Mapping[str, str]) -> Iterator[str]:
                 yield name if "filename=" in ast.unparse(node) else _LEVEL
             elif (telling := _ONLY_WITH.get(name.partition(".")[0])) is not None:
                 yield name if telling in ast.unparse(node) and _SETTER.fullmatch(last) else ""
-            elif _SETTER.fullmatch(last):
+            elif _SETTER.fullmatch(last) or (last in _MUTATORS and _is_container(owner_name)):
                 yield name
             elif last == "" and getattr(function, "attr", "") == "start":
                 yield from _patches([getattr(function, "value", None)], libraries)
@@ -161,6 +163,11 @@ def _set_by(node: ast.AST, libraries: Mapping[str, str]) -> Iterator[str]:
             names = (_dotted(getattr(one.context_expr, "func", None), libraries) for one in items)
             yield from (one for one in names if _SCOPE.fullmatch(one.rpartition(".")[2]))
             yield from _patches((one.context_expr for one in items), libraries)
+
+
+def _is_container(name: str) -> bool:
+    module, _, attribute = name.rpartition(".")
+    return isinstance(getattr(sys.modules.get(module), attribute, None), list | dict | set)
 
 
 def _patches(calls: Iterable[ast.AST | None], libraries: Mapping[str, str]) -> Iterator[str]:
@@ -186,7 +193,7 @@ def _dotted(node: ast.AST | None, libraries: Mapping[str, str]) -> str:
 @functools.lru_cache(maxsize=sources.FILES_MAX)
 def _libraries(tree: ast.Module) -> dict[str, str]:
     """What each imported name stands for, unless it is the user's own or also a variable."""
-    found, variables = {}, set()
+    found, starred, variables, defined = {}, dict[str, str](), set(), set()
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             for one in node.names:
@@ -194,8 +201,14 @@ def _libraries(tree: ast.Module) -> dict[str, str]:
                 found[one.asname or top] = one.name if one.asname else top
         elif isinstance(node, ast.ImportFrom) and not node.level:
             found |= {one.asname or one.name: f"{node.module}.{one.name}" for one in node.names}
+            if found.pop("*", "") and (module := sys.modules.get(str(node.module))):
+                names = vars(module).get("__all__") or [it for it in vars(module) if it[0] != "_"]
+                starred |= {one: f"{node.module}.{one}" for one in names}
         elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
             variables.add(node.id)
+        elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef | ast.arg):
+            defined.add(node.arg if isinstance(node, ast.arg) else node.name)
+    found = {name: full for name, full in starred.items() if name not in defined} | found
     return {
         name: full
         for name, full in found.items()

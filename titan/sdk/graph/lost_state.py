@@ -19,6 +19,7 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from titan.calls import copied_state
 from titan.calls.by_value import looked_up_by
 from titan.sdk.graph import changed_globals, library_settings, script_paths
 from titan.sdk.graph.changed_globals import say
@@ -64,7 +65,6 @@ _DRAWS: Final = frozenset(
         "rvs",
     )
 )
-_GENERATORS: Final = ("Generator", "RandomState", "Random", "Faker", "count", "cycle")
 _REFLECTION: Final = frozenset(("__subclasses__", "globals"))
 # Names with which code looks into its own module.
 _OWN_MODULE: Final = (
@@ -250,7 +250,7 @@ def _warn_of_generators(function: FunctionType, *, is_by_value: bool) -> None:
     if not reads.isdisjoint(("seed", "manual_seed", "seed_instance")):
         return
     for name in _generators(function.__globals__, reads) if is_copied else ():
-        say(f"each call gets a copy of {name}, so all draw the same values; make one in each call")
+        say(copied_state.warning(name))
     for module in modules:
         if not (is_copied and module.__name__ == "__main__"):
             for name in _generators(vars(module), reads):
@@ -263,7 +263,7 @@ def _warn_of_generators(function: FunctionType, *, is_by_value: bool) -> None:
 def _generators(scope: Mapping[str, Any], reads: set[str]) -> Iterator[str]:
     for name in sorted(reads & scope.keys()):
         kind = type(scope[name])
-        if kind.__name__ in _GENERATORS and not is_users_module(kind.__module__):
+        if kind.__name__ in copied_state.GENERATORS and not is_users_module(kind.__module__):
             yield name
 
 
@@ -276,10 +276,7 @@ def _warn_of_copies(function: FunctionType) -> None:
     for name, by in writers(tree).items():
         is_data = name in scope and not isinstance(scope[name], ModuleType | type(os.environ))
         if is_data and name not in kept and name in reads and not reads.isdisjoint(by):
-            say(
-                f"each call gets a copy of {name}, so none sees what another has written to it; "
-                "return the value, or keep it in a module"
-            )
+            say(copied_state.warning(name))
     for name in sorted(reads & scope.keys()):
         if type(one := scope[name]) is logging.Logger and (one.handlers or one.level):
             say(f"calls get {name} without its level and handlers; set it up in a module")
