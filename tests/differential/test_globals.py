@@ -544,10 +544,11 @@ async def test_a_global_from_a_file_that_has_changed_stays_the_callers_or_is_nam
 
 COPIES = """
 import functools, io, random, urllib.parse
-from decimal import *
+from common import *
 import numpy as np, pandas as pd
 
-DefaultContext.prec = 5
+context = DefaultContext
+context.prec = 5
 urllib.parse.uses_relative.append("s3")
 
 class Noise:
@@ -591,6 +592,7 @@ if __name__ == "__main__":
 async def test_what_a_call_changes_in_its_copy_of_a_script_is_named(
     shared: Cluster, tmp_path: Path
 ) -> None:
+    (tmp_path / "common.py").write_text("from decimal import *")
     (tmp_path / "main.py").write_text(HEAD + COPIES)
     found, said = await python(shared, tmp_path, "main.py")
     first, _, then = said.partition("quiet")

@@ -10,6 +10,7 @@ import ast
 import functools
 import re
 import sys
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from types import ModuleType
 from typing import Final
@@ -46,6 +47,7 @@ _ONLY_WITH: Final = {
     "warnings": "'error'",
     "logging": "filename=",
 }  # the rest changes only messages
+_REEXPORTS_MAX: Final = 8
 _LEVEL: Final = "logging level"
 _GUESSED: Final = "()"  # ends the name of a call that may be a setting
 _PLOTTING: Final = frozenset(("altair", "bokeh", "matplotlib", "plotly", "seaborn", "streamlit"))
@@ -192,8 +194,27 @@ def _dotted(node: ast.AST | None, libraries: Mapping[str, str]) -> str:
 
 @functools.lru_cache(maxsize=sources.FILES_MAX)
 def _libraries(tree: ast.Module) -> dict[str, str]:
-    """What each imported name stands for, unless it is the user's own or also a variable."""
-    found, starred, variables, defined = {}, dict[str, str](), set(), set()
+    """What each imported name or its alias stands for, unless it is the user's own or also a variable."""
+    nodes = list(ast.walk(tree))
+    stored = Counter(
+        one.id for one in nodes if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)
+    )
+    named = ((name, _origin(full)) for name, full in _imported(tree).items() if name not in stored)
+    found = {name: full for name, full in named if not is_users_module(full.partition(".")[0])}
+    for node in nodes:
+        match node:
+            case ast.Assign(
+                targets=[ast.Name(id=name)], value=ast.Name() | ast.Attribute() as value
+            ):
+                if stored[name] == 1 and (full := _dotted(value, found)):
+                    found[name] = full
+    return found
+
+
+@functools.lru_cache(maxsize=sources.FILES_MAX)
+def _imported(tree: ast.Module) -> dict[str, str]:
+    """The full name of each imported one."""
+    found, starred, defined = {}, dict[str, str](), set()
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             for one in node.names:
@@ -202,18 +223,22 @@ def _libraries(tree: ast.Module) -> dict[str, str]:
         elif isinstance(node, ast.ImportFrom) and not node.level:
             found |= {one.asname or one.name: f"{node.module}.{one.name}" for one in node.names}
             if found.pop("*", "") and (module := sys.modules.get(str(node.module))):
-                names = vars(module).get("__all__") or [it for it in vars(module) if it[0] != "_"]
+                names = vars(module).get("__all__") or [it for it in vars(module) if it[:1] != "_"]
                 starred |= {one: f"{node.module}.{one}" for one in names}
-        elif isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store):
-            variables.add(node.id)
         elif isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef | ast.arg):
             defined.add(node.arg if isinstance(node, ast.arg) else node.name)
-    found = {name: full for name, full in starred.items() if name not in defined} | found
-    return {
-        name: full
-        for name, full in found.items()
-        if name not in variables and not is_users_module(full.partition(".")[0])
-    }
+    return {name: full for name, full in starred.items() if name not in defined} | found
+
+
+def _origin(full: str) -> str:
+    """The library's name of what a module of the user's has imported itself."""
+    for _ in range(_REEXPORTS_MAX):
+        module, name = full.rpartition(".")[::2]
+        file = sources.own_file(sys.modules.get(module))
+        if not (file and (tree := sources.tree_of(str(file))) and name in _imported(tree)):
+            break
+        full = _imported(tree)[name]
+    return full
 
 
 @functools.lru_cache(maxsize=sources.FILES_MAX)
