@@ -12,11 +12,12 @@ import contextlib
 import functools
 import time
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from titan.calls import libraries
+from titan.spec.call_marks import LASTING_NAMES
 
 _SHARE_MAX: Final = 0.01  # of the process's time; the first call of any code is always compared
 _HEAD_START_S: Final = 0.02
@@ -71,12 +72,6 @@ def begin_call() -> None:
         _watch = _Watch(code)
 
 
-def keep(names: Iterable[str]) -> None:
-    """These globals, functions and classes outlast the call."""
-    if _watch is not None:
-        _watch.kept.update(names)
-
-
 def changed() -> list[str]:
     """The variables that the call has changed, unless an earlier one has named them."""
     global _watch
@@ -114,17 +109,17 @@ class _Watch:
 
     def __init__(self, code: list[Any]) -> None:
         self._code = code
-        self.kept: set[str] = set()
         self._attributes: dict[int, tuple[object, frozenset[str]]] = {}
         self._before = {key: (one, self._content(one)) for key, one in self._variables()}
 
     def changed(self) -> list[str]:
-        functions = (one for one in self._code if type(one) is FunctionType)
+        functions = [one for one in self._code if type(one) is FunctionType]
         is_seeded = any(_SEEDS.intersection(one.__code__.co_names) for one in functions)
-        found = {}
+        lasting = {it for one in functions for it in one.__globals__.get(LASTING_NAMES, ())}
+        found: dict[str, None] = {}
         for key, now in self._variables():
             value, content = self._before.get(key, (_MISSING, None))
-            is_kept = key[1].partition(".")[0] in self.kept
+            is_kept = key[1].partition(".")[0] in lasting
             if is_kept or (is_seeded and type(now).__name__ in GENERATORS):
                 continue
             if value is None:  # made on first use, or the source shows the assignment

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable
 from types import FunctionType
 from typing import Any, Final, TypeVar
 
-from titan.calls import copied_state
 from titan.sdk import Task
+from titan.spec.call_marks import LASTING_NAMES
 
 T = TypeVar("T")
 
@@ -92,7 +92,11 @@ class _Variables:
                     "__main__",
                 ):
                     one.__dict__ = attributes
-        copied_state.keep((*self._names, *self._functions, *(it.__name__ for it in self._classes)))
+        copy[LASTING_NAMES] = {
+            *self._names,
+            *self._functions,
+            *(it.__name__ for it in self._classes),
+        }
 
     def take_back(self, copy: dict[str, Any], *, lent: dict[str, Any]) -> None:
         """Keeps what the call has assigned."""

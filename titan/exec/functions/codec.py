@@ -86,9 +86,9 @@ class Functions:
         """The function, imported and set up. Raises whatever the user's code raises, and `CallFailed`."""
         script_classes.begin_call(None, has_setup=bool(order.setup))
         if order.setup:
-            target = self._set_up(order)
+            ready = self._set_up(order)
             copied_state.begin_loading()  # what the setup has loaded lasts
-            return target
+            return ready
         copied_state.begin_loading()
         if order.module == BY_VALUE:
             return Target(self._unpickled(order), order.name)
