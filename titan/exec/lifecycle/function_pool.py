@@ -189,6 +189,8 @@ class FunctionPool(Resource[Execution]):
         except BaseException:
             self._logs.end(order.attempt, now_ms=self._wall_clock_ns() // 1_000_000, size_bytes=0)
             process.release()
+            process.log = output
+            process.remove_files()
             raise
         self.processes[process.key] = process
         self.warm_starts += process.is_warm
