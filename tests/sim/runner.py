@@ -64,7 +64,7 @@ def run_seed(
 ) -> Report:
     """Simulate one seed in this process, whose clock is never right again."""
     from tests.sim.breaks import BREAKS
-    from tests.sim.verdict import judge, leftovers, unsettled
+    from tests.sim.verdict import is_quiet, judge, unsettled
     from tests.sim.world import World
 
     # A request whose connection goes before its first step: its handler's coroutine never runs.
@@ -95,7 +95,7 @@ def run_seed(
         else:
             world.run(_REST_S)
             # A timer of the state may be on its way just now; what is left behind stays.
-            world.run(_QUIET_S, until=lambda: not any(leftovers(world)))
+            world.run(_QUIET_S, until=lambda: is_quiet(world))
             judge(world)
     else:
         healed_at = world.loop.now

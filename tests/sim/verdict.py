@@ -297,6 +297,12 @@ def _order(
                 yield f"I6 {run.id}/{job.id} started at {execution.started_s} before {parent}: {ends}"
 
 
+def is_quiet(world: World) -> bool:
+    """Runs may be archived at any time, and the indexes follow a moment later."""
+    state = _state(world.masters[0])
+    return not (any(leftovers(world)) or world.workload.archive.waiting(state))
+
+
 def leftovers(world: World) -> Iterator[str]:
     """I10: nobody waits for anything any more."""
     for host in world.masters:
