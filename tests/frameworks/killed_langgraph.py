@@ -78,6 +78,7 @@ def breakpoints(case: str) -> Any:
     builder = chain(draft=None, send=None, file=None)
     graph = durable(builder.compile(interrupt_before=["send"], interrupt_after=["send"]))
     said = [graph.invoke({"log": []}, on(case))]
+    said.append([one.next for one in graph.graph.get_state_history(on(case))])
     graph.update_state(on(case), {"log": ["edited"]})
     while graph.get_state(on(case)).next:
         said.append(graph.invoke(None, on(case)))

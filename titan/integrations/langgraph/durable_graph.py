@@ -52,7 +52,7 @@ class DurableGraph(Runnable[Any, Any]):
                 f"a durable graph needs a TitanSaver, not {type(graph.checkpointer).__name__}",
                 hint="compile it without a checkpointer",
             )
-        self.graph = graph
+        self.graph, graph.checkpointer.is_replayed = graph, True
         executors.install()
 
     def invoke(self, input: Any, config: RunnableConfig | None = None, **how: Any) -> Any:  # noqa: A002

@@ -40,6 +40,7 @@ from titan.integrations.langgraph.process_state import note_changes
 from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.record_threads import in_record_thread
 from titan.sdk import TitanClient, current
+from titan.sdk.task.context import current_step
 
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
@@ -81,6 +82,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
         super().__init__(serde=serde)
         self._client = client or TitanClient()
         self._prefix = prefix
+        self.is_replayed = False  # by `durable`: a retry lists what it did at that point of the job
         # The chunks of the checkpoint that was last read or written, with its id, by thread.
         self._recent: dict[tuple[str, str], tuple[str, dict[bytes, bytes]]] = {}
         self._lock = threading.Condition()
@@ -118,7 +120,11 @@ class TitanSaver(BaseCheckpointSaver[int]):
         chunks: dict[str, Chunks] = {}
 
         def matching() -> Iterator[CheckpointTuple]:
-            for thread, row in self._rows(given.get("thread_id"), given.get("checkpoint_ns")):
+            place = given.get("thread_id"), given.get("checkpoint_ns")
+            newest = None if CALL_MARK in (filter or {}) else self._newest_then(*place)
+            for thread, row in self._rows(*place):
+                if newest is not None and row.id > newest:
+                    continue
                 if given.get("checkpoint_id") not in (None, row.id):
                     continue
                 if before_id and row.id >= before_id:
@@ -129,6 +135,17 @@ class TitanSaver(BaseCheckpointSaver[int]):
                     yield self._tuple(thread, row, own)
 
         return islice(matching(), limit)
+
+    def _newest_then(self, thread: object, namespace: str | None) -> str | None:
+        """The id of the newest checkpoint when the job first got here; None if there is no such limit."""
+        if not self.is_replayed or thread is None or current_step.get():
+            return None
+        from titan.sdk import step
+
+        def newest() -> str:
+            return next((row.id for _, row in self._rows(thread, namespace)), "")
+
+        return step("graph history", key=(str(thread), namespace))(newest)
 
     def put(
         self,
