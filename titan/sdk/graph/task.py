@@ -82,7 +82,9 @@ OPTIONS_ELSEWHERE: Final = {
     "max_retries": "retries=3",
     **dict.fromkeys(("retry_exceptions", "retry_condition_fn"), "retry_on=[ConnectionError]"),
     "retry_delay_seconds": "retry_backoff='10s'",
-    "retry_jitter_factor": "retry_backoff='10s', which has jitter",
+    **dict.fromkeys(
+        ("retry_jitter", "retry_jitter_factor"), "retry_backoff='10s', which has jitter"
+    ),
     "timeout_seconds": "timeout='10m'",
     **dict.fromkeys(("name", "key", "task_run_name"), "id='NAME'"),
     **dict.fromkeys(("cache_policy", "cache_key_fn", "cache_expiration"), "cache='1d'"),
