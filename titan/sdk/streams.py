@@ -93,6 +93,15 @@ async def items_of(
     delivered.end()
 
 
+async def items_before_failure(client: CallsApi, run: str, job: str) -> list[tuple[bytes, bytes]]:
+    """What a job that has failed had yielded, with the notes of each item."""
+    if await client._transport.cluster_version() < GetStream.since:
+        return []
+    query = GetStream(run=RunId(run), job=JobId(job))
+    async with contextlib.aclosing(_early(client, query, _Delivered(job), None)) as batches:
+        return [item async for batch in batches for item in batch]
+
+
 def _plain_item(data: bytes, notes: bytes) -> Any:
     from titan.calls.arrival import unannotated
     from titan.calls.values import PICKLED

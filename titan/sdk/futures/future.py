@@ -24,6 +24,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
 
 from titan.api.jobs import ResultView
+from titan.errors import TitanError
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
 from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
@@ -165,10 +166,15 @@ class TaskFuture(AskedFuture[R]):
     def __iter__(self) -> Iterator[TaskFuture[Any]]: ...
 
     def __iter__(self) -> Iterator[TaskFuture[Any]]:
-        """Waits for the length of the result. A large result stays in the cluster."""
+        """Waits for the length of the result. A large result stays in the cluster.
+
+        A generator that has failed gives the items before its error, and then raises that.
+        """
         from titan.sdk.futures.submitting import length_of, submit_beside
 
         concurrent.futures.wait([self])
+        if yielded := self._before_failure():
+            return _then_failure(yielded, self)
         if self._is_at_hand():
             count = length_of(self._unchanged_result())
         else:
@@ -182,8 +188,12 @@ class TaskFuture(AskedFuture[R]):
 
     async def __aiter__(self) -> AsyncIterator[Any]:
         """The values of the items, in their order."""
-        for item in await asyncio.to_thread(lambda: list(self)):
+        for item in await asyncio.to_thread(iter, self):
             yield await item
+
+    def _before_failure(self) -> Sequence[TaskFuture[Any]]:
+        """The items of a generator that has failed."""
+        return ()
 
     def _refuse(self, *_: object) -> NoReturn:
         raise NotThereYet(
@@ -312,6 +322,19 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
                 Future.exception(self)
         return self.cancelled()
 
+    def _before_failure(self) -> Sequence[TaskFuture[Any]]:
+        from titan.sdk.streams import items_before_failure
+
+        if self.cancelled() or self._failure() is None or not self.run_id:
+            return ()
+        try:
+            items = self._client._call(
+                items_before_failure(self._client._there(), self.run_id, self.job_id)
+            )
+        except TitanError:  # the call's own error says more
+            return ()
+        return [_Yielded(self._made_by, one, f"{self.job_id}[{n}]") for n, one in enumerate(items)]
+
     def _may_fail_unseen(self) -> bool:
         return not self._is_seen and (not Future.done(self) or self in unseen_failures)
 
@@ -421,6 +444,46 @@ class PartFuture(TaskFuture[Any]):
 
     def _calls(self) -> Iterator[JobFuture[Any]]:
         return (call for one in (self._whole, *self._keys) for call in one._calls())
+
+
+class _Yielded(TaskFuture[Any]):
+    """An item of a generator that failed later. No result holds it, so it travels by value."""
+
+    def __init__(self, task: Task[..., Any], item: tuple[bytes, bytes], name: str) -> None:
+        super().__init__()
+        self._made_by, self._item, self._name = task, item, name
+        self.set_result(None)
+
+    def __repr__(self) -> str:
+        return f"<future {self._name}: completed>"
+
+    def __reduce__(self) -> Any:
+        return operator.getitem, ([self._value()], 0)
+
+    def _value(self) -> Any:
+        return self._decoded()
+
+    def _decoded(self) -> Any:
+        return self._made_by.typed_item(*self._item)
+
+    def _part(self) -> str:
+        return self._name
+
+    def _is_at_hand(self) -> bool:
+        return True
+
+    def _task(self) -> Task[..., Any]:
+        return self._made_by
+
+    def _calls(self) -> Iterator[JobFuture[Any]]:
+        return iter(())
+
+
+def _then_failure(
+    items: Sequence[TaskFuture[Any]], failed: TaskFuture[Any]
+) -> Iterator[TaskFuture[Any]]:
+    yield from items
+    failed._await_success()
 
 
 class ListFuture(TaskFuture[list[T]]):
