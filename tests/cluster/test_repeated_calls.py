@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.cluster.cluster import titan
-from titan.sdk import AsyncClient
+from titan.sdk import AsyncClient, TitanJob
 
 pytestmark = pytest.mark.cluster
 
@@ -312,6 +312,113 @@ def saga(way: str):
         task(effect).submit("notify").result()
     return [" ".join(dict.fromkeys(read.__wrapped__(["ledger"]).split())), current().number]
 
+async def slowly(name, seconds):
+    await asyncio.sleep(seconds if current().number == 1 else 0)
+    return name
+
+async def first_step():
+    both = [asyncio.ensure_future(step("ask", slowly, *one)) for one in (("slow", 1), ("fast", 0))]
+    done, _ = await asyncio.wait(both, return_when="FIRST_COMPLETED")
+    await asyncio.gather(*both)
+    return max(one.result() for one in done)
+
+async def first_stream():
+    async def words(*given):
+        yield await slowly(*given)
+    async def text(*given):
+        return "".join([word async for word in step("ask", words, *given)])
+    both = [asyncio.ensure_future(text(*one)) for one in (("slow", 1), ("fast", 0))]
+    return [await one for one in asyncio.as_completed(both)][0]
+
+async def late_step(wrap):
+    slow = asyncio.ensure_future(step("ask", slowly, "slow", 1.5))
+    try:
+        return await asyncio.wait_for(wrap(slow), 0.7)
+    except TimeoutError:
+        await asyncio.wait([slow])
+        return "fast"
+
+def first_thread():
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        both = {pool.submit(step, "ask", time.sleep, one): one for one in (1, 0)}
+        return "slow" if both[next(concurrent.futures.as_completed(both))] else "fast"
+
+def signalled():
+    me, heard = current(), []
+    tell = lambda text: once(text) and me.client.signal(me.run, "go", text)
+    with contextlib.suppress(TimedOut):
+        heard.append(me.wait_signal("go", timeout=0.1).payload + " too early")
+    for text in ("fa", "st"):
+        tell(text)
+        heard.append(me.wait_signal("go", timeout=5).payload)
+    return "".join(heard)
+
+def compensated(raises):
+    step("book", int)
+    try:
+        return step("pay", fails_once.__wrapped__, "slow")
+    except AssertionError:
+        if raises:
+            step("undo", int)
+            raise
+    step("undo", int)
+    return "fast"
+
+def batch():
+    failed = False
+    for work in (fails_once.__wrapped__, str):
+        try:
+            step(work.__name__, work, "")
+        except AssertionError:
+            failed = True
+    assert not failed
+    return "fast"
+
+STEP_RACES = {
+    "first": lambda: asyncio.run(first_step()),
+    "shielded": lambda: asyncio.run(late_step(asyncio.shield)),
+    "cancelled": lambda: asyncio.run(late_step(lambda one: one)),
+    "threads": first_thread,
+    "streams": lambda: asyncio.run(first_stream()),
+    "signals": signalled,
+    "undone": lambda: compensated(False),
+    "undone-raises": lambda: compensated(True),
+    "batch": batch,
+}
+
+@task(retries=1, isolated=True)
+def step_races(way: str):
+    choice = STEP_RACES[way]()
+    step("buy", effect, choice)
+    if current().number == 1:
+        os.kill(os.getpid(), 9)
+    return [choice, read.__wrapped__(["ledger"])]
+
+@task(retries=1, isolated=True)
+def undoes_kept(way: str):
+    count.options(after=[]).submit("car").result()
+    try:
+        fails_once.options(after=[]).submit("flight").result()
+    except AssertionError:
+        count.submit("undo").result()
+        if way == "killed":
+            os.kill(os.getpid(), 9)
+        raise
+
+@task
+def yields():
+    yield "a"
+    raise KeyError
+
+@task
+def reads_until_error():
+    found = []
+    with contextlib.suppress(KeyError):
+        for item in yields.submit():
+            found += [item.result(), task(str.upper).submit(item).result()]
+        found.append("no error")
+    return found
+
 @task
 def expires():
     me = current()
@@ -549,6 +656,39 @@ async def test_a_replay_observes_what_the_earlier_attempt_did_or_fails(start):
         **dict.fromkeys(("own step kill", "own call kill", "own maybe kill"), "FAILED"),
     }
     assert dict(zip(expected, await start("races", *expected), strict=True)) == expected
+
+
+STEP_RACES = ("first", "shielded", "cancelled", "threads", "streams", "signals", "undone")
+
+
+async def test_a_replay_observes_the_same_races_of_steps_and_signals(start):
+    found = dict(zip(STEP_RACES, await start("step_races", *STEP_RACES), strict=True))
+    assert found == {way: ["fast", "fast "] for way in STEP_RACES}
+
+
+@pytest.mark.usefixtures("start")
+async def test_so_does_a_script_but_it_retries_errors_that_no_step_has_handled(tmp_path):
+    async def outcome(way: str) -> object:
+        script = (
+            f"import sys; sys.path.append({str(tmp_path / 'project')!r})\n"
+            f"import flows; flows.current().set_output(flows.step_races.__wrapped__({way!r}))"
+        )
+        run = await client.submit_job(TitanJob("script", script_content=script, retries=1))
+        return await run.get_output("script") if await run.wait() == "COMPLETED" else "FAILED"
+
+    expected = {way: ["fast", "fast "] for way in (*STEP_RACES, "batch")}
+    expected = {**expected, "undone-raises": "FAILED"}
+    async with AsyncClient() as client:
+        found = await asyncio.gather(*map(outcome, expected))
+    assert dict(zip(expected, found, strict=True)) == expected
+
+
+async def test_a_retry_does_not_succeed_with_independent_calls_that_were_undone(start):
+    assert await start("undoes_kept", "raises", "killed") == ["FAILED", "FAILED"]
+
+
+async def test_the_future_of_a_generator_gives_the_items_before_its_error(start):
+    assert await start("reads_until_error") == [["a", "A"]]
 
 
 async def test_an_independent_call_is_known_by_the_values_of_its_futures(start):

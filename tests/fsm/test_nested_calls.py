@@ -168,12 +168,12 @@ def test_a_task_starts_over_unless_it_has_steps(
 
 @pytest.mark.parametrize(
     ("has_futures", "has_steps", "is_kept"),
-    [(True, True, True), (True, False, False), (False, True, False)],
+    [(True, True, True), (True, False, False), (False, True, True), (False, False, False)],
 )
-def test_only_a_replay_of_a_task_with_futures_gets_its_history(
+def test_only_a_replay_gets_more_of_its_history_than_its_signals(
     machine, *, has_futures, has_steps, is_kept
 ):
-    run, history = machine.submit([job("top", retries=1)]), {"m a": b"1"}
+    run, history = machine.submit([job("top", retries=1)]), {"m a": b"1", "g a 1": b"go"}
     end = adds(machine, run, "top", "leaf", allow_failure=CALLER if has_futures else "")
     attempt = machine.state.runs[run].jobs["top"].live
     machine.do(RecordStep(key="", name="", work="", history=history), attempt=attempt)
@@ -182,7 +182,7 @@ def test_only_a_replay_of_a_task_with_futures_gets_its_history(
     end(1)
     machine.wait(60_000)
     machine.assign(run, "top")
-    assert earlier(machine, run).history == (history if is_kept else {})
+    assert earlier(machine, run).history == (history if is_kept else {"g a 1": b"go"})
 
 
 def test_a_task_that_cannot_be_replayed_is_not_repaired(machine):

@@ -85,6 +85,8 @@ class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
     kept_failure: str = ""  # a call whose failure it has gone on from, and finds again
     cleanup: str = ""  # what rules out a replay: the name of its step `CLEANUP_AFTER_STEPS`
     history: dict[str, bytes] = {}  # since `first_attempt`
+    has_failed: bool = False  # its last attempt, by itself: it was not killed or suspended
+    has_checkpoint: bool = False
     # What has run below tasks of the same name that were made anew, by task.
     replaced_calls: dict[JobId, tuple[JobId, ...]] = {}
 

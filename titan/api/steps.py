@@ -22,6 +22,9 @@ CLEANUP_AFTER_STEPS: Final = "cleanup after steps"
 STEP_ENTRY: Final = "s "
 CALL_ENTRY: Final = "c "
 HISTORY_FULL: Final = "full"
+# Entries that outlast a start over, as do the things that they tell of.
+SIGNAL_ENTRY: Final = "g "  # a signal that it has consumed
+UNDOING_ENTRY: Final = "k "  # a call that may have undone calls with `after=[]`
 
 
 class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):

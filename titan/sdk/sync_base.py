@@ -157,17 +157,18 @@ class TaskBase(TaskFacts):
         """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
         Later attempts of the job, on any worker, get the recorded result without calling `work`.
-        If it raises, the next attempt calls it again, unless a task with futures has gone on from
-        the error. Raises `Conflict` if the attempt has been superseded.
+        If it raises, the next attempt calls it again, unless the job has gone on from the error.
+        Raises `Conflict` if the attempt has been superseded.
         """  # by hand because the work belongs to this thread
         work, given = split_key(work, kwargs)
         steps = self._there().steps
-        doing = self._call(steps.recall(steps.name(name, work, args, given)))
-        if doing.is_known:
-            return cast("T", doing.value)
-        with doing:
-            value = work(*args, **given)
-        return cast("T", self._end_step(doing, value))
+        doing = steps.name(name, work, args, given)
+        with doing.beside():
+            if self._call(steps.recall(doing)).is_known:
+                return cast("T", doing.value)
+            with doing:
+                value = work(*args, **given)
+            return cast("T", self._end_step(doing, value))
 
     def _holds_secret(self, data: bytes) -> bool:
         """Whether a step would refuse to record this."""
@@ -178,7 +179,7 @@ class TaskBase(TaskFacts):
         from titan.sdk.task.call_order import current_order
 
         if (order := current_order()) is not None and order.history.place():
-            order.history.may_skip = True
+            order.history.may_skip = order.history.turns.is_loose = True
 
     def _spend_with_step(self, units: Mapping[str, int]) -> None:
         from titan.sdk.task.steps import spend_with_step

@@ -330,9 +330,9 @@ class TaskContext(TaskBase):
     ) -> Signal:
         """Waits for a signal of this name to the job or its run, and returns the oldest one.
 
-        The signal is consumed. With `ack=False`, it stays queued until `ack(signal)`, or
-        `c.ack(signal)` in a commit, so a retry receives it again. Raises `TimedOut` after `timeout`
-        seconds.
+        The signal is consumed, and a retry of a job with steps or futures gets it again. With
+        `ack=False`, it stays queued until `ack(signal)`, or `c.ack(signal)` in a commit, and no retry
+        gets it after that. Raises `TimedOut` after `timeout` seconds.
         """
         return self._call(self._there().wait_signal(name, timeout, ack=ack))
 

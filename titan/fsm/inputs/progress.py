@@ -24,7 +24,9 @@ from titan.api.steps import (
     CALL_ENTRY,
     CLEANUP_ALONE,
     HISTORY_FULL,
+    SIGNAL_ENTRY,
     STEP_ENTRY,
+    UNDOING_ENTRY,
     WAIT_WORK,
     RecordStep,
 )
@@ -89,10 +91,15 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
                 steps.discard(turn, run.id, job.id)
             if now.has_futures:
                 _leave_behind(run, job, attempt)
+            has_completed = any(not (one.cause or one.exit_code) for one in job.history[-1:])
+            if is_valid and not has_completed:
+                has_steps = bool(steps_of(turn.state, run, job))
+                is_replayed = has_steps and not (now.has_futures or is_below_submit(run, job))
+                _extend_history(now, before.history if is_replayed else _lasting(before.history))
         else:
             now.first_attempt = before.first_attempt
             now.went_on_ms = now.replays_ms = before.went_on_ms
-            if now.has_futures or (is_valid and is_below_submit(run, job)):
+            if now.has_futures or is_valid:
                 # New code, or code that resumes from a checkpoint, need not reach earlier effects.
                 may_skip = not is_valid or job.id in turn.state.checkpoints.get(run.id, ())
                 now.history = _without_effects(before.history) if may_skip else before.history
@@ -101,8 +108,15 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
     return now.has_futures and now.first_attempt == attempt.number
 
 
+def _lasting(history: Mapping[str, bytes]) -> dict[str, bytes]:
+    """What a task that starts over still needs."""
+    lasting = (SIGNAL_ENTRY, UNDOING_ENTRY)
+    found = {key: value for key, value in history.items() if key.startswith(lasting)}
+    return found | {HISTORY_FULL: b""} if found and HISTORY_FULL in history else found
+
+
 def _without_effects(history: Mapping[str, bytes]) -> dict[str, bytes]:
-    effects = (STEP_ENTRY, CALL_ENTRY)
+    effects = (STEP_ENTRY, CALL_ENTRY, UNDOING_ENTRY)
     return {key: b"" if key.startswith(effects) else value for key, value in history.items()}
 
 

@@ -71,8 +71,12 @@ def starts_over(
     is_replayable = task.id in state.steps.get(run.id, ()) or progress.replays
     if not (is_replayable or keeps_calls or progress.keeps_calls or last.cause == SUSPENDED):
         return True
-    has_raised = not last.cause and 0 < last.exit_code < _SIGNALLED
-    return bool(progress.went_on_ms) and (has_raised or is_rerun)
+    return bool(progress.went_on_ms) and (has_raised(task) or is_rerun)
+
+
+def has_raised(task: Job) -> bool:
+    """Whether its last attempt has failed by itself."""
+    return any(not one.cause and 0 < one.exit_code < _SIGNALLED for one in task.history[-1:])
 
 
 def steps_of(state: State, run: Run, task: Job) -> Mapping[str, Step]:

@@ -19,6 +19,7 @@ from titan.fsm.inputs.progress import reset_ms
 from titan.fsm.jobs.callers import (
     attempt_of,
     has_futures,
+    has_raised,
     is_below_submit,
     is_future,
     is_left_behind,
@@ -123,6 +124,8 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         kept_failure=next((job.id for job in jobs if _is_replayed(run, job, task)), ""),
         cleanup="" if cleanup is None else cleanup.name,
         history={} if progress is None else dict(progress.history),
+        has_failed=has_raised(task),
+        has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
         replaced_calls=_replaced_calls(run, task),
     )
 

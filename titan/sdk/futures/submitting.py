@@ -357,7 +357,10 @@ def submit_beside(
         options |= {"after": [follows], "trigger_rule": "all_done"}
     sent = _invoking(task.__qualname__, options | ({"cache": cache} if cache else {}))
     sent._key_of = _key_of_invoked if cache else None
-    return session.submit(sent, (function, *args), {}, future=future, revise=revise)
+    made = session.submit(sent, (function, *args), {}, future=future, revise=revise)
+    if function is not map_on_worker and made._order is not None:
+        made._order.kept.discard(made.job_id)  # it writes nothing that could be undone
+    return made
 
 
 def map_over(

@@ -16,9 +16,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
+import msgspec
+
 from titan.api.budgets import Spend
 from titan.api.coordination import AckSignal, PeekSignal, SignalView
-from titan.api.effects import ReportProgress, SetOutput
+from titan.api.effects import CommitEffects, ReportProgress, SetOutput
+from titan.api.steps import RecordStep
 from titan.api.waits import Wait
 from titan.errors import Conflict, LimitExceeded, ProtocolError, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
@@ -32,12 +35,15 @@ from titan.sdk.payloads import json_bytes, plain_value
 from titan.sdk.signals import Signal
 from titan.sdk.store_arguments import Fence
 from titan.sdk.task import step_streams
+from titan.sdk.task.call_order import current_order
 from titan.sdk.task.commit import Commit, as_list
 from titan.sdk.task.context import Identity, TaskFacts, identity
+from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key
-from titan.sdk.task.steps import Steps, count_units
+from titan.sdk.task.steps import Doing, Steps, count_units
 from titan.sdk.task.waiting import Waiting
 from titan.spec.durations import Duration, seconds_of
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -142,14 +148,18 @@ class AsyncTaskContext(TaskFacts):
         """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
         Later attempts of the job, on any worker, get the recorded result without calling `work`.
-        If it raises, the next attempt calls it again, unless a task with futures has gone on from
-        the error. A synchronous function runs in a thread. Raises `Conflict` if the attempt has been
+        If it raises, the next attempt calls it again, unless the job has gone on from the error.
+        A synchronous function runs in a thread. Raises `Conflict` if the attempt has been
         superseded.
         """
         work, given = split_key(work, kwargs)
-        doing = await self.steps.begin(name, work, args, given)
-        if doing.is_known:
-            return cast("T", doing.value)
+        doing = self.steps.name(name, work, args, given)
+        async with doing.in_turn(lambda: self.steps.recall(doing)):
+            return cast(
+                "T", doing.value if doing.is_known else await self._do(doing, work, args, given)
+            )
+
+    async def _do(self, doing: Doing, work: Callable[..., Any], args: Any, given: Any) -> Any:
         with doing:
             value: Any
             if inspect.iscoroutinefunction(work):
@@ -159,13 +169,13 @@ class AsyncTaskContext(TaskFacts):
                 value = await value if inspect.isawaitable(value) else value
         commit = functools.partial(self.steps.end, doing)
         if not step_streams.is_stream(value):
-            return cast("T", await commit(value))
+            return await commit(value)
         if isinstance(value, AsyncIterator):
-            return cast("T", step_streams.recording_async(value, doing, commit=commit))
+            return step_streams.recording_async(value, doing, commit=commit)
         # Reading it in the event loop would block the commit at its end.
         recorded = await asyncio.to_thread(step_streams.drained, value, doing)
         await commit(recorded)
-        return cast("T", recorded.replay())
+        return recorded.replay()
 
     async def submit(self, jobs: TitanJob | Iterable[TitanJob], *, detached: bool = False) -> None:
         """Atomically adds jobs to this task's run.
@@ -203,29 +213,49 @@ class AsyncTaskContext(TaskFacts):
     ) -> Signal:
         """Waits for a signal of this name to the job or its run, and returns the oldest one.
 
-        The signal is consumed. With `ack=False`, it stays queued until `ack(signal)`, or
-        `c.ack(signal)` in a commit, so a retry receives it again. Raises `TimedOut` after `timeout`
-        seconds.
+        The signal is consumed, and a retry of a job with steps or futures gets it again. With
+        `ack=False`, it stays queued until `ack(signal)`, or `c.ack(signal)` in a commit, and no retry
+        gets it after that. Raises `TimedOut` after `timeout` seconds.
         """
         timeout = seconds_of(timeout)
         try:
             waiting = await self.client._waits.begin(Wait(signal=name), timeout)
+            history = await self._history() if ack and not waiting.is_kept else None
+            if history and not waiting.is_known and (earlier := history.earlier_signal(name)):
+                return _signal(msgspec.msgpack.decode(earlier, type=SignalView))
             while not waiting.is_known:
                 async with waiting.lending():
-                    signal = await self._next_signal(name)
-                if await self._take(signal, waiting, ack=ack):
-                    return signal
+                    view = await self._next_signal(name)
+                if await self._take(view, waiting, history, ack=ack):
+                    return _signal(view)
             return Signal(*waiting.value)
         except TimeoutError:
             raise TimedOut(f"no signal {name!r} received within {timeout} s") from None
 
-    async def _take(self, signal: Signal, waiting: Waiting, *, ack: bool) -> bool:
+    async def _history(self) -> History | None:
+        """None if the job can record none, as a multi-node job."""
+        order = current_order()
+        if order is None or "TITAN_HOSTS" in os.environ or order.history.is_in_child():
+            return None
+        await order.load(self.client)
+        return order.history if await self.client._has_version(Since.ORDERED_CALLS) else None
+
+    async def _take(
+        self, view: SignalView, waiting: Waiting, history: History | None, *, ack: bool
+    ) -> bool:
         """Whether nobody else was quicker."""
-        if not waiting.is_kept:
-            return not ack or await self.ack(signal)
+        taking = AckSignal(seq=view.seq)
         try:
-            taking = AckSignal(seq=signal.seq) if ack else None
-            await waiting.keep(list(dataclasses.astuple(signal)), together=taking)
+            if waiting.is_kept:
+                signal = list(dataclasses.astuple(_signal(view)))
+                await waiting.keep(signal, together=taking if ack else None)
+            elif history is not None:
+                sent = history.with_signal(view.name, view.seq, msgspec.msgpack.encode(view))
+                record = RecordStep(key="", name="", work="", history=sent)
+                await self._write(CommitEffects(effects=(record, taking)))
+                history.confirm(sent)
+            elif ack:
+                return bool(await self._write(taking))
         except Conflict as error:
             if error.reason != "signal_gone":
                 raise
@@ -242,13 +272,13 @@ class AsyncTaskContext(TaskFacts):
             async with waiting.lending():
                 await asyncio.Event().wait()
 
-    async def _next_signal(self, name: str) -> Signal:
+    async def _next_signal(self, name: str) -> SignalView:
         query = PeekSignal(run=RunId(self.run), job=JobId(self.job), name=name)
         views = self.client._follow(query, SignalView | None)  # type: ignore[arg-type]
         async with contextlib.aclosing(views):
             async for view in views:
                 if view is not None:
-                    return _signal(view)
+                    return view
         raise ProtocolError("the master closed the signal watch")
 
     async def ack(self, signal: Signal) -> bool:

@@ -13,6 +13,7 @@ another name, and with it all calls that take its result: none of them runs befo
 the calls around them. A step after a failed call fixes that failure.
 The calls of an unfinished step start over with its code. A task that has cleaned up after an error
 and raised it may have undone anything: it starts over if it has no other steps, and otherwise stays failed.
+Calls with `after=[]` never run again either, and so count as such steps.
 
 Released programs, which have no `task.submit`, rely on a call never running twice. They only get a warning.
 """
@@ -79,6 +80,7 @@ class CallOrder:
         self._replaced_calls: dict[JobId, tuple[JobId, ...]] | None = None
         self._has_read_failure = self._has_new_failure = False
         self._has_warned = self._has_calls = False
+        self.kept: set[str] = set()  # calls with `after=[]` that have not failed
         self._handled: list[
             BaseException
         ] = []  # the latest errors that steps or calls were made for
@@ -108,13 +110,14 @@ class CallOrder:
 
     def note_raised(self, error: BaseException) -> None:
         """The task's function has raised it. Records if steps or calls have cleaned up after it."""
-        causes = [error] if self._steps_for else []
+        causes = [error] if self._steps_for or self.kept else []
         for one in causes:
             group = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
             more = (one.__cause__, one.__context__, *group)
             causes += [it for it in more if it is not None and not _is_among(it, causes)]
         if any(_is_among(one, causes) for one in self._handled):
-            is_alone = not self._steps_for[1:] and _is_among(self._steps_for[0], causes)
+            is_alone = not (self.kept or self._steps_for[1:])
+            is_alone = is_alone and _is_among(self._steps_for[0], causes)
             if is_alone and not self._has_calls:
                 return  # there is nothing that it could have undone
             key = CLEANUP_ALONE if is_alone else CLEANUP_AFTER_STEPS
@@ -142,6 +145,8 @@ class CallOrder:
             if self._earlier is None or self._replaced():
                 _blocking(self._await_replaced)
             self.history.note_direct(name, may_undo=may_undo)
+            is_undoing = bool(self.kept) and self.follows_failure
+            self.history.note_undoing_call(f"{name}()", is_undoing=is_undoing)
             self.before_own_effect(may_undo=may_undo and self._has_calls)
 
     def before_own_effect(self, *, may_undo: bool = False) -> None:
@@ -193,6 +198,8 @@ class CallOrder:
     def note_ended(self, job: str, state: str, *, is_asked: bool = False) -> None:
         """Before the task can learn of it."""
         with self._lock:
+            if state != "COMPLETED":
+                self.kept.discard(job)
             if job in self._unread:
                 self._overdue.discard(job)
                 self._unread[job] = state not in ("COMPLETED", "CANCELLED")
@@ -229,6 +236,8 @@ class CallOrder:
         salt = () if is_independent or earlier.first_attempt == 1 else (earlier.first_attempt,)
         is_alert = is_independent and (self._has_read_failure or sys.exception() is not None)
         place = self.history.place()
+        is_undoing = bool(place and self.kept) and not is_independent and self.follows_failure
+        is_handling = sys.exception() is not None
 
         def name(base: str) -> str:
             job = (
@@ -238,6 +247,14 @@ class CallOrder:
             )
             if not is_alert and not self._shared.replays:
                 self.history.note_call(base, job, place=place, is_known=self.is_earlier(job))
+                # Behind a tolerated failure, the next attempt may well have other arguments.
+                for one, counts in (
+                    (base, is_handling),
+                    (base.rpartition(".")[0], not is_handling),
+                ):
+                    self.history.note_undoing_call(one, is_undoing=is_undoing and counts)
+                if is_independent and (earlier.has_futures or is_future):
+                    self.kept.add(job)
             return job
 
         return name
@@ -387,7 +404,7 @@ async def _await_end(client: RunsApi, run: RunId, job: JobId, *, deadline: float
 
 def _finish_script(history: History) -> None:
     """A script has no other way to fail once its code has ended."""
-    if history.is_in_child() or hasattr(sys, "last_value"):
+    if history.is_in_child() or not history.has_effects or hasattr(sys, "last_value"):
         return
     try:
         history.finish()
@@ -404,8 +421,9 @@ def prepare_attempt() -> str:
     order.is_function = True
     if cleanup := _blocking(order._await_replaced).cleanup:
         return (
-            f"the task cannot be replayed: its {cleanup} may have undone steps, which never run again. "
-            "Start a new run. A call that undoes nothing, such as an alert, can have after=[]"
+            f"the task cannot be replayed: its {cleanup} may have undone steps or calls with "
+            "after=[], which never run again. Start a new run. A call that undoes nothing, such as an "
+            "alert, can have after=[]"
         )
     return ""
 

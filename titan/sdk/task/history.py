@@ -1,18 +1,22 @@
 """What a task has observed and done, so that a replay takes the same path or fails.
 
-*Effects* are steps and submitted calls. *Observations* are what timing or luck decides: which futures had
-ended (`looks.py`), and the errors of steps. They are recorded before the next effect, and a replay gets
-them again. Later ones are forgotten, so that a retry can get past the error that ended the attempt.
+*Effects* are steps, submitted calls and consumed signals. *Observations* are what timing or luck decides:
+which futures had ended (`looks.py`), the order of concurrent steps (`turns.py`), and *mishaps*: errors of
+steps, cancellations and timeouts. They are recorded before the next effect, and a replay gets them again.
+Later ones are forgotten, so that a retry can get past the error that ended the attempt.
 
 Whatever else differs in a replay shows in its effects. It has *left the path* if it ends without having
 reached a recorded effect, or if its main line of code starts a new effect before that. Code inside a step
-is free to differ. So are released programs, which have no futures: the cluster discards their history.
+is free to differ.
+
+Released programs, which have no futures, may take another path, and retry their mishaps after they have
+failed. They only have to reach the effects that may have answered a mishap or undone something.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import hashlib
 import os
 import sys
 import threading
@@ -22,22 +26,39 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from titan.api.calls import EarlierCalls
-from titan.api.steps import CALL_ENTRY, HISTORY_FULL, STEP_ENTRY, RecordStep
+from titan.api.steps import (
+    CALL_ENTRY,
+    HISTORY_FULL,
+    SIGNAL_ENTRY,
+    STEP_ENTRY,
+    UNDOING_ENTRY,
+    RecordStep,
+)
 from titan.calls import exceptions
 from titan.errors import Conflict
 from titan.ids import AttemptId
-from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk.task.context import current_step, identity, shared_by
+from titan.sdk.task.turns import CANCELLED, Turns, is_main_coroutine
 from titan.spec.version_gates import Since
+from titan.user_log import UserLog
 
 if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi
 
+_log = UserLog(__name__)
 _ERROR: Final = "e "
-WOKEN: Final = "a "
+_TIMEOUTS: Final = "w "  # how many equal waits in a row
+_MISHAPS: Final = (_ERROR, _TIMEOUTS, CANCELLED)  # without a value, it is retried
+_HANDLING: Final = "h "  # before the key of a mishap or step: a step ran while an error was handled
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = "start a new run; get times, random values and data that may change from a step"
 _UNRECORDED: Final = b"?"  # an error that cannot be raised again
+
+
+class _EqualWaits:
+    """They are numbered from 0. The latest that timed out in a row are from `first` to before `end`."""
+
+    count = first = end = 0
 
 
 class History:
@@ -50,8 +71,7 @@ class History:
         self.recorded: dict[str, bytes] = {}  # by earlier attempts
         self.may_skip = False  # the task resumes from state of its own
         self.calls_differ = False  # a call has run again on purpose, and may give other values
-        self._seen: dict[str, bytes] = {}  # of futures, since the last effect
-        self._errors: dict[str, bytes] = {}  # the same of steps
+        self._seen: dict[str, bytes] = {}  # since the last effect
         self._due: dict[str, bytes] = {}  # the cluster may not have them yet
         self._must_flush = False
         self._unreached: dict[str, str] = {}  # recorded effects, with their names for people
@@ -59,14 +79,17 @@ class History:
         self._calls_by_name: dict[str, list[str]] = {}
         self._raised_beside: dict[str, BaseException] = {}
         self._left = ""  # why it is no longer on the path
-        self._turns: deque[str] = deque()  # unreached effects and ends of awaits, in order
-        self._passed: set[str] = set()
-        self._on_turn: dict[str, list[Callable[[], object]]] = {}
+        self._needed: set[str] | None = None  # effects that it has to reach; None: all
+        self._signals: dict[str, deque[bytes]] = {}  # of earlier attempts, by name and step
+        self._lost_signals = ""  # why it does not get them
+        self._waits: dict[str, _EqualWaits] = {}
+        self.turns = Turns()
+        self.has_effects = False  # in this process
 
     def load(self, earlier: EarlierCalls) -> None:
         """Before anything else in a later attempt."""
         self.recorded = earlier.history
-        if HISTORY_FULL in self.recorded:
+        if HISTORY_FULL in self.recorded and earlier.has_futures:
             self._left = "its history was too long to record"
         calls = {job.rpartition(".")[2]: job for job in earlier.calls}
         for key, value in self.recorded.items():
@@ -76,10 +99,42 @@ class History:
             elif (job := calls.get(name)) and not earlier.calls[job].runs_again:
                 self._unreached[key] = f"call {job}"
                 self._calls_by_name.setdefault(job.rpartition(".")[0], []).append(key)
-            if key in self._unreached and value.startswith(_MAIN):
+            if key in self._unreached and value.startswith(_MAIN) and earlier.has_futures:
                 self._unreached_main[key] = None
-            if key in self._unreached or (key.startswith(WOKEN) and not value):
-                self._turns.append(key)
+            if key.startswith(SIGNAL_ENTRY):
+                self._signals.setdefault(key.rpartition(" ")[0], deque()).append(value)
+        if not earlier.has_futures:
+            self._loosen(has_failed=earlier.has_failed)
+        again = (key for key in earlier.replayed_steps if not self.recorded.get(_ERROR + key))
+        self.turns.load(self.recorded, effects=self._unreached, steps={"", *again})
+        self.turns.is_loose = not earlier.has_futures or earlier.has_checkpoint
+        for key, value in self.recorded.items():
+            if key.startswith(UNDOING_ENTRY) and value:
+                name = value.decode()
+                self._unreached[key] = f"{name}, which may have undone calls with after=[],"
+        has_steps = earlier.has_steps or any(key.startswith(STEP_ENTRY) for key in self.recorded)
+        if earlier.has_checkpoint:
+            self._lost_signals = "resumes from a checkpoint"
+        elif not (earlier.has_futures or has_steps or _imports_step()):
+            self._lost_signals = "has no steps"
+
+    def _loosen(self, *, has_failed: bool) -> None:
+        """Applies the rules for released programs."""
+        self._needed, recorded = set(), self.recorded
+        plain = {key for key in self._unreached if _HANDLING + key not in recorded}
+        last = {key.rpartition("-")[0]: at for at, key in enumerate(recorded) if key in plain}
+        follows_plain = follows_retried = False
+        for at, (key, value) in enumerate(recorded.items()):
+            if key.startswith(_MISHAPS):
+                equal = STEP_ENTRY + key[len(_ERROR) :].rpartition("-")[0]
+                is_answered = (plain and _HANDLING + key in recorded) or last.get(equal, 0) > at
+                if value and has_failed and not is_answered:
+                    recorded[key] = self._due[key] = b""
+                follows_retried |= bool(plain) and not recorded[key]
+            elif key in self._unreached:
+                if follows_retried or (follows_plain and key not in plain):
+                    self._needed.add(key)
+                follows_plain |= key in plain
 
     def place(self) -> bytes:
         """Where the calling code is: in the main line, beside it, or where a replay need not go."""
@@ -100,13 +155,67 @@ class History:
             if self.recorded.get(key) != value:
                 self._seen[key] = value
 
-    def commit(self, *, with_errors: bool = True) -> None:
-        """An effect follows."""
+    def commit(self, *, but: tuple[str, ...] = ()) -> None:
+        """An effect follows. `but`: the kinds of entries that it does not act on."""
         with self._lock:
-            for found in (self._seen, self._errors) if with_errors else (self._seen,):
-                self._must_flush |= bool(found)
-                self._due |= found
+            found = {key: one for key, one in self._seen.items() if not key.startswith(but)}
+            self._seen = {key: one for key, one in self._seen.items() if key not in found}
+            found |= self.turns.marks()
+            self._must_flush |= bool(found)
+            self._due |= found
+
+    def note_adapters_step(self, *, is_awaited: bool) -> None:
+        """An adapter also records steps while an error or a cancellation passes."""
+        self.commit(but=(_ERROR,) if is_awaited else (_ERROR, CANCELLED))
+
+    def begin_wait(self, what: str) -> Callable[[], None]:
+        """Returns what notes its timeout. Raises `TimeoutError` if it had one."""
+        name = _scoped(_TIMEOUTS, what)
+        with self._lock:
+            waits = self._waits.setdefault(name, _EqualWaits())
+            number, waits.count = waits.count, waits.count + 1
+            if count := self.recorded.get(f"{name} {number}"):
+                waits.first, waits.end = number, number + int(count)
+            if number < waits.end:
+                self.turns.skip_time()
+                raise TimeoutError
+
+        def note_timeout() -> None:
+            with self._lock:
+                waits.first, waits.end = waits.first if waits.end == number else number, number + 1
+                self.observe(f"{name} {waits.first}", b"%d" % (waits.end - waits.first))
+
+        return note_timeout
+
+    def earlier_signal(self, name: str) -> bytes | None:
+        """The next one that an earlier attempt has consumed here. Raises `Conflict` if some are lost."""
+        with self._lock:
+            found = self._signals.get(_scoped(SIGNAL_ENTRY, name))
+            if found and self._lost_signals:
+                _log.warning(
+                    "titan: earlier attempts have consumed %d signal(s) %r, which a job that %s does "
+                    "not get again; see wait_signal(ack=False)",
+                    *(len(found), name, self._lost_signals),
+                )
                 found.clear()
+            if found is not None and not self._lost_signals and HISTORY_FULL in self.recorded:
+                self.leave("its history was too long to record")
+            self.turns.skip_time()
+            return found.popleft() if found else None
+
+    def with_signal(self, name: str, seq: int, signal: bytes) -> dict[str, bytes]:
+        """What the command that consumes it carries."""
+        self.commit()
+        return self.due() | {f"{_scoped(SIGNAL_ENTRY, name)} {seq}": signal}
+
+    def note_undoing_call(self, name: str, *, is_undoing: bool) -> None:
+        """Once a call or its function may have undone calls that are kept, every attempt must make it."""
+        with self._lock:
+            if self._unreached:
+                self._unreached.pop(UNDOING_ENTRY + name, None)
+            if is_undoing and UNDOING_ENTRY + name not in self.recorded:
+                self._due[UNDOING_ENTRY + name] = name.encode(errors="replace")
+                self._must_flush = True
 
     def note_call(self, base: str, job: str, *, place: bytes, is_known: bool) -> None:
         """`job` is the call's id, and `base` the same without variants. Raises `Conflict` off the path."""
@@ -130,6 +239,8 @@ class History:
         with self._lock:
             self._reach(STEP_ENTRY + key)
             if is_known:
+                if place == _MAIN:
+                    self.turns.skip_time()
                 return
             if (error := self.recorded.get(_ERROR + key)) is None:
                 self._check_new(STEP_ENTRY + key, f"starts step '{name}'", place)
@@ -140,8 +251,12 @@ class History:
                 if place != _MAIN:
                     self._raised_beside[_ERROR + key] = again
                 raise again
+            elif error and self._needed is not None:
+                self._needed.update(self._unreached)
             elif error:
                 self.leave(f"step '{name}' had failed with an error that could not be recorded")
+            for one in [one for one in self._seen if may_undo and one.startswith(_MISHAPS)]:
+                self._seen[_HANDLING + one] = b""
             self.commit()
             if may_undo and place:
                 self._note_undoing(key, name, place)
@@ -160,6 +275,7 @@ class History:
     def _note_undoing(self, key: str, name: str, place: bytes) -> None:
         """It counts from its start, because the error need not occur again."""
         self._due[STEP_ENTRY + key], self._must_flush = place + name.encode(errors="replace"), True
+        self._due[_HANDLING + STEP_ENTRY + key] = b""
 
     def with_step(self, key: str, name: str, *, place: bytes) -> dict[str, bytes]:
         """What the record of a step carries."""
@@ -174,7 +290,7 @@ class History:
         """A step has raised it."""
         data = exceptions.dump_error(error, traceback="", pickles=True, with_code=False)
         with self._lock:
-            self._errors[_ERROR + key] = data if data and not is_refused(data) else _UNRECORDED
+            self._seen[_ERROR + key] = data if data and not is_refused(data) else _UNRECORDED
             if place != _MAIN:
                 self._raised_beside[_ERROR + key] = error
 
@@ -182,13 +298,15 @@ class History:
         """The task fails with these errors. Effects that merely ran beside them do not fix them."""
         with self._lock:
             for key, error in self._raised_beside.items():
-                if key not in self._errors and any(error is one for one in causes):
+                if key not in self._seen and any(error is one for one in causes):
                     self._due[key], self._must_flush = b"", True
 
     def _check_new(self, key: str, what: str, place: bytes) -> None:
         is_new = place == _MAIN and key not in self.recorded
         if is_new and self._unreached_main and not self.may_skip:
             other = self._unreached[next(iter(self._unreached_main))]
+            if what.endswith(other):
+                self.leave(f"it {what} with other arguments than an earlier attempt")
             self.leave(f"it {what} where an earlier attempt had {other}")
         if self._left:
             self.leave(self._left)
@@ -196,9 +314,10 @@ class History:
     def finish(self) -> None:
         """The task is about to complete. Raises `Conflict` if it has left the path."""
         with self._lock:
-            if self._left or (self._unreached and not self.may_skip):
-                other = next(iter(self._unreached.values()), "")
-                self.leave(f"it ends without {other} of an earlier attempt")
+            needed = self._unreached if self._needed is None else self._needed
+            missing = [name for key, name in self._unreached.items() if key in needed]
+            if self._left or (missing and not self.may_skip):
+                self.leave(f"it ends without {next(iter(missing), '')} of an earlier attempt")
 
     def leave(self, why: str, *, hint: str = _HINT) -> NoReturn:
         """Raises `Conflict`, and so does every later effect, since the task may catch it."""
@@ -237,45 +356,16 @@ class History:
                     await client._write(alone, attempt=AttemptId(self._attempt))
                 self.confirm(sent)
 
+    def reach_step(self, key: str) -> None:
+        """The code has got to it, although it is cancelled before it begins."""
+        with self._lock:
+            self._reach(STEP_ENTRY + key)
+
     def _reach(self, key: str) -> None:
+        self.has_effects = True
         self._unreached.pop(key, None)
         self._unreached_main.pop(key, None)
-        self.pass_turn(key)
-
-    def pass_turn(self, key: str) -> None:
-        """The replay has got to this entry."""
-        with self._lock:
-            if not self._turns:
-                return
-            self._passed.add(key)
-            while self._turns and self._turns[0] in self._passed:
-                self._turns.popleft()
-                for wake in self._on_turn.pop(self._turns[0] if self._turns else "", ()):
-                    with contextlib.suppress(RuntimeError):  # the loop has closed
-                        wake()
-
-    async def await_turn(self, key: str) -> None:
-        """Until what preceded the entry has happened; all that is recorded, if the entry is not.
-
-        Other code need not keep its order, so this gives up once nothing moves.
-        """
-        loop, is_turn = asyncio.get_running_loop(), asyncio.Event()
-        key = key if self.recorded.get(key) == b"" else ""
-        with self._lock:
-            if not self._turns or self._turns[0] == key or key in self._passed:
-                return
-            wakes = self._on_turn.setdefault(key, [])
-            wakes.append(lambda: loop.call_soon_threadsafe(is_turn.set))
-        while not is_turn.is_set():
-            left = len(self._turns)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REPLAYED_ORDER_WAIT_S):
-                    await is_turn.wait()
-            with self._lock:
-                if not is_turn.is_set() and len(self._turns) == left:
-                    while self._turns and self._turns[0] != key:
-                        self.pass_turn(self._turns[0])
-                    return
+        self.turns.pass_turn(key)
 
     def group(self, prefix: str) -> Iterator[str]:
         """The values of the entries that are numbered from 0 behind `prefix`."""
@@ -285,12 +375,16 @@ class History:
             yield value.decode()
 
 
-def is_main_coroutine() -> bool:
-    """Whether this is no asyncio task, or the one that its loop was started for."""
-    if asyncio._get_running_loop() is None:
-        return True
-    callbacks = getattr(asyncio.current_task(), "_callbacks", None) or ()
-    return any(getattr(one[0], "__name__", "") == "_run_until_complete_cb" for one in callbacks)
+def _imports_step() -> bool:
+    """Whether the script is written for replays, even if it has not got to its first step."""
+    step = getattr(sys.modules.get("__main__"), "step", None)
+    return getattr(step, "__module__", "") == "titan.sdk.task.step_function"
+
+
+def _scoped(kind: str, name: str) -> str:
+    """A replay skips what happened inside a finished step."""
+    both = f"{current_step.get()} {name}".encode(errors="replace")
+    return kind + hashlib.sha256(both).hexdigest()[:12]
 
 
 def _restored(data: bytes) -> BaseException | None:

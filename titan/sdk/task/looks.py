@@ -1,7 +1,7 @@
 """Futures that answer a replay as they answered the earlier attempt, although they have ended since.
 
 Timeouts and `done()` are counted: so many looks have missed the end. Of `wait` and `as_completed`, the
-futures that they gave are recorded, and of `await`, the order. See `history.py`.
+futures that they gave are recorded, and of `await`, the order. See `history.py` and `turns.py`.
 """
 
 from __future__ import annotations
@@ -12,16 +12,14 @@ import contextlib
 import hashlib
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ALL_COMPLETED, Future
 from types import FrameType
 from typing import Any, Final, TypeVar
 
-from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk.task.call_order import CallOrder, current_order
-from titan.sdk.task.history import WOKEN, is_main_coroutine
+from titan.sdk.task.turns import WOKEN, Turn, is_main_coroutine
 
 R = TypeVar("R")
 _NO_LOOKS: Final = ("titan.", "asyncio.futures")  # modules whose `done()` decides nothing
@@ -58,6 +56,8 @@ class AskedFuture(Future[R]):
             return Future.done(self)
 
         self._note_used()
+        if self._order is not None:
+            self._order.history.turns.skip_time()
         if timeout is not None and not self._look(has_ended):
             if self._order is not None:
                 self._order.note_overdue(self._job_ids())
@@ -99,21 +99,15 @@ class AskedFuture(Future[R]):
         if (order := self._recording()) is None:
             return await outcome()
         order.looks[key := WOKEN + self._key_in_history()] += 1
-        history, key = order.history, f"{key} {order.looks[key]}"
-        is_main, began_s = is_main_coroutine(), time.monotonic()
+        key = f"{self._key_in_history()} {order.looks[key]}"
+        turn = Turn(order.history, key, is_main=is_main_coroutine())
         try:
-            if cancelled_s := history.recorded.get(key):
-                await asyncio.sleep(float(cancelled_s) + REPLAYED_ORDER_WAIT_S)
-            try:
+            async with turn:
+                await turn.resume(is_known=True)
                 return await outcome()
-            finally:
-                if not is_main and not isinstance(sys.exception(), asyncio.CancelledError):
-                    await history.await_turn(key)
-                    history.pass_turn(key)
-                    history.observe(key)
         except asyncio.CancelledError:
             if not self.cancelled():
-                history.observe(key, b"%.3f" % (time.monotonic() - began_s))
+                turn.note_cancelled()
             raise
 
     def _key_in_history(self) -> str:

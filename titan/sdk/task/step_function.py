@@ -69,16 +69,14 @@ def is_async(work: Callable[..., Any]) -> bool:
 
 async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) -> Any:
     """The work runs in the caller's loop, which goes on while the task's client talks to the cluster."""
-    import asyncio
-
     from titan.record_threads import in_record_thread
 
     me = current()
     steps = me._there().steps
     doing = steps.name(name, work, args, kwargs)
-    await asyncio.to_thread(lambda: me._call(steps.recall(doing)))
-    if doing.is_known:
-        return doing.value
-    with doing:
-        value = await work(*args, **kwargs)
-    return await in_record_thread(me._end_step, doing, value)
+    async with doing.in_turn(lambda: in_record_thread(lambda: me._call(steps.recall(doing)))):
+        if doing.is_known:
+            return doing.value
+        with doing:
+            value = await work(*args, **kwargs)
+        return await in_record_thread(me._end_step, doing, value)

@@ -1,7 +1,7 @@
 """Steps that return a stream: items pass through as they arrive, and are recorded at its end.
 
 A stream that fails or is abandoned records nothing, so a retry never continues one model's half answer
-with another's.
+with another's. The first item and the end take turns with concurrent steps: see `turns.py`.
 """
 
 from __future__ import annotations
@@ -47,9 +47,11 @@ class RecordedStream:
         """New copies of the items."""
         return (pickles.load_result(data) for data in self.pickles)
 
-    def replay(self) -> Stream | AsyncStream:
+    def replay(self, doing: Doing | None = None) -> Stream | AsyncStream:
         """A stream of the kind that was recorded."""
-        return AsyncStream(self._async_items()) if self.is_async else Stream(self.items())
+        if self.is_async:
+            return AsyncStream(self._async_items(), doing=doing)
+        return Stream(self.items(), doing=doing)
 
     async def _async_items(self) -> AsyncIterator[Any]:
         for item in self.items():
@@ -86,14 +88,30 @@ class _Recording:
 class Stream:
     """An iterator and context manager, as the streams of model clients are."""
 
-    def __init__(self, source: Iterator[Any], recording: _Recording | None = None) -> None:
-        self._source = source
+    def __init__(
+        self, source: Iterator[Any], recording: _Recording | None = None, *, doing: Doing | None
+    ) -> None:
+        self._source, self._doing, self._is_first = source, doing, True
         self._recording = recording
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Any:
+        try:
+            item = self._next()
+        except StopIteration:
+            doing, self._doing = self._doing, None
+            if doing is not None:
+                with doing.beside("end "):
+                    pass
+            raise
+        if self._is_first and self._doing is not None:
+            with self._doing.beside("first "):
+                self._is_first = False
+        return item
+
+    def _next(self) -> Any:
         recording, self._recording = self._recording, None  # an error ends it
         if recording is None:
             return next(self._source)
@@ -123,14 +141,34 @@ class Stream:
 class AsyncStream:
     """The same for `async for` and `async with`."""
 
-    def __init__(self, source: AsyncIterator[Any], recording: _Recording | None = None) -> None:
-        self._source = source
+    def __init__(
+        self,
+        source: AsyncIterator[Any],
+        recording: _Recording | None = None,
+        *,
+        doing: Doing | None,
+    ) -> None:
+        self._source, self._doing, self._is_first = source, doing, True
         self._recording = recording
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Any:
+        try:
+            item = await self._next()
+        except StopAsyncIteration:
+            doing, self._doing = self._doing, None
+            if doing is not None:
+                async with doing.beside("end ", is_async=True):
+                    pass
+            raise
+        if self._is_first and self._doing is not None:
+            async with self._doing.beside("first ", is_async=True):
+                self._is_first = False
+        return item
+
+    async def _next(self) -> Any:
         recording, self._recording = self._recording, None
         if recording is None:
             return await anext(self._source)
@@ -163,7 +201,7 @@ class AsyncStream:
 def recording(source: Any, doing: Doing, *, commit: Callable[[RecordedStream], Any]) -> Any:
     """Wraps a step's stream. `commit` blocks until the step is recorded."""
     if isinstance(source, Iterator):
-        return Stream(source, _Recording(doing, commit, is_async=False))
+        return Stream(source, _Recording(doing, commit, is_async=False), doing=doing)
     from titan.record_threads import in_record_thread
 
     return recording_async(source, doing, commit=lambda done: in_record_thread(commit, done))
@@ -173,7 +211,7 @@ def recording_async(
     source: AsyncIterator[Any], doing: Doing, *, commit: Callable[[RecordedStream], Awaitable[Any]]
 ) -> AsyncStream:
     """The same for an asynchronous stream and commit."""
-    return AsyncStream(source, _Recording(doing, commit, is_async=True))
+    return AsyncStream(source, _Recording(doing, commit, is_async=True), doing=doing)
 
 
 def drained(source: Iterator[Any], doing: Doing) -> RecordedStream:

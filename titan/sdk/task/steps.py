@@ -3,13 +3,14 @@
 A step is known by its name, the step around it, its arguments and its other inputs (`step_inputs.py`),
 or by an explicit key in place of those two, so the code may take another way in the next attempt:
 what it asks for again is there, and what it asks for the first time is worked out. Equal
-calls count: the second one is a step of its own. A task with futures must also keep to its path:
-see `history.py`.
+calls count: the second one is a step of its own. What a replay observes, and where it
+must keep to its path, is in `history.py`.
 """
 
 from __future__ import annotations
 
 import ast
+import asyncio
 import contextlib
 import dataclasses
 import datetime
@@ -29,7 +30,15 @@ import time
 import typing
 import uuid
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextvars import ContextVar
 from io import BytesIO
 from itertools import islice
@@ -63,6 +72,7 @@ from titan.sdk.task.context import current_step, shared_by
 from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_streams import RecordedStream
+from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
 from titan.spec.call_values import CannotTravel
 from titan.spec.model import JobSpec
 from titan.spec.secret_forms import forms_of
@@ -103,13 +113,15 @@ class Doing:
         self.above = above
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
-        self.is_known = self.follows_failure = self.may_undo = False
+        self.is_known = self.follows_failure = self.may_undo = self.is_awaited = False
+        self.turn_key = ""  # if its end has a place in the history
         self.order: CallOrder | None = None  # of its task, unless it is a wait
         self.place: bytes | None = None  # as in `History`; None if it is a framework adapter's
         self.secrets: OwnSecrets | None = None
         self.value: Any = None
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
+        self.is_in_main = threading.current_thread() is threading.main_thread()
         self._began_s = time.monotonic()
 
     def __enter__(self) -> None:
@@ -122,6 +134,35 @@ class Doing:
         self.inputs.note_changes()
         if error is not None:
             self.fail(error)
+
+    @contextlib.asynccontextmanager
+    async def in_turn(self, recall: Callable[[], Awaitable[object]]) -> AsyncIterator[None]:
+        """Recalls a step that is awaited. The block ends, or is cancelled, as in an earlier attempt."""
+        history = self.order.history if self.order and self.turn_key else None
+        turn, self.is_awaited = Turn(history, self.turn_key, is_main=is_main_coroutine()), True
+        try:
+            async with turn:
+                await recall()
+                await turn.resume(is_known=self.is_known)
+                yield
+        except asyncio.CancelledError:
+            turn.note_cancelled()
+            if history is not None:
+                history.reach_step(self.key)
+            raise
+
+    def beside(self, part: str = "", *, is_async: bool = False) -> Turn:
+        """The turn of a step that blocks, or of a `part` of its stream, outside the main line."""
+        if threading.current_thread() is threading.main_thread():
+            is_beside = is_async and not is_main_coroutine()
+        else:  # a step of the main thread may have started this one
+            is_beside = not any(
+                isinstance(one, Doing) and one.is_in_main and one.key not in (self.above, self.key)
+                for one in list(self._under_way)
+            )
+        is_ordered = is_beside and self.turn_key and self.place is not None
+        history = self.order.history if self.order and is_ordered else None
+        return Turn(history, part + self.turn_key, at_s=self._began_s)
 
     def fail(self, error: BaseException) -> None:
         """A replay gets the error again if the task goes on from it."""
@@ -226,6 +267,9 @@ class Steps:
             doing.order, doing.follows_failure = order, order.note_step(is_users=is_users)
             doing.place = order.history.place() if is_users else None
             doing.may_undo = sys.exception() is not None
+            is_replayed = around is None or (around.turn_key and around.place is not None)
+            if is_replayed and not order.history.is_in_child():  # a framework may skip its nodes
+                doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
 
     async def recall(self, doing: Doing) -> Doing:
@@ -262,8 +306,8 @@ class Steps:
             order.history.note_step(
                 doing.key, name, place=doing.place, is_known=is_known, may_undo=doing.may_undo
             )
-        elif not is_known:  # an adapter also records steps while an error passes
-            order.history.commit(with_errors=False)
+        elif not is_known:
+            order.history.note_adapters_step(is_awaited=doing.is_awaited)
         if not is_known:
             await order.flush(self._client)
 
@@ -355,6 +399,7 @@ class Steps:
         history = {}
         if doing.order is not None and await self._client._has_version(Since.ORDERED_CALLS):
             history = doing.order.history.with_step(doing.key, name, place=doing.place or b"")
+            history |= doing.order.history.turns.times_of(doing.turn_key)
         return RecordStep(
             history=history,
             key=doing.key,
@@ -398,7 +443,7 @@ class Steps:
         data = await self._client._fetched(Digest(blob)) if blob else value
         if data.startswith(PICKLED):
             loaded = pickles.load_result(data)
-            return loaded.replay() if isinstance(loaded, RecordedStream) else loaded
+            return loaded.replay(doing) if isinstance(loaded, RecordedStream) else loaded
         hint = hints_of(doing.work).get("return")
         plain = decode_result(data)
         if hint is None or hint is Any:

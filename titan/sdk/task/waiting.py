@@ -2,6 +2,7 @@
 
 Inside of one it lends the slot (`lending.py`). In a task that may be suspended, and so runs again from its
 beginning, its deadline and its outcome are steps: the code finds each earlier wait as it left it.
+In other tasks, a timeout is an observation: see `history.py`.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import contextlib
 import math
 import os
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
@@ -50,6 +51,7 @@ class Waiting:
         self.blocks_task = BLOCKS_MAIN.get()
         self.is_known = False
         self.value: Any = None
+        self.note_timeout: Callable[[], None] | None = None
         self._until_s = math.inf if timeout_s is None else self.began_s + timeout_s
         self._lender = lender
         self._step: tuple[Steps, Doing] | None = None
@@ -100,6 +102,8 @@ class Waiting:
                 if self._lender is not None:
                     await self._lender.end(self)
         except TimeoutError:
+            if self.note_timeout is not None:
+                self.note_timeout()
             await self._record([])
             raise
 
@@ -174,9 +178,7 @@ class Waits:
         """Raises `TimeoutError` when the same wait of an earlier attempt has."""
         attempt, lender = self._client._attempt, self._own_lender()
         waiting = Waiting(what, timeout_s, lender)
-        if lender is None:
-            return waiting
-        if shared_by(attempt).suspend_after_s < math.inf and not what.lock:
+        if lender is not None and shared_by(attempt).suspend_after_s < math.inf and not what.lock:
             from titan.sdk.task.steps import Steps
 
             self._steps = self._steps or Steps(
@@ -188,4 +190,10 @@ class Waits:
                 await waiting.look_back(self._steps)
             finally:
                 under_way.discard(waiting)
+        elif attempt and timeout_s is not None and what != Wait():
+            from titan.sdk.task.call_order import current_order
+
+            if (order := current_order()) is not None:
+                await order.load(cast("AsyncClient", self._client))
+                waiting.note_timeout = order.history.begin_wait(f"{what.run} {what}")
         return waiting
