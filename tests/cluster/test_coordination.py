@@ -47,7 +47,8 @@ async def test_a_task_is_told_by_the_command_line_and_what_it_does_is_shown(
     assert json.loads(await call("jobs", run.id, "--json"))[0]["note"] == "half way"
     assert "is not JSON" in await call("signal", f"{run.id}/a", "go", "{", code=2)
     assert "no job" in await call("signal", f"{run.id}/b", "go", code=4)
-    assert (await call("signal", f"{run.id}/a", "go", '{"n": 7}')).strip() == "1"
+    before = await run.signal("other")  # they are numbered across the cluster
+    assert (await call("signal", f"{run.id}/a", "go", '{"n": 7}')).strip() == str(before + 1)
     assert await run.wait(30) == "COMPLETED"
     assert await client.get_output("a", run) == {"n": 7}
     assert await client.store_get("told") == "7"
