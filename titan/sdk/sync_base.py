@@ -174,6 +174,11 @@ class TaskBase(TaskFacts):
         """Whether a step would refuse to record this."""
         return bool(self._call(self._there().steps.secrets()).found_in(data))
 
+    def _is_in_step(self) -> bool:
+        from titan.sdk.task.context import current_step
+
+        return bool(current_step.get())
+
     def _resumes_own_state(self) -> None:
         """So a replay need not reach the steps and calls that have made that state."""
         from titan.sdk.task.call_order import current_order

@@ -39,8 +39,7 @@ from titan.integrations.langgraph.chunks import Chunks, Ref
 from titan.integrations.langgraph.process_state import note_changes
 from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.record_threads import in_record_thread
-from titan.sdk import TitanClient, current
-from titan.sdk.task.context import current_step
+from titan.sdk import TitanClient, current, step
 
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
@@ -138,9 +137,11 @@ class TitanSaver(BaseCheckpointSaver[int]):
 
     def _newest_then(self, thread: object, namespace: str | None) -> str | None:
         """The id of the newest checkpoint when the job first got here; None if there is no such limit."""
-        if not self.is_replayed or thread is None or current_step.get():
+        try:
+            if not self.is_replayed or thread is None or current()._is_in_step():
+                return None
+        except UserError:  # it is no task
             return None
-        from titan.sdk import step
 
         def newest() -> str:
             return next((row.id for _, row in self._rows(thread, namespace)), "")
