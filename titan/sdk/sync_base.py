@@ -174,10 +174,11 @@ class TaskBase(TaskFacts):
         """Whether a step would refuse to record this."""
         return bool(self._call(self._there().steps.secrets()).found_in(data))
 
-    def _is_in_step(self) -> bool:
-        from titan.sdk.task.context import current_step
+    def _is_in_adapter(self) -> bool:
+        """Whether the innermost step around this code is a framework adapter's."""
+        from titan.sdk.task.steps import _DOING
 
-        return bool(current_step.get())
+        return (doing := _DOING.get()) is not None and doing.place is None
 
     def _resumes_own_state(self) -> None:
         """So a replay need not reach the steps and calls that have made that state."""

@@ -138,7 +138,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
     def _newest_then(self, thread: object, namespace: str | None) -> str | None:
         """The id of the newest checkpoint when the job first got here; None if there is no such limit."""
         try:
-            if not self.is_replayed or thread is None or current()._is_in_step():
+            if not self.is_replayed or thread is None or current()._is_in_adapter():
                 return None
         except UserError:  # it is no task
             return None
