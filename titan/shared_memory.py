@@ -11,6 +11,8 @@ from typing import Any, Final
 KINDS: Final = frozenset(("ndarray", "memmap", "Tensor", "Parameter"))  # of arrays and tensors
 # Set while a call of joblib is serialized, whose own workers share memory maps, unlike a process pool's.
 expects_shared_maps: Final = ContextVar("expects_shared_maps", default=False)
+# Among the globals of a call's function: the variables that it shares with later calls of its process.
+LASTING_NAMES: Final = "__titan_lasting__"
 
 
 def warn_if_shared(values: Iterable[Any], *, name: str) -> None:

@@ -353,16 +353,23 @@ def signalled():
         heard.append(me.wait_signal("go", timeout=5).payload)
     return "".join(heard)
 
-def compensated(raises):
+def compensated(raises, name="undo"):
     step("book", int)
     try:
         return step("pay", fails_once.__wrapped__, "slow")
     except AssertionError:
         if raises:
-            step("undo", int)
+            step(name, int)
             raise
     step("undo", int)
     return "fast"
+
+def asks_again():
+    me = current()
+    step("ask", int)
+    me.client.signal(me.run, "go", "fast" if me.number > 1 else "no")
+    assert (answer := me.wait_signal("go", timeout=5).payload) != "no"
+    return answer
 
 def batch():
     failed = False
@@ -383,6 +390,9 @@ STEP_RACES = {
     "signals": signalled,
     "undone": lambda: compensated(False),
     "undone-raises": lambda: compensated(True),
+    "alerts": lambda: compensated(True, "alert").replace("slow", "fast"),
+    "releases": lambda: compensated(True, "release"),
+    "asks-again": asks_again,
     "batch": batch,
 }
 
@@ -676,8 +686,8 @@ async def test_so_does_a_script_but_it_retries_errors_that_no_step_has_handled(t
         run = await client.submit_job(TitanJob("script", script_content=script, retries=1))
         return await run.get_output("script") if await run.wait() == "COMPLETED" else "FAILED"
 
-    expected = {way: ["fast", "fast "] for way in (*STEP_RACES, "batch")}
-    expected = {**expected, "undone-raises": "FAILED"}
+    expected = {way: ["fast", "fast "] for way in (*STEP_RACES, "batch", "alerts", "asks-again")}
+    expected = {**expected, "undone-raises": "FAILED", "releases": "FAILED"}
     async with AsyncClient() as client:
         found = await asyncio.gather(*map(outcome, expected))
     assert dict(zip(expected, found, strict=True)) == expected

@@ -17,7 +17,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 
 from titan.calls import libraries
-from titan.spec.call_marks import LASTING_NAMES
+from titan.shared_memory import LASTING_NAMES
 
 _SHARE_MAX: Final = 0.01  # of the process's time; the first call of any code is always compared
 _HEAD_START_S: Final = 0.02

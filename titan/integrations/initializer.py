@@ -16,7 +16,7 @@ from types import FunctionType
 from typing import Any, Final, TypeVar
 
 from titan.sdk import Task
-from titan.spec.call_marks import LASTING_NAMES
+from titan.shared_memory import LASTING_NAMES
 
 T = TypeVar("T")
 

@@ -18,5 +18,3 @@ FILE_CLOCK: Final = 5  # CLOCK_REALTIME_COARSE: no later change of a file gets a
 
 EMPTY_NOTES: Final = b"\x90"  # sealed notes that say nothing: see `titan/calls/notes.py`
 NOT_NOTED: Final = b"\xc0"  # in place of the notes of a result from a worker that makes none
-# Among the globals of a call's function: the variables that its process keeps for later calls.
-LASTING_NAMES: Final = "__titan_lasting__"

@@ -10,7 +10,8 @@ reached a recorded effect, or if its main line of code starts a new effect befor
 is free to differ.
 
 Released programs, which have no futures, may take another path, and retry their mishaps after they have
-failed. They only have to reach the effects that may have answered a mishap or undone something.
+failed. A step that has answered a mishap may be an alert, which they are free to leave out, or may have
+undone something. Only its name can tell, so any other than those of `_UNDOES` gets a warning.
 """
 
 from __future__ import annotations
@@ -18,10 +19,11 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
+import re
 import sys
 import threading
 import weakref
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -52,6 +54,14 @@ _MISHAPS: Final = (_ERROR, _TIMEOUTS, CANCELLED)  # without a value, it is retri
 _HANDLING: Final = "h "  # before the key of a mishap or step: a step ran while an error was handled
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = "start a new run; get times, random values and data that may change from a step"
+_COMPENSATES: Final = re.compile(
+    r"cancel|undo|refund|compensat|roll_?back|revert|revers|revoke|void|unbook|restore",
+    re.IGNORECASE,
+)
+# A `finally` block may have the further ones too, so they do not keep an error from being retried.
+_UNDOES: Final = re.compile(
+    _COMPENSATES.pattern + "|release|delete|remove|drop|destroy|tear_?down|clean", re.IGNORECASE
+)
 _UNRECORDED: Final = b"?"  # an error that cannot be raised again
 
 
@@ -82,6 +92,7 @@ class History:
         self._needed: set[str] | None = None  # effects that it has to reach; None: all
         self._signals: dict[str, deque[bytes]] = {}  # of earlier attempts, by name and step
         self._lost_signals = ""  # why it does not get them
+        self._dropped_signals = Counter[str]()  # that it has failed with, before another step
         self._waits: dict[str, _EqualWaits] = {}
         self.turns = Turns()
         self.has_effects = False  # in this process
@@ -101,10 +112,11 @@ class History:
                 self._calls_by_name.setdefault(job.rpartition(".")[0], []).append(key)
             if key in self._unreached and value.startswith(_MAIN) and earlier.has_futures:
                 self._unreached_main[key] = None
-            if key.startswith(SIGNAL_ENTRY):
-                self._signals.setdefault(key.rpartition(" ")[0], deque()).append(value)
         if not earlier.has_futures:
             self._loosen(has_failed=earlier.has_failed)
+        for key, value in self.recorded.items():
+            if key.startswith(SIGNAL_ENTRY) and value:
+                self._signals.setdefault(key.rpartition(" ")[0], deque()).append(value)
         again = (key for key in earlier.replayed_steps if not self.recorded.get(_ERROR + key))
         self.turns.load(self.recorded, effects=self._unreached, steps={"", *again})
         self.turns.is_loose = not earlier.has_futures or earlier.has_checkpoint
@@ -123,11 +135,19 @@ class History:
         self._needed, recorded = set(), self.recorded
         plain = {key for key in self._unreached if _HANDLING + key not in recorded}
         last = {key.rpartition("-")[0]: at for at, key in enumerate(recorded) if key in plain}
+        handling = (name for key, name in self._unreached.items() if key not in plain)
+        compensates = bool(plain) and any(map(_COMPENSATES.search, handling))
         follows_plain = follows_retried = False
+        end = max(last.values(), default=0)
         for at, (key, value) in enumerate(recorded.items()):
-            if key.startswith(_MISHAPS):
+            if key.startswith(SIGNAL_ENTRY) and value and has_failed and at >= end:
+                recorded[key] = self._due[key] = b""  # the retry may be meant to get another answer
+                self._dropped_signals[key.rpartition(" ")[0]] += 1
+            elif key.startswith(_MISHAPS):
                 equal = STEP_ENTRY + key[len(_ERROR) :].rpartition("-")[0]
-                is_answered = (plain and _HANDLING + key in recorded) or last.get(equal, 0) > at
+                is_answered = (compensates and _HANDLING + key in recorded) or last.get(
+                    equal, 0
+                ) > at
                 if value and has_failed and not is_answered:
                     recorded[key] = self._due[key] = b""
                 follows_retried |= bool(plain) and not recorded[key]
@@ -190,14 +210,17 @@ class History:
     def earlier_signal(self, name: str) -> bytes | None:
         """The next one that an earlier attempt has consumed here. Raises `Conflict` if some are lost."""
         with self._lock:
-            found = self._signals.get(_scoped(SIGNAL_ENTRY, name))
+            found = self._signals.get(key := _scoped(SIGNAL_ENTRY, name))
+            lost = self._dropped_signals.pop(key, 0)
             if found and self._lost_signals:
+                lost += len(found)
+                found.clear()
+            if lost:
                 _log.warning(
                     "titan: earlier attempts have consumed %d signal(s) %r, which a job that %s does "
                     "not get again; see wait_signal(ack=False)",
-                    *(len(found), name, self._lost_signals),
+                    *(lost, name, self._lost_signals or "has failed before its next step"),
                 )
-                found.clear()
             if found is not None and not self._lost_signals and HISTORY_FULL in self.recorded:
                 self.leave("its history was too long to record")
             self.turns.skip_time()
@@ -316,6 +339,13 @@ class History:
         with self._lock:
             needed = self._unreached if self._needed is None else self._needed
             missing = [name for key, name in self._unreached.items() if key in needed]
+            if self._needed is not None and missing and not any(map(_UNDOES.search, missing)):
+                _log.warning(
+                    "titan: this attempt has left out %s, with which an earlier one handled an error. "
+                    "If that has undone other steps, they have not run again: start a new run",
+                    missing[0],
+                )
+                missing = []
             if self._left or (missing and not self.may_skip):
                 self.leave(f"it ends without {next(iter(missing), '')} of an earlier attempt")
 
