@@ -205,16 +205,20 @@ dev = ["-e a @ file:///${PROJECT_ROOT}/parts/a", "-e b @ file:///${PROJECT_ROOT}
 """
 
 
+@pytest.mark.parametrize("has_tests", [False, True])
 @pytest.mark.parametrize("is_pdm", [False, True])
 @pytest.mark.parametrize("module", ["parts/a/src/a/lib.py", "parts/b/b/deep/cli.py"])
-def test_every_module_of_a_workspace_without_tests_is_imported(
-    tmp_path: Path, module: str, is_pdm: bool
+def test_every_module_of_members_without_tests_is_imported(
+    tmp_path: Path, module: str, is_pdm: bool, has_tests: bool
 ) -> None:
     files = {f"parts/{one}/pyproject.toml": PROJECT.replace('"p"', f'"{one}"') for one in "ab"}
     files |= {f"parts/{one}/__init__.py": "" for one in ("a/src/a", "b/b", "b/b/deep")}
     files |= {"pyproject.toml": WORKSPACE, "parts/b/b/__main__.py": "raise SystemExit(2)"}
     files |= {"pyproject.toml": PDM_MEMBERS, "pdm.lock": ""} if is_pdm else {}
-    (job,) = jobs_for(tmp_path, files | {module: ""})
+    if has_tests:
+        files |= {"parts/c/pyproject.toml": PROJECT.replace('"p"', '"c"'), "parts/c/test_c.py": ""}
+    job, *others = jobs_for(tmp_path, files | {module: ""})
+    assert len(others) == has_tests
     env = {"PATH": f"{Path(sys.executable).parent}:{os.defpath}"}
     for text in ("", "import missing_module"):
         (tmp_path / module).write_text(text)
@@ -250,10 +254,12 @@ def test_a_test_group_joins_the_default_ones(tmp_path: Path) -> None:
     ("code", "is_package"),
     [("run.py", False), ("my_app.py", True), ("my_app/a.py", True), ("src/my_app/a.py", True)],
 )
+@pytest.mark.parametrize("more", ["", "packages = []"])
 def test_a_poetry_root_is_installed_only_if_it_has_a_package(
-    tmp_path: Path, code: str, is_package: bool
+    tmp_path: Path, code: str, is_package: bool, more: str
 ) -> None:
-    text = '[tool.poetry]\nname = "My-App"\n[tool.poetry.dependencies]\nsix = "*"\n[build-system]\n'
+    text = f'[tool.poetry]\nname = "My-App"\n{more}\n[tool.poetry.dependencies]\nsix = "*"\n'
+    text += "[build-system]\n"
     text += 'build-backend = "poetry.core.masonry.api"'
     (job,) = jobs_for(tmp_path, {"pyproject.toml": text, code: "", "test_a.py": ""})
     assert job.environment is not None

@@ -529,7 +529,7 @@ class ProjectFiles:
     def _lacks_poetry_package(self, folder: str, pyproject: Mapping[str, Any]) -> bool:
         poetry = table(pyproject, "tool", "poetry")
         backend = str(table(pyproject, "build-system").get("build-backend", ""))
-        if not backend.startswith("poetry.") or poetry.keys() & {"packages", "build"}:
+        if not backend.startswith("poetry.") or poetry.get("packages") or "build" in poetry:
             return False
         name = str(table(pyproject, "project").get("name") or poetry.get("name", ""))
         modules = {canonical(name).replace("-", "_"), name.lower().replace("-", "_")}

@@ -190,6 +190,7 @@ def pipeline_for(folder: Path, *, member: str = "", file: str = FILE) -> Detecte
         others += tuple(sorted({one[0] for one in foreign if one}))
         rest = [name for name in names if not name.startswith(others)]
         parts[:0] = filter(None, [_undeclared(folder, rest, without=others)])
+    parts = [one if one.id else _untested(folder, one, names, beside=others) for one in parts]
     if not (parts := [one for one in parts if one.id]):
         return None
     name = (
@@ -234,6 +235,17 @@ def _with_own_tests(top: Path, below: str, parts: list[_Part], *, names: list[st
     # Without an ID it is no job, but still stands for the projects below it.
     rest = outer._replace(id=outer.id if has_tests else "", command=shlex.join(words))
     return [rest if one is outer else one for one in parts] + own
+
+
+def _untested(top: Path, outer: _Part, names: list[str], *, beside: tuple[str, ...]) -> _Part:
+    """A project whose tests all have jobs of their own gets one for its other packages, if it has any."""
+    tested = tuple(one for one in beside if not outer.below.startswith(one))
+    rest = (one for one in names if one.startswith(outer.below) and not one.startswith(tested))
+    sources = [one.removeprefix(outer.below) for one in rest if one.endswith(".py")]
+    declaration = _declaration(top / outer.below, top=top)
+    if declaration is None or _IMPORT_ALL not in (command := _check(sources, declaration)):
+        return outer
+    return outer._replace(id="main", command=command, comment=_REPLACE)
 
 
 def _project_folders(names: list[str]) -> list[str]:
