@@ -582,6 +582,7 @@ def initialize(by):
 
 if __name__ == "__main__":
     with TitanExecutor(1, initializer=initialize, initargs=(5,)) as pool:
+        TABLE["map"] = pool.map
         found = [pool.submit(scaled, 2).result(), int(pool.submit(quiet, []).result())]
     print("quiet", file=sys.stderr)
     task(jittered(draws)).submit().result()

@@ -398,12 +398,16 @@ if __name__ == "__main__":
     yaml.add_implicit_resolver("!x", None, "x")
     yaml.warnings({})
     yaml.safe_dump(1)
+    text = yaml.safe_dump(1)
+    before = pd.set_option("display.max_rows", 9)
+    vars(yaml).update(seed=int, scope=lambda: open(os.devnull))
+    yaml.seed()
     mock.patch("csv.excel").start()
     options.display.precision = 2
     os.environ["TZ"] = os.environ["GIVEN"] = "UTC"
     os.environ.update(LOADED="1", EXPANDED="1")
     with TitanExecutor(initializer=initialize, env={"GIVEN": "UTC"}) as pool:
-        with pd.option_context("display.width", 9):
+        with pd.option_context("display.width", 9), yaml.scope():
             print(json.dumps(pool.submit(work).result()))
 """
 
@@ -421,6 +425,9 @@ async def test_settings_of_libraries_that_only_the_caller_makes_are_named(
         "EXPANDED",
         "yaml.add_implicit_resolver",
         "yaml.warnings",
+        "yaml.seed",
+        "yaml.scope",
+        "pandas.set_option",
         "unittest.mock.patch",
     }
     assert re.findall("LOADED|GIVEN", said) == ["LOADED"]

@@ -148,6 +148,10 @@ class TitanExecutor(Executor):
         """Shuts down and cancels all calls, also running ones. Titan's workers keep running."""
         self._run.cancel()
 
+    def __reduce__(self) -> Any:
+        """A function's globals may hold its executor, as after DEAP's `toolbox.register("map", …)`."""
+        return _Elsewhere, ()
+
     def __exit__(
         self,
         kind: type[BaseException] | None,
@@ -155,6 +159,13 @@ class TitanExecutor(Executor):
         at: TracebackType | None,
     ) -> None:
         self._run.__exit__(kind, error, at)
+
+
+class _Elsewhere(Executor):
+    """Stands for the caller's executor in a call."""
+
+    def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        raise RuntimeError("this executor belongs to the caller; create one inside the call")
 
 
 def cluster_slots(client: TitanClient | None = None) -> int:

@@ -25,6 +25,13 @@ _SETTER: Final = re.compile(
     r"set(?!attr).*|.*[cC]onfig.*|(add|use|enable|disable|register|activate|install|init)(_.*)?|update|rc"
     r"|.*patch.*|pickle|tzset|umask|field_size_limit|simplefilter|filterwarnings"
 )
+# Those that change a setting even if the program takes their result.
+_SWITCH: Final = re.compile(
+    r"set_.*|set(locale|dlopenflags|context)|(de)?activate(_.*)?|(enable|disable|use|install)(_.*)?"
+    r"|field_size_limit|umask|configure"
+)
+_ALWAYS: Final = frozenset(("logging.addLevelName",))
+_OWN_SEEDS: Final = ("random.", "numpy.", "torch.", "pylab.")  # `lost_state.py` warns of those
 # A call whose result is dropped has an effect. Unless that is one of these, it may be on the library.
 _OTHER_EFFECT: Final = re.compile(
     r".*(assert|check|close|copy|download|dump|export|fill|log|plot|print|put|run|save|seed|show|shuffle"
@@ -153,6 +160,8 @@ def _set_by(node: ast.AST, libraries: Mapping[str, str]) -> Iterator[str]:
                 yield _with_key(owner_name, arguments[0]) if last == "setdefault" else ""
             elif name == "logging.basicConfig" and "level=" in ast.unparse(node):
                 yield name if "filename=" in ast.unparse(node) else _LEVEL
+            elif name in _ALWAYS or (last == "seed" and not name.startswith(_OWN_SEEDS)):
+                yield name if name in _ALWAYS else name and f"{name}{_GUESSED}"
             elif (telling := _ONLY_WITH.get(name.partition(".")[0])) is not None:
                 yield name if telling in ast.unparse(node) and _SETTER.fullmatch(last) else ""
             elif _SETTER.fullmatch(last) or (last in _MUTATORS and _is_container(owner_name)):
@@ -161,10 +170,23 @@ def _set_by(node: ast.AST, libraries: Mapping[str, str]) -> Iterator[str]:
                 yield from _patches([getattr(function, "value", None)], libraries)
             elif name and name.partition(".")[0] not in sys.stdlib_module_names:
                 yield "" if _OTHER_EFFECT.fullmatch(last) else f"{name}{_GUESSED}"
+        case ast.Assign(value=ast.Call(func=function)):  # it may return the previous setting
+            if _SWITCH.fullmatch((name := _dotted(function, libraries)).rpartition(".")[2]):
+                yield "" if name.partition(".")[0] in _ONLY_WITH else name
         case ast.With(items=items) if not _CALLS.isdisjoint(sources.touched(ast.walk(node)).called):
             names = (_dotted(getattr(one.context_expr, "func", None), libraries) for one in items)
             yield from (one for one in names if _SCOPE.fullmatch(one.rpartition(".")[2]))
             yield from _patches((one.context_expr for one in items), libraries)
+            yield from _guessed_scopes(items, libraries)
+
+
+def _guessed_scopes(items: Iterable[ast.withitem], libraries: Mapping[str, str]) -> Iterator[str]:
+    """A library's context manager that gives the block nothing acts on the library."""
+    for one in (one for one in items if one.optional_vars is None):
+        name = _dotted(getattr(one.context_expr, "func", None), libraries)
+        is_known = _SCOPE.fullmatch(name.rpartition(".")[2]) or "patch" in name.split(".")
+        if name and not is_known and name.partition(".")[0] not in sys.stdlib_module_names:
+            yield f"{name}{_GUESSED}"
 
 
 def _is_container(name: str) -> bool:
