@@ -20,8 +20,10 @@ from langchain_core.messages import AIMessage
 from langchain_core.outputs import ChatGeneration, ChatResult
 from langgraph.cache.memory import InMemoryCache
 from langgraph.config import get_config, get_stream_writer
+from langgraph.errors import GraphRecursionError
 from langgraph.func import entrypoint, task
 from langgraph.graph import END, START, StateGraph
+from langgraph.managed import RemainingSteps
 from langgraph.prebuilt import create_react_agent
 from langgraph.store.memory import InMemoryStore
 from langgraph.types import CachePolicy, Command, Send, interrupt
@@ -361,6 +363,43 @@ def check_memory() -> None:
     assert found == {one: ["killed", answer] for one, answer in right.items()}, found
 
 
+class Counted(State):
+    left: RemainingSteps
+
+
+def looping(case: str) -> Any:
+    """Reaches `recursion_limit`. The job is killed in the second round, or after the call."""
+    _, form, moment = case.split("-")
+
+    def turn(state: Counted) -> Any:
+        if moment == "during" and state["log"] and not is_retry():
+            die()
+        return {"log": [state["left"]]}
+
+    def route(state: Counted) -> str:
+        if form in ("endless", "breakpoint"):
+            return "last" if len(state["log"]) == (4 if form == "endless" else 3) else "turn"
+        return "turn" if state["left"] > 1 else END
+
+    made = StateGraph(Counted).add_node(turn).add_node("last", lambda _: None)
+    made.add_edge(START, "turn").add_conditional_edges("turn", route)
+    inner = made.compile(interrupt_before=["last"] if form == "breakpoint" else None)
+    graph = durable(chain(inner=inner).compile() if form == "subgraph" else inner)
+    try:
+        given: Any = {"log": []}, {"recursion_limit": 3}
+        state = asyncio.run(graph.ainvoke(*given)) if form == "async" else graph.invoke(*given)
+    except GraphRecursionError:
+        state = {"log": "limit"}
+    return state["log"] if is_retry() else die()
+
+
+def check_limit() -> None:
+    right: dict[str, Any] = {f"{one}-during": [2, 1] for one in ("graph", "async", "subgraph")}
+    right |= dict.fromkeys(("endless-during", "endless-after", "breakpoint-after"), "limit")
+    found = {one: [attempt(looping, f"loop-{one}", n) for n in (1, 2)] for one in right}
+    assert found == {one: ["killed", answer] for one, answer in right.items()}, found
+
+
 def main(agents: str) -> None:
     warnings.filterwarnings("ignore", "create_react_agent has been moved")
     if agents == "basic":
@@ -370,6 +409,7 @@ def main(agents: str) -> None:
         threads = {one.key.split("/")[1] for one in current().client.store_list("langgraph/")}
         assert all(one.startswith(("react", "changed_input")) for one in threads), threads
     elif agents == "memory":
+        check_limit()
         check_memory()
     elif agents == "wide":
         check_seen()

@@ -17,6 +17,7 @@ from typing import Any, Final, cast
 from langchain_core.messages import BaseMessage
 from langchain_core.runnables import Runnable, RunnableConfig
 from langchain_core.runnables.config import merge_configs
+from langgraph._internal._config import ensure_config
 from langgraph.config import get_config
 from langgraph.constants import TAG_HIDDEN
 from langgraph.pregel import Pregel
@@ -296,7 +297,8 @@ class _Call:
         if self._kind == "invoke" or self._mode not in ("values", "updates") or not is_simple:
             raise self._refusal("its earlier items are in no checkpoint", _STREAM_HINT)
         if self._mode == "updates" and self._has_task_results():
-            raise self._refusal("its stream would lack the tasks that have finished", _STREAM_HINT)
+            why = 'its stream of "updates" would lack each @task that has finished'
+            raise self._refusal(why, "call invoke() instead of stream()")
 
     def _has_task_results(self) -> bool:
         """Of the functional API's `@task`."""
@@ -328,7 +330,10 @@ class _Call:
             return False
         before = self.how.get("interrupt_before") or self._graph.interrupt_before_nodes
         after = self.how.get("interrupt_after") or self._graph.interrupt_after_nodes
-        if _has_any(before, state):
+        saved: Mapping[str, Any] = state.metadata or {}
+        steps = saved["step"] - saved.get(executors.FIRST_STEP, saved["step"])
+        limit = ensure_config(self._graph.config, self.config)["recursion_limit"]
+        if _has_any(before, state) and steps <= limit:  # LangGraph checks the limit first
             return True
         if not (after and state.parent_config):
             return False

@@ -3,6 +3,9 @@
 LangGraph queues checkpoint writes behind the nodes that wait for a place, so a crash in a wide fan-out
 would lose every finished node. It has no setting for that. `install` therefore replaces the two names
 through which each graph and subgraph makes its executor. Other calls still get the usual ones.
+
+LangGraph also counts `recursion_limit` from where a graph or subgraph is resumed, so `install` lets each
+checkpoint say where its call began.
 """
 
 from __future__ import annotations
@@ -15,11 +18,12 @@ import os
 import threading
 import time
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import run_in_executor
+from langgraph._internal._constants import CONFIG_KEY_RESUMING
 from langgraph.pregel import _loop
 from langgraph.pregel._executor import AsyncBackgroundExecutor, BackgroundExecutor
 from langgraph.types import PregelExecutableTask
@@ -28,12 +32,35 @@ from titan.errors import TimedOut
 from titan.integrations.langgraph.saver import CALL_MARK
 from titan.limits import RECORDS_AT_ONCE, SAVER_WRITES_WAIT_S
 
+FIRST_STEP: Final = "titan_first_step"  # in a checkpoint's metadata
+
 
 @functools.cache
 def install() -> None:
     """Takes effect for calls with `CALL_MARK`, which subgraphs inherit."""
     for name, own in ("BackgroundExecutor", _Threads), ("AsyncBackgroundExecutor", _Tasks):
         setattr(_loop, name, functools.partial(_executor, own, getattr(_loop, name)))
+    usual = _loop.PregelLoop._first
+
+    def first(loop: Any, **how: Any) -> Any:
+        if CALL_MARK in (loop.config.get("metadata") or ()):
+            _count_earlier_steps(loop)
+        return usual(loop, **how)
+
+    _loop.PregelLoop._first = first  # type: ignore[method-assign, assignment]
+
+
+def _count_earlier_steps(loop: Any) -> None:
+    """A subgraph that is resumed within an attempt, by a node's `RetryPolicy`, counts anew as usual."""
+    saved, place, first = loop.checkpoint_metadata, loop.config["configurable"], loop.step
+    begun, namespace = _writes_of(loop.config).namespaces, place.get("checkpoint_ns", "")
+    is_resumed = namespace not in begun and (not loop.is_nested or place.get(CONFIG_KEY_RESUMING))
+    begun.add(namespace)
+    if is_resumed and saved.get(CALL_MARK) == loop.config["metadata"][CALL_MARK]:
+        first = saved.get(FIRST_STEP, first)
+    loop.stop -= loop.step - first
+    metadata = {**loop.checkpoint_config.get("metadata", {}), FIRST_STEP: first}
+    loop.checkpoint_config = {**loop.checkpoint_config, "metadata": metadata}
 
 
 def _executor(own: Callable[..., Any], usual: Callable[..., Any], config: RunnableConfig) -> Any:
@@ -44,6 +71,7 @@ class Writes:
     """The writes of one call and its subgraphs that are under way, in any thread or event loop."""
 
     def __init__(self, token: str) -> None:
+        self.namespaces: set[str] = set()  # of the graphs that have begun in this attempt
         self._unstored: set[threading.Event] = set()
         self._error: BaseException | None = None
         self._lock = threading.Lock()
