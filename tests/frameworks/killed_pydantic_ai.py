@@ -11,10 +11,11 @@ import threading
 from collections import deque
 from dataclasses import dataclass, field
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import httpx
-from pydantic_ai import Agent, ModelRetry, RunContext, UsageLimitExceeded
+from pydantic_ai import Agent, ModelRetry, RunCancelled, RunContext, UsageLimitExceeded
 from pydantic_ai.messages import ModelResponse, TextPart, ToolCallPart
 from pydantic_ai.models.function import FunctionModel
 from pydantic_ai.models.test import TestModel
@@ -325,11 +326,65 @@ def check_memory() -> None:
     assert found == {one: ["killed", answer] for one, answer in right.items()}, found
 
 
+def cancelling(case: str) -> Any:
+    """A tool cancels the run, and returns or waits. The job is killed after the run."""
+
+    async def stop(ctx: RunContext[list[str]]) -> str:
+        effect("stop")
+        ctx.deps.append("stopped")
+        ctx.cancel()
+        if case.endswith("waits"):
+            await asyncio.sleep(60)
+        return "discarded"
+
+    def outcome(**how: Any) -> Any:
+        notes: list[str] = []
+        try:
+            return Agent(TestModel(), tools=[stop], **how).run_sync("", deps=notes).output
+        except RunCancelled as error:
+            return [[part.part_kind for part in one.parts] for one in error.all_messages()], notes
+
+    found = outcome(capabilities=[TitanDurability()])
+    effects, os.environ["EFFECTS"] = Path(os.environ["EFFECTS"]).read_text(), os.devnull
+    assert found == (plain := outcome()), (found, plain)
+    return effects.split() if is_retry() else die()
+
+
+def dated(case: str) -> Any:
+    """Its instructions differ between attempts. The job is killed in the request, or after the run."""
+
+    def roll() -> int:
+        effect("roll")
+        return 4
+
+    async def model(messages: Any, _info: Any) -> ModelResponse:
+        if case.endswith("during") and not is_retry():
+            die()
+        return ModelResponse([TextPart("done") if messages[1:] else ToolCallPart("roll", {})])
+
+    how: Any = {"instructions": lambda: str(os.getpid()), "capabilities": [TitanDurability()]}
+    output = Agent(FunctionModel(model), tools=[roll], **how).run_sync("").output
+    return output if is_retry() else die()
+
+
+def check_paths() -> None:
+    for agent, case, right in (
+        (cancelling, "cancel-returns", ["stop"]),
+        (cancelling, "cancel-waits", ["stop"]),
+        (dated, "dated-during", "done"),
+        (dated, "dated-after", "replay_diverged"),
+    ):
+        found = [attempt(agent, case, number) for number in (1, 2)]
+        assert found == ["killed", right], (case, found)
+        assert len(Path(os.environ["EFFECTS"]).read_text().split()) == 1, case
+
+
 def main(agents: str) -> None:
     os.environ["PYDANTIC_AI_NO_BANNER"] = "1"
     os.environ["EFFECTS"] = os.devnull
     _warm_up()
     if agents == "memory":
+        check_paths()
         check_memory()
         return
     if agents == "usage":

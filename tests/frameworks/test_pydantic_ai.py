@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import threading
 import time
@@ -16,6 +17,7 @@ import pytest
 
 from tests.cluster.cluster import Cluster
 from tests.frameworks.agents import job, log_after_a_crash
+from titan.sdk import TitanJob
 
 AGENT = """
 import asyncio, os
@@ -119,3 +121,39 @@ async def test_a_killed_agent_repeats_no_model_call_and_no_mail(
     assert 'model plain|"Write to the four customers."|ModelResponse(' in log
     assert "{'tokens': 110, 'microusd': 350}" in log
     assert "tool send_mail|n=3, text=" in log
+
+
+DATED = """
+import os
+from pydantic_ai import Agent, RunCancelled, RunContext
+from titan.integrations.pydantic_ai import TitanDurability
+
+number = os.environ["TITAN_ATTEMPT_NUMBER"]
+
+def stop(ctx: RunContext[None]) -> None:
+    open(os.environ["EFFECTS"], "a").write(number)
+    ctx.cancel()
+
+try:
+    Agent("test", instructions=number, tools=[stop], capabilities=[TitanDurability()]).run_sync("")
+except RunCancelled:
+    if number == "1":
+        os._exit(1) if os.environ["EFFECTS"].endswith("fails") else os.kill(os.getpid(), 9)
+else:
+    raise AssertionError
+"""
+
+
+async def test_other_instructions_repeat_an_agent_only_after_its_own_failure(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    async def outcome(way: str) -> tuple[str, str]:
+        env = {"EFFECTS": str(tmp_path / way)}
+        made = TitanJob("agent", script_content=DATED, env=env, retries=2)
+        run = await shared.client.submit_job(made)
+        state = await run.wait()
+        assert "has other instructions" in await run.logs("agent")
+        return state, (tmp_path / way).read_text()
+
+    found = await asyncio.gather(outcome("fails"), outcome("killed"))
+    assert found == [("COMPLETED", "12"), ("FAILED", "1")]

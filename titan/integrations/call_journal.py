@@ -45,6 +45,8 @@ class Outcome:
     """What a step records of a call that did more than return. Recorded steps refer to it by name."""
 
     _fields = ("result",)  # what its preview shows
+    has_cancelled = False  # its agent run
+    is_interrupted = False  # by that, so it has no result
 
     def __init__(self, result: object) -> None:
         self.result = result

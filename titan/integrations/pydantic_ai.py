@@ -43,13 +43,15 @@ from pydantic_ai.tools import ToolDefinition
 from pydantic_ai.usage import RunUsage
 
 from titan.errors import Conflict, UserError
-from titan.integrations.call_journal import Journal, Outcome, current_call
+from titan.integrations.call_journal import Call, Journal, Outcome, current_call
 from titan.integrations.usage_shares import durable_run, measured
+from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk import current, step
 
 _VOLATILE: Final = ("timestamp", "id")  # of a request's parts
 # The conversation goes on after these, so they are results.
 _ANSWERS: Final = (ModelRetry, ToolRetryError, ToolFailedError, ApprovalRequired, CallDeferred)
+_WORKS: Final = contextvars.ContextVar[tuple["_Work", ...]]("the calls around", default=())
 
 
 @dataclass
@@ -83,7 +85,7 @@ class TitanDurability(AbstractCapability[Any]):
 
     def get_wrapper_model(self, model: Model) -> Model | None:
         """Makes the model's requests steps."""
-        return _DurableModel(model, run=self._run.id) if self._run else None
+        return _DurableModel(model, run=self._run) if self._run else None
 
     async def wrap_tool_execute(
         self,
@@ -170,6 +172,7 @@ class _Run:
         self.late_usage = _LateUsage(id_)
         self.ctx = ctx
         self.caller = current_call()
+        self.path = id_  # a digest of the requests that the model has answered
         toolsets = ctx.agent.toolsets if ctx.agent else ()
         tools = [one for toolset in toolsets for one in getattr(toolset, "tools", {}).values()]
         modules = {getattr(one.function, "__module__", None) or "" for one in tools}
@@ -188,6 +191,23 @@ class _Run:
         with self.journal.opened(), durable_run():
             yield
 
+    def watch_cancellation(self, ctx: RunContext[Any]) -> None:
+        """pydantic-ai has no hook for `ctx.cancel()`, nor does it tell who has called it."""
+        controller = vars(ctx).get("_cancellation")
+        if controller is not None and "cancel" not in vars(controller):
+            controller.cancel = functools.partial(self._cancel, controller.cancel)
+
+    def _cancel(self, cancel: Callable[[], None]) -> None:
+        works = [one for one in _WORKS.get() if one.call is not None]
+        at = next((at for at, one in enumerate(works) if one.agent_run is self), None)
+        if at is None:
+            cancel()
+            return
+        for inner in works[at + 1 :]:
+            if inner.call is not None:
+                inner.call.obstacle = "it has cancelled the agent run of the tool around it"
+        works[at].cancel_soon(cancel)
+
 
 @dataclass
 class _Work:
@@ -201,7 +221,11 @@ class _Work:
     _journal: Journal = field(init=False)
     _has_run: bool = False
     _result: Any = None
-    _error: Exception | None = None
+    _error: BaseException | None = None
+    call: Call | None = None  # while the user's code runs
+    _loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.get_running_loop)
+    _has_cancelled: bool = False
+    _is_interrupted: bool = False
 
     @property
     def _id(self) -> str:
@@ -228,9 +252,19 @@ class _Work:
             finally:
                 if not self._has_run:
                     self._journal.turn.release()
+                if self._has_cancelled:
+                    self.ctx.cancel()
+        if self._is_interrupted and not self._has_run:
+            await asyncio.sleep(REPLAYED_ORDER_WAIT_S)  # until the cancellation arrives
+            raise asyncio.CancelledError
         if self._error is not None:
             raise self._error
         return self._result
+
+    def cancel_soon(self, cancel: Callable[[], None]) -> None:
+        """At the call's next `await`. If it ends without one, `once` cancels after it is recorded."""
+        self._has_cancelled = True
+        self._loop.call_soon_threadsafe(lambda: cancel() if self.call else None)
 
     async def run(self, handler: Callable[[], Awaitable[Any]]) -> Any:
         """Returns what to record."""
@@ -240,6 +274,8 @@ class _Work:
         ):
             self._has_run = True
             self._journal.turn.release()
+            self.agent_run.watch_cancellation(self.ctx)
+            self.call, token = call, _WORKS.set((*_WORKS.get(), self))
             try:
                 self._result = await handler()
                 if isinstance(self._result, GeneratorType):  # its code runs after the call
@@ -248,6 +284,13 @@ class _Work:
                 if isinstance(error, ModelRetry) and self.ctx.last_attempt:
                     raise
                 self._error = error
+            except asyncio.CancelledError as error:
+                if not self._has_cancelled:
+                    raise
+                self._error, self._is_interrupted = error, True
+            finally:
+                self.call = None
+                _WORKS.reset(token)
         if not share.is_exact:
             call.obstacle = (
                 "its share of the usage is unknown (start threads with asyncio.to_thread, give all"
@@ -256,6 +299,9 @@ class _Work:
         outcome, is_plain = self._journal.outcome(call, self._error or self._result)
         outcome.has_raised = self._error is not None
         outcome.usage = share.own
+        if self._has_cancelled:
+            outcome.has_cancelled, outcome.is_interrupted = True, self._is_interrupted
+            return outcome
         is_one_call = share.is_exact and share.own == RunUsage(tool_calls=1) and not self._error
         is_stream = isinstance(self._result, Iterator) and not call.changes
         return self._result if self.tool and is_one_call and (is_plain or is_stream) else outcome
@@ -272,6 +318,7 @@ class _Work:
             self.ctx.usage.incr(RunUsage(tool_calls=int(bool(self.tool))))
             return
         self.ctx.usage.incr(recorded.usage)
+        self._has_cancelled, self._is_interrupted = recorded.has_cancelled, recorded.is_interrupted
         if recorded.has_raised:
             self._error = self._result
             if isinstance(self._error, ToolRetryError) and self.tool and self.ctx.tool_manager:
@@ -293,13 +340,29 @@ class _Unfinished(Exception):
 
 
 class _DurableModel(WrapperModel):
-    def __init__(self, wrapped: Model, *, run: str) -> None:
+    def __init__(self, wrapped: Model, *, run: _Run) -> None:
         super().__init__(wrapped)
         self._titan_run = run
 
     def _step(self, messages: Sequence[ModelMessage], parameters: ModelRequestParameters) -> Any:
         tools = sorted(tool.name for tool in (*parameters.function_tools, *parameters.output_tools))
-        return step(f"model {self.model_name}", key=(self._titan_run, _digest(messages), tools))
+        run, name = self._titan_run, f"model {self.model_name}"
+        key, path = (run.id, _digest(messages), tools), run.path
+        is_own = current_call() is run.caller  # a replay skips the requests of tools
+
+        async def keyed(respond: Callable[..., Awaitable[ModelResponse]], *shown: Any) -> Any:
+            @functools.wraps(respond)
+            async def on_path(*_shown: Any) -> ModelResponse:
+                if is_own:
+                    current()._step_follows(path, inputs="instructions, messages or tools")
+                return await respond()
+
+            response = await step(name, key=key)(on_path, *shown)
+            if is_own:
+                run.path = hashlib.sha256(repr((path, name, key)).encode()).hexdigest()[:32]
+            return response
+
+        return keyed
 
     async def request(
         self,

@@ -192,6 +192,11 @@ class TaskBase(TaskFacts):
 
         spend_with_step(units)
 
+    def _step_follows(self, path: str, *, inputs: str) -> None:
+        from titan.sdk.task.steps import step_follows
+
+        step_follows(path, inputs=inputs)
+
     def _end_step(self, doing: Doing, value: Any) -> Any:
         from titan.sdk.task.step_streams import is_stream, recording
 

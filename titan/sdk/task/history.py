@@ -52,6 +52,7 @@ _ERROR: Final = "e "
 _TIMEOUTS: Final = "w "  # how many equal waits in a row
 _MISHAPS: Final = (_ERROR, _TIMEOUTS, CANCELLED)  # without a value, it is retried
 _HANDLING: Final = "h "  # before the key of a mishap or step: a step ran while an error was handled
+_FORK: Final = "fork "  # before the path at which a replay was refused: see `note_fork`
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = "start a new run; get times, random values and data that may change from a step"
 _COMPENSATES: Final = re.compile(
@@ -89,6 +90,7 @@ class History:
         self._calls_by_name: dict[str, list[str]] = {}
         self._raised_beside: dict[str, BaseException] = {}
         self._left = ""  # why it is no longer on the path
+        self._may_fork = False  # a released program has failed by itself
         self._needed: set[str] | None = None  # effects that it has to reach; None: all
         self._signals: dict[str, deque[bytes]] = {}  # of earlier attempts, by name and step
         self._lost_signals = ""  # why it does not get them
@@ -132,11 +134,11 @@ class History:
 
     def _loosen(self, *, has_failed: bool) -> None:
         """Applies the rules for released programs."""
-        self._needed, recorded = set(), self.recorded
+        self._needed, recorded, self._may_fork = set(), self.recorded, has_failed
         plain = {key for key in self._unreached if _HANDLING + key not in recorded}
         last = {key.rpartition("-")[0]: at for at, key in enumerate(recorded) if key in plain}
         handling = (name for key, name in self._unreached.items() if key not in plain)
-        compensates = bool(plain) and any(map(_COMPENSATES.search, handling))
+        is_saga = bool(plain) and any(map(_COMPENSATES.search, handling))
         follows_plain = follows_retried = False
         end = max(last.values(), default=0)
         for at, (key, value) in enumerate(recorded.items()):
@@ -145,9 +147,7 @@ class History:
                 self._dropped_signals[key.rpartition(" ")[0]] += 1
             elif key.startswith(_MISHAPS):
                 equal = STEP_ENTRY + key[len(_ERROR) :].rpartition("-")[0]
-                is_answered = (compensates and _HANDLING + key in recorded) or last.get(
-                    equal, 0
-                ) > at
+                is_answered = (is_saga and _HANDLING + key in recorded) or last.get(equal, 0) > at
                 if value and has_failed and not is_answered:
                     recorded[key] = self._due[key] = b""
                 follows_retried |= bool(plain) and not recorded[key]
@@ -323,6 +323,19 @@ class History:
             for key, error in self._raised_beside.items():
                 if key not in self._seen and any(error is one for one in causes):
                     self._due[key], self._must_flush = b"", True
+
+    async def note_fork(self, client: RunsApi, path: str, why: str) -> None:
+        """An agent is about to repeat its recorded steps. Raises `Conflict`, unless it is free to.
+
+        The refusal is recorded, or the next attempt would take it for the program's own failure.
+        """
+        if self._may_fork and _FORK + path not in self.recorded:
+            _log.warning("titan: %s, so the agent's later steps run again", why)
+            return
+        with self._lock:
+            self._due[_FORK + path], self._must_flush = b"", True
+        await self.flush(client)
+        self.leave(why)
 
     def _check_new(self, key: str, what: str, place: bytes) -> None:
         is_new = place == _MAIN and key not in self.recorded

@@ -114,6 +114,7 @@ class Doing:
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
         self.is_known = self.follows_failure = self.may_undo = self.is_awaited = False
+        self.path = self.path_inputs = ""  # see `step_follows`
         self.turn_key = ""  # if its end has a place in the history
         self.order: CallOrder | None = None  # of its task, unless it is a wait
         self.place: bytes | None = None  # as in `History`; None if it is a framework adapter's
@@ -207,6 +208,16 @@ def spend_with_step(units: Mapping[str, int]) -> None:
     doing.due.update(units)
 
 
+def step_follows(path: str, *, inputs: str) -> None:
+    """For an adapter's step that this code is part of: only one step can follow `path`.
+
+    If an earlier attempt has recorded another, the replay has left its path. `inputs`: what may differ.
+    """
+    doing = _DOING.get()
+    assert doing is not None
+    doing.path, doing.path_inputs = path, inputs
+
+
 class Steps:
     """The steps of one task."""
 
@@ -219,6 +230,7 @@ class Steps:
         self._asked: Counter[str] = Counter() if asked is None else asked
         self._numbering = threading.Lock()
         self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
+        self._on_paths: dict[str, str] = {}  # recorded label → key
         self._warned: set[str] = set()
         self._secrets: OwnSecrets | None = None
         self._has_reused = False
@@ -347,6 +359,15 @@ class Steps:
                 " with step(name, key=…)(function, …)",
             )
 
+    async def _check_path(self, doing: Doing) -> None:
+        """Only once it has succeeded: an earlier attempt may have tried another because it failed."""
+        label = _recorded_label(doing) if doing.path else ""
+        if label not in self._on_paths or doing.order is None:
+            return
+        if (key := self._on_paths[label]) in self._unclaimed[key[:_KEY_CHARS]]:
+            why = f"step '{doing.name}' has other {doing.path_inputs} than in an earlier attempt"
+            await doing.order.history.note_fork(self._client, doing.path, why)
+
     def _warn(self, doing: Doing, text: str) -> None:
         if text not in self._warned:
             self._warned.add(text)
@@ -363,6 +384,7 @@ class Steps:
         others = (*costs, *(() if together is None else (together,)))
         with contextlib.closing(doing):
             try:
+                await self._check_path(doing)
                 await _finish_calls(doing)
                 step = await self._record_of(doing, value)
                 if others:
@@ -404,7 +426,7 @@ class Steps:
             history=history,
             key=doing.key,
             name=name,
-            work=_label(doing.work),
+            work=_recorded_label(doing),
             value=b"" if blob else data,
             blob=blob,
             above=doing.above,
@@ -436,6 +458,7 @@ class Steps:
                 self._known = found
                 for key, step in found.items():
                     self._unclaimed.setdefault(key[:_KEY_CHARS], {})[key] = step.work
+                    self._on_paths[step.work] = key
                 self._inline_bytes = sum(len(step.value) for step in found.values())
         return self._known
 
@@ -545,6 +568,11 @@ def _refuse_changed(doing: Doing, *, made_by: str) -> None:
         hint="give the step another name, or start a new run",
         reason="step_changed",
     )
+
+
+def _recorded_label(doing: Doing) -> str:
+    """An adapter's function has no digest of its source, so its path can take that place."""
+    return _label(doing.work) + (f"@{doing.path}" if doing.path else "")
 
 
 def _label(work: Callable[..., Any]) -> str:
