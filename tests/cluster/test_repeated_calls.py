@@ -410,16 +410,10 @@ def undoes_kept(way: str):
     try:
         fails_once.options(after=[]).submit("flight").result()
     except AssertionError:
-        if way in ("raises", "killed"):
-            count.submit("undo").result()
-        else:
-            count.options(after=[], id=way).submit("undo").result()
-        if way in ("killed", "kept") and current().number == 1:
+        count.submit("undo").result()
+        if way == "killed":
             os.kill(os.getpid(), 9)
-        if way in ("killed", "kept"):
-            return ["undone", len(read(["car"])), len(read(["undo"]))]
         raise
-    return "booked"
 
 @task
 def yields():
@@ -700,8 +694,7 @@ async def test_so_does_a_script_but_it_retries_errors_that_no_step_has_handled(t
 
 
 async def test_a_retry_does_not_succeed_with_independent_calls_that_were_undone(start):
-    found = await start("undoes_kept", "raises", "killed", "kept", "refund", "alert")
-    assert found == ["FAILED", ["undone", 1, 2], ["undone", 1, 1], "FAILED", "booked"]
+    assert await start("undoes_kept", "raises", "killed") == ["FAILED", "FAILED"]
 
 
 async def test_the_future_of_a_generator_gives_the_items_before_its_error(start):

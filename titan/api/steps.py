@@ -25,8 +25,6 @@ HISTORY_FULL: Final = "full"
 # Entries that outlast a start over, as do the things that they tell of.
 SIGNAL_ENTRY: Final = "g "  # a signal that it has consumed
 UNDOING_ENTRY: Final = "k "  # a call that may have undone calls with `after=[]`
-# Before the id of a call with `after=[]` whose failure the task has gone on from. It lasts as those do.
-KEPT_FAILURE_ENTRY: Final = UNDOING_ENTRY + "! "
 
 
 class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):

@@ -13,7 +13,7 @@ import msgspec
 
 from titan.api.calls import EarlierCall, EarlierCalls
 from titan.api.states import SUSPENDED, JobState
-from titan.api.steps import CLEANUP_AFTER_STEPS, KEPT_FAILURE_ENTRY, WAIT_WORK
+from titan.api.steps import CLEANUP_AFTER_STEPS, WAIT_WORK
 from titan.fsm.inputs.code import follows_run
 from titan.fsm.inputs.progress import reset_ms
 from titan.fsm.jobs.callers import (
@@ -95,7 +95,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
 
     def runs_again(job: Job) -> bool:
         if job.state.is_over and job.state is not JobState.COMPLETED and is_left_behind(run, job):
-            return job.added is None or job.added.is_outdated or not _keeps_failure(run, job, task)
+            return True
         if job.state is JobState.SKIPPED:  # with the call whose result it takes
             return not (_is_resumed_for(job, task) or _is_replayed(run, job, task))
         return _is_stale(run, job, task.id) or _runs_again(run, job, task)
@@ -113,8 +113,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
     }
     progress, steps = progress_of(run, task), steps_of(state, run, task)
     around = dict.fromkeys(one.above for one in steps.values() if one.work != WAIT_WORK)
-    may_keep = progress and (progress.replays_ms or progress.history)
-    jobs = map(read_only(run.jobs).__getitem__, calls if may_keep else ())
+    jobs = map(read_only(run.jobs).__getitem__, calls if progress and progress.replays_ms else ())
     cleanup = steps.get(CLEANUP_AFTER_STEPS)
     return EarlierCalls(
         first_attempt=(progress and progress.first_attempt) or 1,
@@ -245,21 +244,11 @@ def _is_replayed(run: Run, job: Job, task: Job) -> bool:
     """Whether the task had gone on after this future failed, and has only been interrupted since."""
     progress = progress_of(run, task)
     has_failed = job.state in _FAILED or job.state is JobState.SKIPPED
-    if _keeps_failure(run, job, task):
-        return True
     if progress is None or not has_failed or job.ended_ms > progress.replays_ms:
         return False
     return (
         job.added is not None and attempt_of(job.added) >= progress.first_attempt and is_future(job)
     )
-
-
-def _keeps_failure(run: Run, job: Job, task: Job) -> bool:
-    """The same for a future with `after=[]`, even if the task starts over."""
-    progress = progress_of(run, task)
-    if progress is None or job.state not in _FAILED or has_raised(task):
-        return False
-    return KEPT_FAILURE_ENTRY + job.id in progress.history and is_future(job)
 
 
 def _is_resumed_for(job: Job, task: Job) -> bool:

@@ -13,8 +13,7 @@ another name, and with it all calls that take its result: none of them runs befo
 the calls around them. A step after a failed call fixes that failure.
 The calls of an unfinished step start over with its code. A task that has cleaned up after an error
 and raised it may have undone anything: it starts over if it has no other steps, and otherwise stays failed.
-Calls with `after=[]` never run again either, and so count as such steps. One that has failed keeps
-its failure if the task has gone on from it and was interrupted.
+Calls with `after=[]` never run again either, and so count as such steps.
 
 Released programs, which have no `task.submit`, rely on a call never running twice. They only get a warning.
 """
@@ -44,7 +43,7 @@ from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.sdk.graph.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
-from titan.sdk.task.history import History, compensates
+from titan.sdk.task.history import History
 from titan.spec.version_gates import Since
 from titan.user_log import UserLog
 
@@ -82,8 +81,6 @@ class CallOrder:
         self._has_read_failure = self._has_new_failure = False
         self._has_warned = self._has_calls = False
         self.kept: set[str] = set()  # calls with `after=[]` that have not failed
-        self._not_kept: set[str] = set()  # the others, until their failure is read
-        self._failures: list[str] = []  # then here, until the next call
         self._handled: list[
             BaseException
         ] = []  # the latest errors that steps or calls were made for
@@ -148,16 +145,9 @@ class CallOrder:
             if self._earlier is None or self._replaced():
                 _blocking(self._await_replaced)
             self.history.note_direct(name, may_undo=may_undo)
-            self._keep_failures()
             is_undoing = bool(self.kept) and self.follows_failure
             self.history.note_undoing_call(f"{name}()", is_undoing=is_undoing)
             self.before_own_effect(may_undo=may_undo and self._has_calls)
-
-    def _keep_failures(self) -> None:
-        with self._lock:
-            failures, self._failures = self._failures, []
-        for job in failures:
-            self.history.keep_failure(job)
 
     def before_own_effect(self, *, may_undo: bool = False) -> None:
         """Of one that leaves no record."""
@@ -208,9 +198,8 @@ class CallOrder:
     def note_ended(self, job: str, state: str, *, is_asked: bool = False) -> None:
         """Before the task can learn of it."""
         with self._lock:
-            if state != "COMPLETED" and job in self.kept:
-                self.kept.remove(job)
-                self._not_kept.add(job)
+            if state != "COMPLETED":
+                self.kept.discard(job)
             if job in self._unread:
                 self._overdue.discard(job)
                 self._unread[job] = state not in ("COMPLETED", "CANCELLED")
@@ -223,9 +212,6 @@ class CallOrder:
             self._asked.discard(job)
             self._has_read_failure |= has_failed
             self._has_new_failure |= has_failed
-            if has_failed and job in self._not_kept:
-                self._not_kept.remove(job)
-                self._failures.append(job)
             if self._number > 1:
                 self._read.append(job)
 
@@ -259,9 +245,6 @@ class CallOrder:
                 if earlier.has_futures or is_future
                 else base
             )
-            self._keep_failures()
-            if is_alert and self.kept and compensates(base.rpartition(".")[0].rpartition(".")[2]):
-                self._note_handling()
             if not is_alert and not self._shared.replays:
                 self.history.note_call(base, job, place=place, is_known=self.is_earlier(job))
                 # Behind a tolerated failure, the next attempt may well have other arguments.

@@ -31,7 +31,6 @@ from titan.api.calls import EarlierCalls
 from titan.api.steps import (
     CALL_ENTRY,
     HISTORY_FULL,
-    KEPT_FAILURE_ENTRY,
     SIGNAL_ENTRY,
     STEP_ENTRY,
     UNDOING_ENTRY,
@@ -139,7 +138,7 @@ class History:
         plain = {key for key in self._unreached if _HANDLING + key not in recorded}
         last = {key.rpartition("-")[0]: at for at, key in enumerate(recorded) if key in plain}
         handling = (name for key, name in self._unreached.items() if key not in plain)
-        is_saga = bool(plain) and any(map(compensates, handling))
+        is_saga = bool(plain) and any(map(_COMPENSATES.search, handling))
         follows_plain = follows_retried = False
         end = max(last.values(), default=0)
         for at, (key, value) in enumerate(recorded.items()):
@@ -338,12 +337,6 @@ class History:
         await self.flush(client)
         self.leave(why)
 
-    def keep_failure(self, job: str) -> None:
-        """The task goes on from that of a call with `after=[]`, which outlasts a start-over."""
-        with self._lock:
-            if KEPT_FAILURE_ENTRY + job not in self.recorded:
-                self._due[KEPT_FAILURE_ENTRY + job], self._must_flush = b"", True
-
     def _check_new(self, key: str, what: str, place: bytes) -> None:
         is_new = place == _MAIN and key not in self.recorded
         if is_new and self._unreached_main and not self.may_skip:
@@ -423,11 +416,6 @@ class History:
             if (value := self.recorded.get(f"{prefix}{number}")) is None:
                 return
             yield value.decode()
-
-
-def compensates(name: str) -> bool:
-    """Whether the name of a step or call says that it undoes another."""
-    return bool(_COMPENSATES.search(name))
 
 
 def _imports_step() -> bool:
