@@ -59,6 +59,7 @@ Runs:
   STEP_PREVIEW_BYTES_MAX: Preview of a step's input or result
   STEP_PREVIEWS_BYTES_PER_JOB_MAX: Step previews per job
   STEPS_PER_JOB_MAX: Durable steps per job
+  HISTORY_BYTES_MAX: Record of what a job has observed, such as signals and errors, for its replay
   STEPS_BYTES_PER_JOB_MAX: Inline step results per job
   STEP_TEXT_BYTES_MAX: Step name, key and function
   WAITS_MAX: Simultaneous waits reported per task
@@ -222,6 +223,7 @@ Workers, pools and services:
   CALL_PROCESSES_IDLE_MAX: Idle function processes
   CALL_PROCESSES_WARM_MAX: Idle processes of tasks with `setup` or `keep_warm`
   REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
+  REPLAYED_ORDER_WAIT_S: Time that a replay waits for the recorded order while nothing else moves
   WAITING_KINDS_MAX: Tasks that a worker remembers to have waited, so that it forks their processes
   CALL_KEEP_WARM_S_MAX: Longest `keep_warm`
   POOLS_MAX: Number of pools
