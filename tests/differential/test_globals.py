@@ -329,6 +329,28 @@ async def test_what_calls_keep_in_globals_reaches_no_other_program_or_executor(
         assert found == [[1], [1], 5, 131072, [1], 1, 131072, digits]
 
 
+DIGITS = """
+from decimal import Decimal, getcontext
+
+def third():
+    getcontext().prec += 0
+    return len(str(Decimal(1) / 3)) - 2
+
+found = [task(third).submit().result()]
+print("quiet", file=sys.stderr)
+getcontext().prec = 50
+print(json.dumps([*found, task(third).submit().result()]))
+"""
+
+
+async def test_a_decimal_context_that_calls_lack_is_named_whenever_it_is_set(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    (tmp_path / "main.py").write_text(HEAD + DIGITS)
+    found, said = await python(shared, tmp_path, "main.py")
+    assert (found, said[:5], "decimal" in said) == ([28, 28], "quiet", True)
+
+
 MODELS = """
 RATE = 1
 

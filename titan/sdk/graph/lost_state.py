@@ -27,6 +27,7 @@ from titan.sdk.graph.imports import SCRIPTS
 from titan.sdk.graph.projects import is_users_module
 from titan.sdk.graph.sources import (
     cells_so_far,
+    changed_on_import,
     functions_in,
     imported_for,
     is_in_script,
@@ -35,6 +36,7 @@ from titan.sdk.graph.sources import (
     plain,
     programs,
     reach,
+    used_on_import,
     writers,
 )
 
@@ -83,6 +85,7 @@ class _Watched(NamedTuple):
 
     variables: list[str]
     numpy: set[str]  # which of `seed` and `seterr` matter to it
+    has_decimals: bool = False
 
 
 _AT_IMPORT: Final = dict(os.environ)
@@ -155,6 +158,8 @@ def _warn_of_rest(
 
 
 def _warn_of_watched(watched: _Watched, *, env: Collection[str]) -> None:
+    if watched.has_decimals:
+        _warn_of_decimals()
     if watched.numpy:
         _warn_of_numpy(watched.numpy)
     for name in watched.variables:
@@ -228,6 +233,9 @@ def _read_source(function: FunctionType, *, is_by_value: bool, is_called: bool) 
         called = _called(one for tree in (script, *trees.values()) for one in ast.walk(tree))
         if _draws(names - {function.__name__}) and any(one.endswith(_SEEDS) for one in called):
             _warn_of_seed()
+        # An import that sets the context does so on the worker too.
+        is_set = any({"getcontext", "setcontext"} & changed_on_import(trees[it]) for it in imported)
+        return found._replace(has_decimals=not is_set and _uses_decimals(function, reads))
     return found
 
 
@@ -359,10 +367,21 @@ def _warn_of_seed() -> None:
 def _warn_of_process(reads: set[str]) -> None:
     if sys.argv[1:] and {"sys", "argv"} <= reads:
         say("calls do not get your command line in sys.argv; pass the values as arguments")
-    if (decimal := sys.modules.get("decimal")) and "Decimal" in reads and "getcontext" not in reads:
-        now, usual = decimal.getcontext(), decimal.DefaultContext
-        if (now.prec, now.rounding) != (usual.prec, usual.rounding):
-            say("calls do not get this process's decimal context; set it inside the function")
+
+
+def _uses_decimals(function: FunctionType, reads: set[str]) -> bool:
+    """Its arguments may be decimals whatever it names, but then the user's source names them."""
+    trees = programs([sys.modules.get(function.__module__) or sys.modules["__main__"]]).values()
+    return "decimal" in sys.modules and (
+        "Decimal" in reads or any("decimal" in used_on_import(tree) for tree in trees)
+    )
+
+
+def _warn_of_decimals() -> None:
+    decimal = sys.modules["decimal"]
+    now, usual = decimal.getcontext(), decimal.DefaultContext
+    if (now.prec, now.rounding) != (usual.prec, usual.rounding):
+        say("calls do not get this process's decimal context; set it inside the function")
 
 
 def _warn_of_libraries(
