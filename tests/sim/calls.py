@@ -60,7 +60,8 @@ async def measure(name: str, argument: Any) -> Any:
     if argument != _value(name, CALL_VALUE_BYTES_MAX):
         Calls.current.world.violate(f"I22 {identity()} got another argument than {name}")
     Calls.current.world.happened("large argument passed")
-    return await combine(0, {})
+    # In a retry, a direct call blocks to ask the cluster, which here runs in the same thread.
+    return await combine.__wrapped__(0, {})
 
 
 @task
@@ -84,7 +85,7 @@ async def delegate(sizes: list[int], depth: int) -> Any:
     except TitanError as error:
         calls.world.note(f"attempt {identity().attempt} gives up its calls: {error}")
         raise Broken(identity().attempt) from None
-    return await combine(0, {})
+    return await combine.__wrapped__(0, {})
 
 
 async def work() -> None:
