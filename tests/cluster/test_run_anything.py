@@ -57,6 +57,32 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(shared: Cluster, tmp_p
     assert json.loads(out)["state"] == "COMPLETED"
 
 
+async def test_a_check_does_not_pass_for_lack_of_the_repository(shared, tmp_path):
+    (tmp_path / "check.sh").write_text('cd "$PWD"; if git grep -q TODO 2>&-; then exit 1; fi')
+    (tmp_path / "Makefile").write_text('clean:\n\ttest -z "$$(git -C . diff 2>&-)"\n')
+    (tmp_path / "p.yaml").write_text(
+        "edition: 2\nname: p\njobs:\n"
+        "- {id: script, file: check.sh}\n"
+        "- {id: make, command: make}\n"
+        "- {id: version, command: git describe --always || true}\n"
+        "- {id: own, command: 'cd $TMPDIR; git init -q; git status; git diff'}\n"
+    )
+    git = "git init -q && git add . && git -c user.name=a -c user.email=a@b commit -qm a"
+    await (await asyncio.create_subprocess_shell(git, cwd=tmp_path)).wait()
+    how = {"env": {"TITAN_MASTERS": shared.addresses[0]}, "cwd": tmp_path}
+
+    async def ends():
+        await titan("run", "p.yaml", **how)
+        jobs = [await shared.client.get_job(one) for one in ("script", "make", "version", "own")]
+        return [(one.state == "COMPLETED", "!.git" in one.reason) for one in jobs]
+
+    assert await ends() == [(False, True), (False, True), (True, True), (True, False)]
+    code, _, err = await titan("run", "--", "make", **how)
+    assert (code, "!.git" in err) == (0, True)
+    (tmp_path / ".titanignore").write_text("!.git\ncheck.sh.orig\n")
+    assert await ends() == [(False, False), (True, False), (True, False), (True, False)]
+
+
 async def test_one_run_has_a_job_for_each_line(shared: Cluster, tmp_path: Path) -> None:
     names = ["a b", "it's", '"$(id)"', "gone", "-n"]
     (tmp_path / "list").write_text("\n".join(names))

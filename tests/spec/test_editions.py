@@ -140,6 +140,7 @@ def test_validation_says_where_the_edition_matters(fields: str, noted: list[str]
         ("pytest | grep -q ok && b\nls", True),
         ("x=$(a) && b\nls", True),
         ("((n > 1)) && a\n[[ a && b ]] && c\n! a && b\nx=1 && b\nls", False),
+        ("[[ $a ]] && b[1]=c\nls", False),
         ("while a && b; do c; done\nfor ((;;)); do a && break; done\nls", False),
         ("until x; do a && { b; exit 0; }; done\nls", False),
         ("a && b\ncode=$?\nls", False),
@@ -271,20 +272,8 @@ def test_the_clients_of_a_service_and_a_published_port_know_their_edition(tmp_pa
     assert [job.edition for job in load_pipeline(tmp_path / "p.yaml").spec.jobs] == [2, 2, 2, 1]
 
 
-def test_a_command_that_asks_git_about_the_project_needs_its_repository(tmp_path: Path) -> None:
+def test_titanignore_can_ask_for_the_repository(tmp_path: Path) -> None:
     subprocess.run(["git", "init", "-q", tmp_path], check=True)
-    file = tmp_path / "p.yaml"
-    text = "jobs: [{id: a, retries: 0, command: 'test -z \"$(git status --porcelain)\"'}]"
-    file.write_text(text)
-    assert ["jobs[0].command" in one for one in load_pipeline(file).notes] == [True]
-    file.write_text(f"edition: 2\n{text}")
-    with pytest.raises(InvalidSpec, match="titanignore"):
-        load_pipeline(file)
-    (tmp_path / "check.sh").write_text('cd "$(dirname "$0")"\nif git grep -q TODO; then exit 1; fi')
-    file.write_text("edition: 2\njobs: [{id: a, command: bash ./check.sh}]")
-    with pytest.raises(InvalidSpec, match="git grep"):
-        load_pipeline(file)
     (tmp_path / ".titanignore").write_text("!.git\nHEAD\n")
-    load_pipeline(file)
     with bundle_project(tmp_path) as bundle:
         assert ".git/HEAD" in bundle.names

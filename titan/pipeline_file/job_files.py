@@ -10,7 +10,6 @@ from typing import Final
 
 from titan.errors import InvalidSpec
 from titan.pipeline_file.entries import JobRead
-from titan.pipeline_file.git_commands import check_git_commands
 from titan.pipeline_file.jobs import WORK
 from titan.pipeline_file.notes import note_script
 from titan.project import requirements
@@ -49,9 +48,7 @@ class FilesReader:
         self._problems = problems
         self._folder = folder
 
-    def files(
-        self, reads: list[JobRead], *, is_project: bool, edition: int
-    ) -> dict[str, Path | bytes]:
+    def files(self, reads: list[JobRead], *, is_project: bool) -> dict[str, Path | bytes]:
         """Check the named files and turn their names into paths in the bundle."""
         for read in reads:
             if read.attrs.get("type") in UNATTENDED or any(map(read.attrs.get, WORK)):
@@ -75,8 +72,6 @@ class FilesReader:
                 if not is_template(read.attrs["requirements_file"]):
                     self._in_project(read, "requirements_file")
                     self._check_requirements(read)
-            if self._is_local:
-                check_git_commands(reads, self._folder, edition, self._problems)
             return self._check_environments(reads)
         for read in reads:
             if environments.wanted(read.attrs.get("environment")):

@@ -272,7 +272,7 @@ class _Reader:
             for read in reads:
                 parents = read.attrs.get("depends_on", ())
                 read.attrs["depends_on"] = tuple(names.get(one, one) for one in parents)
-        files = self._files.files(reads, is_project=is_project is not False, edition=edition)
+        files = self._files.files(reads, is_project=is_project is not False)
         apply_edition(reads, edition, self._problems)
         check_gate_fields(reads, edition, self._problems, defaults=defaults)
         if "{{" in self._text.text:

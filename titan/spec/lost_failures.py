@@ -64,7 +64,8 @@ class _Command:
 
     @property
     def name(self) -> str:
-        return next((one.source for one in self.words if not ASSIGNMENT.match(one.source)), "")
+        name = next((one.source for one in self.words if not ASSIGNMENT.match(one.source)), "")
+        return name.split()[0] if name[:1] == "[" else name  # one word before a later `a[1]=`
 
 
 @dataclass

@@ -23,7 +23,7 @@ _OWN_FILES: Final = re.compile(
         (
             *(CALL_FILE_NAME, UNFINISHED_FILE_NAME, NOTES_FILE_NAME, NO_RETRY_FILE_NAME),
             *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES, outage_marker.NAME),
-            r"output(\.line|\.pipe)?|command|exit-code|left-running|value-.{32,}",
+            r"output(\.line|\.pipe)?|command|git-trace|exit-code|left-running|value-.{32,}",
         )
     )
 )

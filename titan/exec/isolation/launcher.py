@@ -26,7 +26,7 @@ from titan.exec.isolation.context import ProcessContext
 from titan.exec.isolation.detect import IsolationCapabilities
 from titan.exec.isolation.limits import rlimits_of
 from titan.exec.isolation.sandbox import TMP, Sandbox
-from titan.exec.launch import command_line, env_vars, script_remarks
+from titan.exec.launch import command_line, env_vars, git_failures, script_remarks
 from titan.exec.launch.command_line import Launch
 from titan.exec.launch.env_vars import BIND_HOST
 from titan.exec.python.environments import Environments
@@ -46,7 +46,13 @@ _KILLED: Final = 128 + 9
 _CONTAINER_PYTHON: Final = "python3"
 _CONTAINER_SHELL: Final = b"sh"
 _DEVICE_NAMES: Final = tuple(os.fsencode(name) for name in (gpus.CUDA, gpus.CUDA_ORDER, *gpus.AMD))
-_CONTAINER_NAMES: Final = (b"TMPDIR", b"PYTHONUNBUFFERED", b"LANG", *_DEVICE_NAMES)
+_CONTAINER_NAMES: Final = (
+    b"TMPDIR",
+    b"PYTHONUNBUFFERED",
+    b"LANG",
+    git_failures.VARIABLE,
+    *_DEVICE_NAMES,
+)
 _PROBE_SUFFIX: Final = ".probe"
 _ENGINE_LINES: Final = 3  # an error of an engine with its hints
 
@@ -153,6 +159,8 @@ class IsolationLauncher:
         Raises `CannotStart`, `NotPrepared`, `OSError`.
         """
         spec, cwd = spec or context.order.spec, context.workspace.cwd
+        if git_failures.is_watched(context.order):
+            git_failures.watch(env, output=env[os.fsencode(env_vars.OUTPUT_FILE_NAME)])
         if spec.isolation == "container":
             return self._in_container(context, spec, env=env)
         script_remarks.watch(spec, env, cwd=cwd)
@@ -456,6 +464,8 @@ def _inside(
         os.fsencode(env_vars.OUTPUT_FILE_NAME): os.fsencode(seen_at("output")),
         os.fsencode(env_vars.CHECKPOINT_DIR_NAME): os.fsencode(seen_at("checkpoint")),
     }
+    if env.get(git_failures.VARIABLE, b"").endswith(git_failures.FILE_NAME.encode()):
+        moved[git_failures.VARIABLE] = os.fsencode(seen_at(git_failures.FILE_NAME))
     if "HOME" not in spec.env:
         moved[b"HOME"] = os.fsencode(seen_at("cwd"))
     if "TMPDIR" in spec.env:

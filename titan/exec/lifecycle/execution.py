@@ -126,6 +126,7 @@ class Execution(Holder):
         self.names_above: Collection[str] = ()  # what `setup` has put beside the project's copy
         self.names_inside: Collection[str] = ()  # what its preparation has put into that copy
         self.unkept = ""  # the remark about what the job has written in both places
+        self.of_git = ""  # the remark about a Git command that lacked the repository
         self.left_running = ""  # the remark about background processes that were killed
         self.exit: Exit | None = None
         # Of a call in a shared process:
@@ -279,7 +280,13 @@ class Executions:
     def on_ended(self, execution: Execution, end: ProcessEnded) -> None:
         """Everything about its end is known and stored."""
         of_setup = (execution.function_process or execution).python.remark
-        said = (execution.lost_process, of_setup, execution.left_running, execution.unkept)
+        said = (
+            execution.lost_process,
+            of_setup,
+            execution.left_running,
+            execution.of_git,
+            execution.unkept,
+        )
         if remarks := "; ".join(filter(None, said)):
             details = (remarks, end.detail)  # added last, so that no other detail replaces it
             ordered = details[::-1] if end.exit_code or end.cause else details

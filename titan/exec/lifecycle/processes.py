@@ -38,7 +38,7 @@ from titan.exec.host.resources import in_mb
 from titan.exec.isolation import left_processes
 from titan.exec.isolation.context import JobVariables
 from titan.exec.isolation.launcher import IsolationLauncher
-from titan.exec.launch import secret_env
+from titan.exec.launch import git_failures, secret_env
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion, with_dropped_files
@@ -52,7 +52,7 @@ from titan.exec.warden.custody import Exit, now_ms
 from titan.exec.warden.helpers import last_of
 from titan.ids import AttemptId
 from titan.limits import LOG_INLINE_BYTES_MAX
-from titan.spec import globs
+from titan.spec import editions, globs
 from titan.spec.call_marks import RAISED
 from titan.spec.model import JobSpec
 from titan.wire.attempt_details import BACKGROUND_KILLED, LEFT_FILES
@@ -260,6 +260,8 @@ class ProcessExecutor:
         """Artifacts, a large output and the checkpoint are stored."""
         order, workspace = execution.order, execution.workspace
         end = _explained(execution, end)
+        if git_failures.is_watched(order):
+            end = _with_git_failure(execution, end)
         if execution.mounts:
             end = _with_replaced_volumes(execution, end)
         has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
@@ -300,6 +302,18 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
         detail = left_behind([one for one in names if globs.first_match(kept, one) is None])
         end = replace(end, finding=(LEFT_FILES,) if detail else ())
     return replace(end, detail=detail)
+
+
+def _with_git_failure(execution: Execution, end: ProcessEnded) -> ProcessEnded:
+    """In edition 2, a check that could not look at the repository has not passed."""
+    workspace = execution.workspace
+    if (failure := git_failures.take_failure(workspace.root, cwd=workspace.cwd)) is None:
+        return end
+    execution.of_git = failure.remark
+    is_strict = execution.order.spec.edition >= editions.STRICT
+    if is_strict and failure.is_check and execution.has_succeeded(end):
+        return replace(end, cause=git_failures.CAUSE)
+    return end
 
 
 def _with_replaced_volumes(execution: Execution, end: ProcessEnded) -> ProcessEnded:

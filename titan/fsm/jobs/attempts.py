@@ -505,6 +505,8 @@ def _why_failed(job: Job, *, cause: str, detail: str) -> str:
         what = "unhealthy for too long"
     elif cause == "secret_told":  # by workers that get secrets, from version 4 on only
         what = msg("its output contains a secret")
+    elif cause == "no_repository":  # by workers of version 8 and later only
+        what = "a check could not run"
     elif cause.startswith("artifact"):
         what = "its artifacts are incomplete"
     elif cause:

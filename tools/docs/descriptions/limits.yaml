@@ -76,6 +76,7 @@ Files and outputs:
   BUNDLE_UNPACKED_BYTES_MAX: Unpacked project
   BUNDLE_FILES_MAX: Files per project
   GIT_COMMITS_MAX: Commits that are uploaded for a version from Git
+  GIT_TRACE_BYTES_MAX: Size of the trace that is searched for a job's failed Git commands
   BUNDLE_LISTING_BYTES_MAX: Size of a project's list of files
   BUNDLE_TRANSFERS_AT_ONCE: Concurrent transfers of a project's parts
   BUNDLE_SMALL_PARTS_AT_ONCE: Concurrent downloads of a project's parts that hold small files
@@ -223,6 +224,9 @@ Workers, pools and services:
   CALL_PROCESSES_IDLE_MAX: Idle function processes
   CALL_PROCESSES_WARM_MAX: Idle processes of tasks with `setup` or `keep_warm`
   REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
+  OUTSIDE_OBJECTS_MAX: Objects outside an agent's `deps` that are watched for changes
+  OUTSIDE_ITEMS_MAX: Items of a container outside `deps` whose changes a replay makes again
+  OUTSIDE_CHANGE_BYTES_MAX: Size of a tool's recorded changes outside `deps`
   REPLAYED_ORDER_WAIT_S: Time that a replay waits for the recorded order while nothing else moves
   WAITING_KINDS_MAX: Tasks that a worker remembers to have waited, so that it forks their processes
   CALL_KEEP_WARM_S_MAX: Longest `keep_warm`
@@ -786,6 +790,7 @@ Worker and SDK internals:
   LOGS_UNSHIPPED_MAX: Logs awaiting upload
   CALL_MAPPED_BYTES_MIN: Smallest value that a function's process maps instead of reading
   CALL_MAPPINGS_MAX: Mapped values per function process; further ones are read
+  VALUE_TWICE_BYTES_MAX: Size of a value that `put` also stores as a pickle, if only that keeps its types
   CALL_SNAPSHOTS_BYTES_MAX: Recent arguments that a client keeps, to avoid hashing them again
   CALL_BLOB_BYTES_MIN: Smallest argument uploaded separately
   CALL_RUNS_TRIED_MAX: Open runs that may close before one takes a submitted call

@@ -1,0 +1,135 @@
+"""Git commands of a job that have failed because it did not get the project's repository.
+
+They often run inside `$(…)` or a condition, where an empty answer passes for "no changes". Git's own trace
+tells of them wherever they are: in a script, a Makefile or a program. It does not name their folder, and a
+test may expect Git to fail in a temporary one. So only a question that a shell has asked fails a job.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import msgspec
+
+from titan.limits import GIT_TRACE_BYTES_MAX
+from titan.wire.messages import RunAttempt
+
+VARIABLE: Final = b"GIT_TRACE2_EVENT"
+FILE_NAME: Final = "git-trace"  # beside the job's output file
+CAUSE: Final = "no_repository"
+_OF_FILES: Final = frozenset(("diff", "diff-files", "diff-index", "grep", "ls-files", "status"))
+_OF_HISTORY: Final = frozenset(
+    ("blame", "branch", "describe", "log", "rev-list", "rev-parse", "shortlog", "show", "tag")
+)
+_WITH_VALUE: Final = ("-C", "-c", "--git-dir", "--work-tree", "--namespace")
+_SHELL: Final = re.compile(r"(?:ba|da|z|k|a)?sh|g?make|just|.*\.(?:ba)?sh")
+_USED: Final = re.compile(rb'(?m)^\{"event":"(?:start|cmd_ancestry|def_repo|error|exit)".*')
+
+
+class Failure(NamedTuple):
+    """`is_check`: a shell has asked about the project's files."""
+
+    remark: str
+    is_check: bool
+
+
+class _Event(msgspec.Struct):
+    event: str
+    sid: str
+    argv: list[str] = []
+    ancestry: list[str] = []
+    msg: str = ""
+    code: int = 0
+
+
+@dataclass
+class _Process:
+    command: str = ""
+    is_of_shell: bool = False
+    has_repository: bool = False
+    has_answered: bool = False
+    errors: list[str] = field(default_factory=list)
+
+    def lacks_repository(self, *, has_own: bool) -> bool:
+        """The `.git` that gives a project its version names a promisor remote for what it lacks."""
+        if self.has_repository:
+            return any("promisor" in one for one in self.errors)
+        return bool(self.errors) and not (self.has_answered or has_own)
+
+
+def is_watched(order: RunAttempt) -> bool:
+    """Whether it is a command or a script with a project."""
+    return bool(order.bundle) and order.spec.type == "run" and order.spec.call is None
+
+
+def watch(env: dict[bytes, bytes], *, output: bytes) -> None:
+    """Have Git write its trace, unless the job has its own use for that."""
+    env.setdefault(VARIABLE, b"%s/%s" % (output.rpartition(b"/")[0], FILE_NAME.encode()))
+
+
+def take_failure(root: Path, *, cwd: Path) -> Failure | None:
+    """The one that matters most, from the trace in the workspace `root`, which is removed."""
+    if not (trace := _take(root / FILE_NAME)):
+        return None
+    has_own = os.path.lexists(cwd / ".git")
+    found = [
+        Failure(
+            f"`git {one.command}` needs the repository, which jobs get only with the line !.git in "
+            ".titanignore",
+            one.is_of_shell and one.command in _OF_FILES,
+        )
+        for one in _processes(trace)
+        if one.lacks_repository(has_own=has_own)
+        and (one.command in _OF_FILES or (one.is_of_shell and one.command in _OF_HISTORY))
+    ]
+    return max(found, key=lambda one: one.is_check, default=None)
+
+
+def _processes(trace: bytes) -> Iterator[_Process]:
+    found: dict[str, _Process] = {}
+    for line in _USED.findall(trace):
+        with contextlib.suppress(msgspec.DecodeError):
+            event = msgspec.json.decode(line.decode(errors="replace"), type=_Event)
+            one = found.setdefault(event.sid, _Process())
+            match event.event:
+                case "start":
+                    one.command = _command(event.argv)
+                case "cmd_ancestry":
+                    one.is_of_shell = any(map(_SHELL.fullmatch, event.ancestry[:1]))
+                case "def_repo":
+                    one.has_repository = True
+                case "error":
+                    one.errors.append(event.msg)
+                case "exit":
+                    one.has_answered = event.code in (0, 1)
+    return iter(found.values())
+
+
+def _command(argv: list[str]) -> str:
+    words = iter(argv[1:])
+    for word in words:
+        if word in _WITH_VALUE:
+            next(words, "")
+        elif not word.startswith("-"):
+            return word
+    return ""
+
+
+def _take(path: Path) -> bytes:
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+    except OSError:
+        return b""
+    try:
+        path.unlink()
+        return os.read(fd, GIT_TRACE_BYTES_MAX)
+    except OSError:
+        return b""
+    finally:
+        os.close(fd)
