@@ -345,12 +345,25 @@ def indirect(_case: str) -> Any:
         ctx.deps.flag.set()
         ctx.deps.seen.append("b")
 
-    count, orders, deps = 0, [], Deps(add)
+    def note(text: str) -> None:
+        audit.append(text)
+
+    class Audit(AbstractCapability[Any]):
+        async def before_tool_execute(self, _ctx: Any, *, call: Any, args: Any, **_: Any) -> Any:
+            note(call.tool_name)
+            return args
+
+    def grow() -> None:
+        table.append(0)
+
+    count, orders, deps, cart, audit, table = 0, [], Deps(add), Cart(), [], [0] * 2000
     with mock.patch("titan.integrations.outside_state._log") as log:
-        agent = scripted([("order", {})], [("buy", {})], tools=[order, Cart().buy])
-        agent.run_sync("", deps=deps)
-    warned = [one.args[1:] for one in log.warning.call_args_list]
-    return [count, orders, deps.flag.is_set(), Deps.seen, warned] if is_retry() else die()
+        turns = [("order", {})], [("buy", {})] * 2, [("grow", {})]
+        agent = scripted(*turns, tools=[order, cart.buy, grow])
+        agent.run_sync("", deps=deps, capabilities=[Audit()])
+    warned = [one.args[1] for one in log.warning.call_args_list]
+    found = [count, orders, deps.flag.is_set(), Deps.seen, cart.total, audit, warned]
+    return found if is_retry() else die()
 
 
 def handled(_case: str) -> Any:
@@ -376,7 +389,8 @@ def check_memory() -> None:
     answers = retried(handled, attempts=3)
     assert answers == ["killed", *[[True, ["tried"], ["fetch"]]] * 2], answers
     answers = retried(indirect)
-    assert answers == ["killed", [1, ["a"], True, ["b"], [["tool buy", "self.total"]]]], answers
+    right = [1, ["a"], True, ["b"], 2, ["order", "buy", "buy", "grow"], ["tool grow"]]
+    assert answers == ["killed", right], answers
     refused = "step_not_replayable"
     right = {"memory-commit": refused, "memory-read": 100, "file-commit": 70, "file-open": refused}
     right |= {"wrapped-commit": refused, "subclass-commit": refused}

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import threading
 import uuid
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -47,7 +47,8 @@ class Outcome:
     _fields = ("result",)  # what its preview shows
     has_cancelled = False  # its agent run
     is_interrupted = False  # by that, so it has no result
-    unrestored: tuple[str, ...] = ()  # its own variables that it has changed
+    loss = ""  # see `Call`
+    outside: Outcome | None = None  # its changes to other variables than `deps`
 
     def __init__(self, result: object) -> None:
         self.result = result
@@ -68,9 +69,11 @@ class Call:
 
     journal: Journal
     key: str
+    around: Call | None
     changes: list[Change] = field(default_factory=list)
     had_company: bool = False
     obstacle: str = ""
+    loss: str = ""  # a change that no replay can make
 
 
 def current_call() -> Call | None:
@@ -79,19 +82,20 @@ def current_call() -> Call | None:
 
 
 class Journal:
-    """Watches what `root()` leads to. Calls must begin or be replayed while they hold `turn`.
+    """Watches what `look()` shows. Calls must begin or be replayed while they hold `turn`.
 
-    The caller records the changes to `skipped` itself.
+    `others` are the open journals of its kind, and `subject` is what messages call its objects.
     """
 
     def __init__(
-        self, root: Callable[[], object], *, packages: Collection[str], skipped: object = None
+        self, look: Callable[[], View], *, others: list[Journal] = _OPEN, subject: str = "deps"
     ) -> None:
         self.turn = asyncio.Lock()
-        self._look: Callable[[], View] = lambda: View(root(), packages=packages, skipped=skipped)
-        self._above: list[Call] = []
-        if call := _CALL.get():
-            self._above = [call, *call.journal._above]
+        self._look, self._others, self._subject = look, others, subject
+        call = _CALL.get()
+        while call is not None and call.journal._others is not others:
+            call = call.around
+        self._above: list[Call] = [call, *call.journal._above] if call else []
         self._view = self._look()
         self._views: dict[int, View] = {}  # by the number of changes before them
         self._ids: list[str] = []
@@ -104,26 +108,35 @@ class Journal:
     def opened(self) -> Iterator[None]:
         """For as long as its calls can run."""
         with _LOCK:
-            for other in _OPEN:
+            for other in self._others:
                 if all(call.journal is not other for call in self._above):
                     both = {id_ for id_, _ in self._view.nodes.keys() & other._view.nodes.keys()}
                     self._shared |= both
                     other._shared |= both
-            _OPEN.append(self)
+            self._others.append(self)
         try:
             yield
         finally:
             with _LOCK:
-                _OPEN.remove(self)
+                self._others.remove(self)
 
     def next_round(self) -> None:
         """No earlier call can overlap with a later one."""
         self._views.clear()
 
+    def watches(self, value: object) -> bool:
+        """Whether it is one of its objects."""
+        return id(value) in self._view.paths
+
+    def begin(self, key: str, *, name: str) -> None:
+        """Raises `Conflict` if `running` would, which then does not."""
+        with _LOCK:
+            self._begin(key, [], name=name)
+
     @contextlib.contextmanager
     def running(self, key: str, *, name: str) -> Iterator[Call]:
         """For a call that has no record."""
-        call = Call(self, key)
+        call = Call(self, key, _CALL.get())
         with _LOCK:
             self._begin(key, [], name=name)
             self._running.append(call)
@@ -143,7 +156,7 @@ class Journal:
         made = Outcome(result)
         made.changes, made.number = call.changes, len(self._ids)
         made.data, is_linked = self._dump(self._view, result, [call], what="its result")
-        made.obstacle = call.obstacle
+        made.obstacle, made.loss = call.obstacle, call.loss
         return made, not (call.changes or call.obstacle or is_linked)
 
     def replay(self, key: str, recorded: object, *, name: str) -> Any:
@@ -159,6 +172,8 @@ class Journal:
                 for change in recorded.changes:
                     if change.id not in self._ids:
                         self._apply(change, name=name)
+                if recorded.loss:
+                    raise _refusal(name, recorded.loss)
                 return self._views.get(recorded.number, self._view).load(recorded.data)
             except Conflict:
                 raise
@@ -170,14 +185,14 @@ class Journal:
         self._compare()
         self._begun[key] = {change.id for change in changes}
         if not self._owed.pop(key, set()) <= self._begun[key]:
-            raise _overlap(name)
+            raise _overlap(name, self._subject)
 
     def _apply(self, change: Change, *, name: str) -> None:
         for key in change.calls:
             if key not in self._begun:
                 self._owed.setdefault(key, set()).add(change.id)
             elif change.id not in self._begun[key]:
-                raise _overlap(name)
+                raise _overlap(name, self._subject)
         if change.number != len(self._ids):
             raise _refusal(name, "the calls before it have made other changes than before")
         apply(self._view.load(change.data))
@@ -190,11 +205,16 @@ class Journal:
         if self._running and (found := before.changes(self._view)):
             if any(self._is_shared(owner) for owner, _, _ in found):
                 for call in self._running:
-                    call.obstacle = "deps changed while another agent run was using them"
-            data, _ = self._dump(before, found, self._running, what="its change to deps")
+                    call.obstacle = f"{self._subject} changed while another agent run had access"
             if hidden := [before.name(owner) for owner, kind, _ in found if kind == "hidden"]:
+                found[:] = [one for one in found if one[1] != "hidden"]
                 for call in self._running:
-                    call.obstacle = f"it may have changed deps{hidden[0]}, which was only in memory"
+                    call.loss = (
+                        f"it may have changed {self._subject}{hidden[0]}, which was only in memory"
+                    )
+            data, _ = self._dump(
+                before, found, self._running, what=f"its change to {self._subject}"
+            )
             keys = tuple(call.key for call in self._running)
             change = Change(uuid.uuid4().hex, len(self._ids), keys, data)
             self._ids.append(change.id)
@@ -223,8 +243,10 @@ class Journal:
         return b"", False
 
 
-def _overlap(name: str) -> Conflict:
-    return _refusal(name, "deps changed while several tools ran, and not all of them finished")
+def _overlap(name: str, subject: str) -> Conflict:
+    return _refusal(
+        name, f"{subject} changed while several tools ran, and not all of them finished"
+    )
 
 
 def _refusal(name: str, why: str, *, hint: str = _HINT) -> Conflict:

@@ -23,7 +23,7 @@ import threading
 import types
 from asyncio import Queue
 from collections import UserDict, UserList, deque
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from enum import Enum
 from typing import Any, Final, NamedTuple
 
@@ -32,6 +32,7 @@ import cloudpickle
 from titan.integrations.hidden_state import fingerprint, has_changed, is_database, pickle_digest
 
 Path = tuple[Any, ...]  # of (kind, key) pairs
+States = Iterable[tuple[str, Any]]  # kinds, each with a state
 _SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
 _CODE: Final = (type, types.ModuleType, types.FunctionType, types.MethodType, Enum)
 _ITEMS: Final = ("list", "dict", "set")
@@ -60,11 +61,15 @@ class _Changes(list[tuple[Any, str, Any]]):
 class View:
     """The objects that `root` leads to, as they are now. `packages` are the user's, even if installed.
 
-    `skipped` has a path, but its inside is not compared.
+    `special` gives the states of an object that is not compared as usual, and None for all others.
     """
 
     def __init__(
-        self, root: object, *, packages: Collection[str] = (), skipped: object = None
+        self,
+        root: object,
+        *,
+        packages: Collection[str] = (),
+        special: Callable[[Any], States | None] = lambda _: None,
     ) -> None:
         self.objects: dict[Path, Any] = {}
         self.paths: dict[int, Path] = {}
@@ -72,12 +77,13 @@ class View:
         waiting: deque[tuple[Path, Any]] = deque([((), root)])
         while waiting:
             path, value = waiting.popleft()
-            if id(value) in self.paths or isinstance(value, types.ModuleType | Enum):
+            if id(value) in self.paths or isinstance(value, Enum):
+                continue
+            states = special(value)
+            if isinstance(value, types.ModuleType) and not states:
                 continue
             self.objects[path], self.paths[id(value)] = value, path
-            if value is skipped:
-                continue
-            for kind, state in _states(value, packages):
+            for kind, state in _states(value, packages) if states is None else states:
                 self.nodes[id(value), kind] = _Node(value, kind, state)
                 waiting.extend(
                     ((*path, (kind, key)), one)
@@ -152,7 +158,7 @@ def _states(value: Any, packages: Collection[str]) -> Iterator[tuple[str, Any]]:
     if isinstance(value, (*_CODE, functools.partial)):
         yield from _states_of_code(value, packages)
         return
-    is_own = _is_own(kind.__module__, packages)
+    is_users = is_own(kind.__module__, packages)
     if isinstance(value, list | tuple):
         yield "list", list(value)
     elif isinstance(value, dict):
@@ -161,18 +167,19 @@ def _states(value: Any, packages: Collection[str]) -> Iterator[tuple[str, Any]]:
         yield "set", set(value)
     elif isinstance(value, _EVENTS):
         yield "event", value.is_set()
-    elif not is_own and _is_record(value):  # its private attributes are connections and caches
+    elif not is_users and _is_record(value):  # its private attributes are connections and caches
         yield "attributes", {k: v for k, v in _attributes(value).items() if k[0] != "_"}
-    elif isinstance(value, (deque, *_STATEFUL)) or (not is_own and _is_data(kind)):
+    elif isinstance(value, (deque, *_STATEFUL)) or (not is_users and _is_data(kind)):
         yield "content", _digest(value)
-    elif not is_own or is_database(value):
+    elif not is_users or is_database(value):
         yield "hidden", fingerprint(value)
-    if is_own:
+    if is_users:
         yield "attributes", _pickled_attributes(value)
         yield "parts", {"__class__": kind}
 
 
-def _is_own(module: object, packages: Collection[str]) -> bool:
+def is_own(module: object, packages: Collection[str]) -> bool:
+    """Whether it is the user's module."""
     return str(module).partition(".")[0] in packages or not is_library(str(module))
 
 
@@ -182,7 +189,7 @@ def _states_of_code(value: Any, packages: Collection[str]) -> Iterator[tuple[str
         yield "parts", {"func": value.func, "args": value.args, "keywords": value.keywords}
     elif isinstance(value, types.MethodType):
         yield "parts", {"__self__": value.__self__, "__func__": value.__func__}
-    elif not _is_own(value.__module__, packages):
+    elif not is_own(value.__module__, packages):
         return
     elif isinstance(value, types.FunctionType):
         yield "variables", variables_of(value)

@@ -1,81 +1,166 @@
-"""Notices what a tool changes outside `deps`: in its object, its closure or its module.
+"""What the calls of an agent change outside `deps`: in the objects, closures and modules of its code.
 
-Such data is often a cache or a log that other code shares, so a replay neither restores it nor fails. Only
-the top of each variable is compared, which keeps a call cheap beside a large table.
+A replay makes those changes again where it can. Such data is often a cache or a log that other code shares,
+so where it cannot, it warns and goes on. Of a large value only the top is compared, to keep a call cheap.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
+import hashlib
+import sys
 from collections import deque
-from collections.abc import Iterator
-from itertools import islice
-from types import FunctionType, MethodType
+from collections.abc import Collection, Iterator, Sized
+from itertools import count, islice
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from titan.integrations.object_changes import is_library, variables_of
+from titan.errors import Conflict
+from titan.integrations.call_journal import Call, Journal, Outcome
+from titan.integrations.object_changes import States, View, is_library, is_own
+from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.user_log import UserLog
 
 _log = UserLog(__name__)
-_ITEMS_MAX: Final = 1000  # of one container
+_FRAMEWORK: Final = "pydantic_ai"
+_CONTAINERS: Final = (dict, list, set, tuple, deque)
+_OPEN: Final[list[Journal]] = []
 
 
 class OutsideState:
-    """The variables of a tool as they are now."""
+    """Of one agent run. `inside` is the journal of its `deps`."""
 
-    def __init__(self, tool: object) -> None:
-        self._tool = tool
-        self._before = self._marks()
+    def __init__(self, *, inside: Journal, packages: Collection[str]) -> None:
+        self._inside, self._packages = inside, packages
+        self._code: dict[int, tuple[object, dict[int, object]]] = {}  # by the `id` of its holder
+        self._root: dict[str, dict[int, object]] = {}
+        self._journal = Journal(self._look, others=_OPEN, subject="a variable")
 
-    def changed(self) -> tuple[str, ...]:
-        """The names of those that have changed since."""
-        now = self._marks()
-        return tuple(name for name, one in self._before.items() if _differs(one, now.get(name)))
+    def include(self, name: str, holder: object) -> None:
+        """Watch the code that an object of the framework leads to."""
+        if holder is not None and name not in self._root:
+            self._root[name] = self._code_in(holder)
 
-    def _marks(self) -> dict[str, list[object]]:
-        with contextlib.suppress(RuntimeError):  # another thread is changing one
-            return {name: _mark(one) for name, one in _variables(self._tool)}
-        return {}
+    def opened(self) -> contextlib.AbstractContextManager[None]:
+        """For as long as its calls can run."""
+        return self._journal.opened()
+
+    def next_round(self) -> None:
+        """See `Journal`."""
+        self._journal.next_round()
+
+    @contextlib.contextmanager
+    def running(self, key: str, *, name: str) -> Iterator[Call]:
+        """Enter it before the call of `inside`."""
+        with _warning(name):
+            self._journal.begin(key, name=name)
+        with self._journal.running(key, name=name) as call:
+            yield call
+
+    def outcome(self, call: Call) -> Outcome | None:
+        """None if the call has changed nothing."""
+        made, is_plain = self._journal.outcome(call, None)
+        if sum(len(one.data) for one in made.changes) > OUTSIDE_CHANGE_BYTES_MAX:
+            made.obstacle = made.obstacle or "its change to a variable is too large to record"
+        if made.obstacle:
+            made.changes = []
+        return None if is_plain else made
+
+    def replay(self, key: str, recorded: Outcome | None, *, name: str) -> None:
+        """Makes the changes again."""
+        with _warning(name):
+            self._journal.replay(key, recorded, name=name)
+
+    def _look(self) -> View:
+        counted = count()
+
+        def states(value: Any) -> States | None:
+            if value is self._root:
+                return [("parts", dict(value))]
+            if self._inside.watches(value) or next(counted) > OUTSIDE_OBJECTS_MAX:
+                return []
+            if isinstance(value, ModuleType):
+                names = {name: one for name, one in vars(value).items() if name[:2] != "__"}
+                return [("attributes", names)] if self._is_own(value.__name__) else []
+            if _is_of_framework(value):  # such as an agent that a tool runs
+                return [("parts", self._code_in(value))]
+            return [("hidden", _top_of(value))] if _is_large(value) else None
+
+        return View(self._root, packages=self._packages, special=states)
+
+    def _is_own(self, module: object) -> bool:
+        return is_own(module, self._packages) and not str(module).startswith(_FRAMEWORK)
+
+    def _code_in(self, holder: object) -> dict[int, object]:
+        """The user's functions and objects: tools, hooks, output functions and capabilities."""
+        if id(holder) not in self._code:
+            found: list[object] = []
+            seen, waiting = set[int](), deque[Any]([holder])
+            while waiting and len(seen) < OUTSIDE_OBJECTS_MAX:
+                if id(one := waiting.popleft()) in seen or isinstance(one, type | ModuleType):
+                    continue
+                seen.add(id(one))
+                if self._is_own(getattr(one, "__module__", "builtins")):
+                    members = vars(type(one)).values()
+                    found += one, *(it for it in members if isinstance(it, FunctionType))
+                else:
+                    waiting += _parts_of(one)
+            self._code[id(holder)] = holder, dict(enumerate(found))
+        return self._code[id(holder)][1]
 
 
-def warn_of_loss(step: str, variable: str) -> None:
-    """When the step is replayed."""
-    _log.warning(
-        "titan: %s is replayed without its change to %s; keep what later code needs in deps",
-        *(step, variable),
-    )
-
-
-def _variables(tool: Any) -> Iterator[tuple[str, Any]]:
-    while isinstance(tool, functools.partial):
-        tool = tool.func
-    found: dict[str, Any] = {}
-    if type(tool) is MethodType:
-        found["self"], tool = tool.__self__, tool.__func__
-    if type(tool) is FunctionType:
-        found |= variables_of(tool)
-    for name, one in found.items():
-        yield name, one
-        kind = one if isinstance(one, type) else type(one)
-        if not is_library(kind.__module__):
-            attributes = {**vars(kind), **getattr(one, "__dict__", {})}
-            yield from ((f"{name}.{key}", it) for key, it in attributes.items() if key[:2] != "__")
-
-
-def _mark(value: Any) -> list[object]:
-    """It holds the objects, so that no other gets their `id`."""
-    if not isinstance(value, dict | list | set | deque):
-        return [value]
-    items = value.values() if isinstance(value, dict) else value
-    return [value, len(value), *islice(items, _ITEMS_MAX)]
-
-
-def _differs(old: list[object], now: list[object] | None) -> bool:
-    return now is not None and (
-        len(old) != len(now)
-        or any(
-            one is not other and not (type(one) is type(other) is int and one == other)
-            for one, other in zip(old, now, strict=True)
+@contextlib.contextmanager
+def _warning(step: str) -> Iterator[None]:
+    try:
+        yield
+    except Conflict as error:
+        _log.warning(
+            "titan: variables that %s has changed outside deps may differ from those of an undisturbed "
+            "run: %s; keep what later code needs in deps",
+            *(step, str(error).partition(": ")[2].partition("\n")[0]),
         )
-    )
+
+
+def _is_of_framework(value: object) -> bool:
+    """Messages and usage are data."""
+    module = type(value).__module__
+    return module.startswith(_FRAMEWORK) and not module.endswith((".messages", ".usage"))
+
+
+def _parts_of(value: Any) -> list[object]:
+    if isinstance(value, _CONTAINERS):
+        return [*islice(value.values() if isinstance(value, dict) else value, OUTSIDE_ITEMS_MAX)]
+    if isinstance(value, functools.partial):
+        return [value.func, value.args, value.keywords]
+    if isinstance(value, MethodType):
+        return [value.__self__]
+    if isinstance(value, FunctionType) and value.__module__.startswith(_FRAMEWORK):
+        with contextlib.suppress(ValueError):  # not assigned yet
+            return [cell.cell_contents for cell in value.__closure__ or ()]
+    return [*getattr(value, "__dict__", {}).values()] if _is_of_framework(value) else []
+
+
+def _is_large(value: Any) -> bool:
+    """A library's object counts as large unless it is standard: it can be a model or a table."""
+    module = type(value).__module__
+    if isinstance(value, (*_CONTAINERS, bytearray)):
+        return len(value) > OUTSIDE_ITEMS_MAX
+    is_standard = module.partition(".")[0] in sys.stdlib_module_names
+    if is_standard or isinstance(value, type) or not is_library(module):
+        return False
+    size = getattr(value, "size", None) if hasattr(type(value), "__array__") else None
+    is_small_array = isinstance(size, int) and size <= OUTSIDE_OBJECTS_MAX
+    return not (is_small_array or hasattr(type(value), "__pydantic_fields__"))
+
+
+def _top_of(value: Any) -> object:
+    if not isinstance(value, (*_CONTAINERS, bytearray)):
+        with contextlib.suppress(Exception):  # a library may compute or refuse its length
+            return len(value) if isinstance(value, Sized) and hasattr(value, "shape") else None
+        return None
+    with contextlib.suppress(RuntimeError):  # another thread is changing it
+        items = value.values() if isinstance(value, dict) else value
+        marks = [one if type(one) is int else id(one) for one in islice(items, OUTSIDE_ITEMS_MAX)]
+        return len(value), hashlib.sha256(repr(marks).encode()).digest()
+    return None

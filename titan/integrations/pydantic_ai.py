@@ -44,7 +44,8 @@ from pydantic_ai.usage import RunUsage
 
 from titan.errors import Conflict, UserError
 from titan.integrations.call_journal import Call, Journal, Outcome, current_call
-from titan.integrations.outside_state import OutsideState, warn_of_loss
+from titan.integrations.object_changes import View
+from titan.integrations.outside_state import OutsideState
 from titan.integrations.usage_shares import durable_run, measured
 from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk import current, step
@@ -102,6 +103,9 @@ class TitanDurability(AbstractCapability[Any]):
             return await handler(args)
         key = self._run.id, _digest(ctx.messages), call.tool_call_id, call.args_as_json_str()
         work = _Work(self._run, ctx, f"tool {call.tool_name}", key, tool=call.tool_name)
+        tools = (ctx.tool_manager and ctx.tool_manager.tools) or {}
+        for name, one in tools.items():  # toolsets can be given to a run, or change during it
+            self._run.outside.include(f"tool {name}", one.toolset)
 
         async def execute(**_shown: Any) -> Any:  # recorded steps refer to it by name
             return await work.run(lambda: handler(args))
@@ -209,21 +213,31 @@ class _Run:
         self.path = id_  # a digest of the requests that the model has answered
         toolsets = ctx.agent.toolsets if ctx.agent else ()
         tools = [one for toolset in toolsets for one in getattr(toolset, "tools", {}).values()]
-        self.functions = {one.name: one.function for one in tools}
         modules = {getattr(one.function, "__module__", None) or "" for one in tools}
         self._packages = {one.partition(".")[0] for one in modules} - {"pydantic_ai", "functools"}
         self.journal = self.new_journal()
+        self.outside = OutsideState(inside=self.journal, packages=self._packages)
 
     def new_journal(self) -> Journal:
-        def root() -> object:
-            return self.ctx.deps, self.ctx.pending_messages, self.ctx.metadata
+        """Usage is recorded by itself."""
 
-        return Journal(root, packages=self._packages, skipped=self.ctx.usage)
+        def look() -> View:
+            ctx = self.ctx
+            return View(
+                (ctx.deps, ctx.pending_messages, ctx.metadata),
+                packages=self._packages,
+                special=lambda one: () if one is usage else None,
+            )
+
+        usage = self.ctx.usage
+        return Journal(look)
 
     @contextlib.contextmanager
     def opened(self, ctx: RunContext[Any]) -> Iterator[None]:
         self.ctx = ctx
-        with self.journal.opened(), durable_run():
+        self.outside.include("agent", ctx.agent)
+        self.outside.include("capabilities", ctx.root_capability)
+        with self.journal.opened(), self.outside.opened(), durable_run():
             yield
 
     def watch_cancellation(self, ctx: RunContext[Any]) -> None:
@@ -277,6 +291,7 @@ class _Work:
             await self._journal.turn.acquire()  # so calls begin in the same order in every attempt
             if run.ctx.run_step != self.ctx.run_step:
                 self._journal.next_round()
+                run.outside.next_round()
             run.ctx = self.ctx
             try:
                 recorded: Any = await run.failures.earlier(self._id) if self.tool else None
@@ -305,8 +320,9 @@ class _Work:
 
     async def run(self, handler: Callable[[], Awaitable[Any]]) -> Any:
         """Returns what to record."""
-        outside, has_failed = OutsideState(self.agent_run.functions.get(self.tool)), False
+        outside, has_failed = self.agent_run.outside, False
         with (
+            outside.running(self._id, name=self.name) as beside,
             self._journal.running(self._id, name=self.name) as call,
             measured(self.ctx.usage, on_late=self.agent_run.late_usage.note) as share,
         ):
@@ -338,7 +354,7 @@ class _Work:
             )
         outcome, is_plain = self._journal.outcome(call, self._error or self._result)
         outcome.has_raised = self._error is not None
-        outcome.usage, outcome.unrestored = share.own, outside.changed()
+        outcome.usage, outcome.outside = share.own, outside.outcome(beside)
         if has_failed and self._error is not None:
             if self.tool:
                 self.agent_run.failures.note(self._id, outcome)
@@ -347,7 +363,7 @@ class _Work:
             outcome.has_cancelled, outcome.is_interrupted = True, self._is_interrupted
             return outcome
         is_one_call = share.is_exact and share.own == RunUsage(tool_calls=1) and not self._error
-        is_plain &= not outcome.unrestored
+        is_plain &= outcome.outside is None
         is_stream = isinstance(self._result, Iterator) and not call.changes
         return self._result if self.tool and is_one_call and (is_plain or is_stream) else outcome
 
@@ -358,13 +374,12 @@ class _Work:
                 hint="let each tool wait for the tasks and threads that it starts; then start a new run",
                 reason="step_not_replayable",
             )
-        outside = OutsideState(self.agent_run.functions.get(self.tool))
+        changed = recorded.outside if isinstance(recorded, Outcome) else None
+        self.agent_run.outside.replay(self._id, changed, name=self.name)
         self._result = self._journal.replay(self._id, recorded, name=self.name)
         if not isinstance(recorded, Outcome):
             self.ctx.usage.incr(RunUsage(tool_calls=int(bool(self.tool))))
             return
-        if lost := [one for one in recorded.unrestored if one not in outside.changed()]:
-            warn_of_loss(self.name, lost[0])
         self.ctx.usage.incr(recorded.usage)
         self._has_cancelled, self._is_interrupted = recorded.has_cancelled, recorded.is_interrupted
         if recorded.has_raised:

@@ -9,11 +9,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import dis
+import functools
 import hashlib
 import re
 import threading
 import uuid
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from types import FunctionType
 from typing import Any, Final, cast
 
 from langchain_core.messages import BaseMessage
@@ -31,6 +34,7 @@ from titan.integrations.langgraph import executors
 from titan.integrations.langgraph.process_state import ProcessState
 from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK, TitanSaver
 from titan.integrations.langgraph.update_order import UpdateOrder
+from titan.integrations.object_changes import variables_of
 from titan.sdk import current, step
 
 _Graph = Pregel[Any, Any, Any, Any]
@@ -163,6 +167,20 @@ class DurableGraph(Runnable[Any, Any]):
         """See `get_state`."""
         return await asyncio.to_thread(self.get_state, config, subgraphs=subgraphs)
 
+    def get_state_history(self, config: RunnableConfig, **how: Any) -> Iterator[StateSnapshot]:
+        """Yields the thread's states up to this point of the job, the newest first."""
+        return self.graph.get_state_history(config, **how)
+
+    def aget_state_history(
+        self, config: RunnableConfig, **how: Any
+    ) -> AsyncIterator[StateSnapshot]:
+        """See `get_state_history`."""
+        return self.graph.aget_state_history(config, **how)
+
+    def get_graph(self, config: RunnableConfig | None = None, **how: Any) -> Any:
+        """Returns the drawing of the wrapped graph."""
+        return self.graph.get_graph(config, **how)
+
     def update_state(self, config: RunnableConfig, values: Any, as_node: str | None = None) -> Any:
         """Updates the thread's state once, and returns the configuration of the new checkpoint."""
         if not _is_recorded():
@@ -263,7 +281,8 @@ class _Call:
         scalars = {name: one for name, one in attributes if isinstance(one, str | int | float)}
         settings = merge_configs(self._graph.config, self.config).get("configurable", {})
         form = [self.how.get(one) for one in ("stream_mode", "output_keys", "subgraphs", "version")]
-        return _digest([context, scalars, settings, form]).hex()
+        enclosed = [] if _is_main() else _enclosed(self._graph)
+        return _digest([context, scalars, settings, form, *enclosed]).hex()
 
     def _earlier_thread(self, asked: str) -> str | None:
         """That of the call of this graph which had the same input and place in an earlier attempt.
@@ -505,14 +524,34 @@ def _shape(graph: _Graph) -> str:
     """A digest of its name, and of its nodes with their functions and edges."""
     nodes = []
     for name, node in graph.nodes.items():
-        function = getattr(node.bound, "func", None) or getattr(node.bound, "afunc", None)
-        code = getattr(function, "__code__", None)
+        code = getattr(_function_of(node), "__code__", None)
         nodes.append(
             (name, code and (code.co_qualname, code.co_firstlineno), sorted(node.triggers))
         )
     builder = getattr(graph, "builder", None)
     edges, branches = sorted(getattr(builder, "edges", ())), getattr(builder, "branches", {})
     return _digest([graph.name, nodes, edges, {it: [*one] for it, one in branches.items()}]).hex()
+
+
+def _function_of(node: Any) -> Any:
+    return getattr(node.bound, "func", None) or getattr(node.bound, "afunc", None)
+
+
+def _enclosed(graph: _Graph) -> list[object]:
+    """The numbers and texts that a factory has given to its nodes. Those that a node assigns are state."""
+    found: list[object] = []
+    for node in graph.nodes.values():
+        function = _function_of(node)
+        while isinstance(function, functools.partial):
+            found += (*function.args, *function.keywords.values())
+            function = function.func
+        if isinstance(function, FunctionType):
+            code = function.__code__
+            stored = {it.argval for it in dis.get_instructions(code) if it.opname == "STORE_DEREF"}
+            variables = variables_of(function)
+            found += (variables.get(name) for name in code.co_freevars if name not in stored)
+            found += function.__defaults__ or ()
+    return [one for one in found if isinstance(one, str | int | float)]
 
 
 def _thread(graph: _Graph, config: RunnableConfig | None) -> str | None:

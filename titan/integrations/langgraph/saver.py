@@ -44,7 +44,9 @@ from titan.integrations.langgraph.update_order import UpdateOrder
 from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.record_threads import in_record_thread
 from titan.sdk import TitanClient, current, step
+from titan.user_log import UserLog
 
+_log = UserLog(__name__)
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
 _INTERRUPT: Final = WRITES_IDX_MAP["__interrupt__"]
@@ -337,8 +339,13 @@ class TitanSaver(BaseCheckpointSaver[int]):
                 return self.serde.loads_typed((kind.decode(), data))
             exact, usual = msgspec.msgpack.decode(data)
             if allows_pickle(self.serde):
-                with contextlib.suppress(Exception):  # another program may lack its classes
+                try:
                     return pickle.loads(exact)  # noqa: S301 - see `allows_pickle`
+                except Exception as error:  # another program may lack its classes
+                    if self.is_replayed:
+                        _log.warning(
+                            "titan: a checkpoint's value may have lost its type: %r", error
+                        )
             return loaded(usual)
 
         is_list, ref = value
