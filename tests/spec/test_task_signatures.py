@@ -72,7 +72,7 @@ def test_parameters_arrive_with_the_annotated_types():
 
 
 def test_every_other_parameter_is_refused_by_name():
-    def wrong(a, b: list[int], c: datetime, *d, e: int | str, f: Literal[1, "x"], g: int = "1"): ...
+    def wrong(a, b: bytes, c: datetime, *d, e: int | str, f: Literal[1, "x"], g: int = "1"): ...
 
     with pytest.raises(InvalidSpec) as raised:
         inputs_of(wrong)
@@ -150,3 +150,19 @@ def test_a_master_never_imports_a_function(tmp_path):
     draft = Draft(yaml="jobs: [{id: a, function: 'flows.py:load'}]", files={"flows.py": code})
     assert [one.field for one in problems_of(draft)] == ["jobs[0].function"]
     assert not (tmp_path / "imported").exists()
+
+
+def test_a_collection_is_given_in_json():
+    def load(days: list[date], sizes: dict[str, int] | None = None, shape=(1, (2, 3))): ...
+
+    declared = [(one.type, one.required, one.default) for one in inputs_of(load).values()]
+    assert declared == [
+        ("string", True, None),
+        ("string", False, None),
+        ("string", False, "[1,[2,3]]"),
+    ]
+    given = {"days": '["2026-12-01"]', "shape": "[1,[2,3]]"}
+    right = {"days": [date(2026, 12, 1)], "sizes": None, "shape": (1, (2, 3))}
+    assert arguments_of(load, given) == ([], right)
+    with pytest.raises(InvalidSpec, match="sizes"):
+        arguments_of(load, given | {"sizes": '{"a": "b"}'})

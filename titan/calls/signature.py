@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import ast
+import copy
 import enum
 import inspect
 import re
 import textwrap
 import types
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import date
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from titan.calls.parameters import hints_of
@@ -26,8 +28,9 @@ from titan.spec.model import Input, Scalar
 
 _TYPES: Final = {str: "string", int: "int", float: "float", bool: "bool", date: "date"}
 _ALLOWED: Final = (
-    "str, int, float, bool, date, Path, a Literal or an enum, each optionally with None"
+    "str, int, float, bool, date, Path, a Literal, an enum, list or dict, each optionally with None"
 )
+_IN_JSON: Final = (list, tuple, set, frozenset, dict, Sequence, Mapping)
 _EMPTY: Final = inspect.Parameter.empty
 _SECTION: Final = re.compile(r"^(?:(?:Args|Arguments|Parameters):?$|:param )", re.MULTILINE)
 # In the name of a function whose result differs for each call.
@@ -45,13 +48,14 @@ class _Parameter(NamedTuple):
     declared: Input
     members: Mapping[Any, Any]
     is_path: bool = False
+    json: msgspec.json.Decoder[Any] | None = None  # of a collection, which a run has as text
 
 
 def inputs_of(function: Callable[..., Any]) -> dict[str, Input]:
     """Raises `InvalidSpec` that names each parameter that a run cannot have."""
     text = inspect.getdoc(function) or ""
     found = {
-        name: replace(one.declared, help=_help(text, name))
+        name: replace(one.declared, help=_help(text, name) or one.declared.help)
         for name, one in _parameters(function).items()
     }
     for name, one in found.items():
@@ -92,6 +96,16 @@ def arguments_of(
         value: Any = read
         if read is None:
             value = None if one.written.default is _EMPTY else one.written.default
+        elif one.json is not None:
+            try:
+                value = (
+                    copy.deepcopy(one.written.default)
+                    if read == one.declared.default
+                    else one.json.decode(str(read))
+                )
+            except msgspec.DecodeError as error:
+                why = f"must be {one.declared.help}: {error}"
+                raise InvalidSpec(problems=(_about(function, name, why),)) from None
         elif one.members:
             value = one.members[read]
         elif one.is_path:
@@ -132,6 +146,8 @@ def _parameter(written: inspect.Parameter, hint: Any) -> _Parameter:
     hint = type(default) if hint is _EMPTY else hint
     options = _options(hint)
     given = [one for one in options if one is not type(None)]
+    if len(given) == 1 and (typing.get_origin(given[0]) or given[0]) in _IN_JSON:
+        return _collection(written, given[0], is_optional=given != options)
     is_path = given in ([Path], [type(Path())])
     if is_path:
         given, options = [str], [str if one in given else one for one in options]
@@ -150,6 +166,19 @@ def _parameter(written: inspect.Parameter, hint: Any) -> _Parameter:
             raise ValueError(f"its default {why or f'{default!r} is not of that type'}")
         declared = replace(declared, default=read)
     return _Parameter(written, declared, members, is_path)
+
+
+def _collection(written: inspect.Parameter, hint: Any, *, is_optional: bool) -> _Parameter:
+    default, shown = written.default, inspect.formatannotation(hint)
+    try:
+        decoder = msgspec.json.Decoder(hint)
+        has_default = default is not _EMPTY and default is not None
+        text = msgspec.json.encode(default, order="deterministic").decode() if has_default else None
+    except TypeError:
+        raise ValueError(f"{shown} or its default has no form in JSON") from None
+    is_required = default is _EMPTY and not is_optional
+    declared = Input(type="string", required=is_required, default=text, help=f"a {shown} in JSON")
+    return _Parameter(written, declared, {}, json=decoder)
 
 
 def _options(hint: Any) -> list[Any]:

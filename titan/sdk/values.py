@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import io
 from collections.abc import Mapping, Sequence
@@ -12,7 +13,12 @@ from msgspec.structs import replace
 
 from titan.errors import NotFound, ProtocolError, UserError
 from titan.ids import Digest
-from titan.limits import CALL_SNAPSHOTS_BYTES_MAX, CALL_UPLOADS_AT_ONCE, LIST_PAGE_MAX
+from titan.limits import (
+    CALL_SNAPSHOTS_BYTES_MAX,
+    CALL_UPLOADS_AT_ONCE,
+    LIST_PAGE_MAX,
+    VALUE_TWICE_BYTES_MAX,
+)
 from titan.sdk.blobs import BlobsApi
 from titan.sdk.graph.task import check_size
 from titan.sdk.graph.values import Snapshots, ValueRef
@@ -46,6 +52,9 @@ class ValuesApi(BlobsApi):
             raise UserError(f"unknown serializer {serializer!r}", hint='"pickle" or "cloudpickle"')
         content, stored = await asyncio.to_thread(_serialized, value, serializer)
         await self._put(stored.digest, len(content), content.open)
+        if not stored.is_exact and stored.size <= VALUE_TWICE_BYTES_MAX:
+            with contextlib.suppress(TypeError):  # a task that pickles then refuses it
+                stored.pickled = await self.put(value, serializer="cloudpickle")
         return stored
 
     @functools.cached_property

@@ -67,6 +67,7 @@ class _Placeholders:
 
     def __call__(self, given: Node[Any] | ValueRef[Any]) -> Ref | Large:
         if isinstance(given, ValueRef):
+            given = (self._task.is_pickled and given.pickled) or given
             self._check(given)
             return Large(self.stored.setdefault(given, len(self.stored)))
         node = self._own(given)

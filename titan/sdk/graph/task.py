@@ -95,6 +95,11 @@ OPTIONS_ELSEWHERE: Final = {
     **dict.fromkeys(("max_containers", "concurrency_limit"), "concurrency=4"),
     **dict.fromkeys(("tags", "workers"), "worker_tags='GPU' to choose workers"),
     **dict.fromkeys(("num_returns", "nout"), "no option: unpack or index the future"),
+    **dict.fromkeys(
+        ("persist_result", "result_storage"),
+        "no option: results are always kept; cache='1d' reuses them",
+    ),
+    "task_runner": "no option: calls run on the cluster",
     "log_prints": "no option: what a call prints is always logged",
 }
 _NOT_IN_JOB_ID: Final = re.compile(r"[^A-Za-z0-9._-]")

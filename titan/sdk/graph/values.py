@@ -17,7 +17,7 @@ _SAMPLE_BYTES = 256
 class ValueRef(Generic[T_co]):
     """A value that `client.put` has stored. A task that is given the reference receives the value."""
 
-    __slots__ = ("digest", "has_notes", "is_exact", "is_pickled", "size", "why_pickled")
+    __slots__ = ("digest", "has_notes", "is_exact", "is_pickled", "pickled", "size", "why_pickled")
 
     def __init__(
         self,
@@ -33,6 +33,9 @@ class ValueRef(Generic[T_co]):
         self.is_pickled = is_pickled
         self.is_exact = is_exact  # it needs no annotation to arrive with its type
         self.has_notes = has_notes  # a worker of release 0.3.0 would change it
+        self.pickled: ValueRef[T_co] | None = (
+            None  # unless it `is_exact`: the form that keeps its types
+        )
         self.why_pickled = ""  # the part that has no other form, unless the user chose pickle
 
     def __repr__(self) -> str:
