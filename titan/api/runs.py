@@ -178,6 +178,8 @@ class RunView(msgspec.Struct, frozen=True, kw_only=True):
     date: str = ""  # that it is for, such as 2026-12-01
     interval: Interval | None = None
     deployed: tuple[JobId, ...] = ()  # the services whose deploy it is
+    deploy_failure: str = ""  # why that deploy was rolled back
+    failed_job: JobId = JobId("")  # whose log explains that
     dependency: DateView | None = None  # it waits for other dates, or is outdated
     tolerated: int = 0  # failed jobs that `allow_failure` permits, also in its completed sub-runs
     archived: bool = False  # it has left the masters' memory

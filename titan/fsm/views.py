@@ -207,6 +207,8 @@ def run_view(state: State, run: Run) -> RunView:
         interval=run.interval,
         dependency=calendars.view_of_run(state, run) if run.date else None,
         deployed=deployed_by(state, run) if run.services else (),
+        deploy_failure=run.rollout.failure if run.rollout else "",
+        failed_job=run.rollout.failed_job if run.rollout else JobId(""),
         tolerated=tolerance.count_of(run) if run.tolerated or run.partial else 0,
     )
 
@@ -261,6 +263,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         slots=worker.slots,
         resources=dict(worker.resources),
         running=worker.busy,
+        slots_used=_slots_used(state, worker),
         waiting=len(worker.lenders),
         jobs=[f"{attempt.run}/{attempt.job}" for attempt in held],
         ephemeral=worker.ephemeral,
@@ -271,6 +274,12 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         version=worker.version,
         outdated=() < _release(worker.version) < _release(__version__),
     )
+
+
+def _slots_used(state: State, worker: Worker) -> int:
+    attempts = (state.attempts.get(one) for one in worker.live if one not in worker.lenders)
+    asked = (state.runs[one.run].jobs[one.job].demand.of("slots") for one in attempts if one)
+    return min(worker.slots, sum(asked))
 
 
 def _release(version: str) -> tuple[int, ...]:

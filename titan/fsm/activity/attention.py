@@ -320,7 +320,11 @@ def _failures(state: State, *, now_ms: int) -> Iterator[Finding]:
 def _failure(runs: list[Run], view: State) -> Details:
     run, job = runs[0], first_failed_job(runs[0])
     if run.rollout is not None and run.rollout.failure:  # its rollback fails the new replicas too
-        details = _of_job(run, run.rollout.failed_job, cause=run.rollout.failure, verb="")
+        failed_job, cause = run.rollout.failed_job, run.rollout.failure
+        is_named = not failed_job or failed_job in cause
+        details = _of_job(
+            run, failed_job, cause=cause if is_named else f"{failed_job}: {cause}", verb=""
+        )
     elif job is None:
         counts = counts_of(run)
         failed = sum(counts.get(one.value, 0) for one in (JobState.FAILED, JobState.DEAD))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+from collections import Counter
 from collections.abc import Iterator
 from itertools import dropwhile, islice
 from typing import Annotated, Final
@@ -12,9 +13,11 @@ from typing import Annotated, Final
 import msgspec
 
 from titan.api.activity import SearchRuns
+from titan.api.fanouts import CALLS
 from titan.api.rules import Can
 from titan.api.states import JobState
 from titan.calls.plain_outputs import is_encoded, plain_of
+from titan.fsm.jobs.items import group_of, has_key
 from titan.fsm.state.model import Run
 from titan.ids import Digest, JobId, RunId
 from titan.limits import (
@@ -168,14 +171,18 @@ async def get_series(api: Api, call: Call) -> OutputSeries:
 
 
 def _outputs(run: Run) -> Iterator[tuple[JobId, bytes]]:
-    """Outputs that may hold numbers. A `foreach` instance is a different item in each run."""
-    for job in islice(run.jobs.values(), ROWS_PER_TURN_MAX):
+    """Outputs that may hold numbers. A `foreach` instance is a different item in each run, and so is
+    one of several calls of a function. The ID of a call changes with its arguments."""
+    jobs = list(islice(run.jobs.values(), ROWS_PER_TURN_MAX))
+    names = [group_of(job).removesuffix(CALLS) if has_key(job) else "" for job in jobs]
+    counts = Counter(names)
+    for job, name in zip(jobs, names, strict=True):
         head = job.output.lstrip()[:1]
         may_hold = is_encoded(job.output) or (head and head[0] in _NUMBER_OR_OBJECT)
-        if job.state is JobState.COMPLETED and may_hold:
+        if job.state is JobState.COMPLETED and may_hold and (not name or counts[name] == 1):
             parent, _, place = job.id.rpartition(".")
             if not (place.isdigit() and parent in run.foreach):
-                yield job.id, job.output
+                yield JobId(name) if name and name not in run.jobs else job.id, job.output
 
 
 def numbers_in(output: bytes) -> Iterator[tuple[tuple[str, ...], float]]:

@@ -83,3 +83,6 @@ export function byState(a: WorkerView, b: WorkerView): number {
   const away = Number(a.state === "lost") - Number(b.state === "lost");
   return away || (a.name || a.id).localeCompare(b.name || b.id, undefined, { numeric: true }) || ORDER.indexOf(a.state) - ORDER.indexOf(b.state);
 }
+
+/** The slots in use. A job can take several, or none. */
+export const taken = (worker: WorkerView) => worker.slots_used ?? Math.min(worker.running, worker.slots);

@@ -8,7 +8,7 @@ import { useParam } from "../state/params";
 import { useIsLoaded, useWorld } from "../state/store";
 import { Allowed } from "../ui/allowed";
 import { Empty, Panel } from "../ui/parts";
-import { byState, isConnected, jobsWait, load, memory, seen, size, timeLeft, workerClass, workerSign } from "./words";
+import { byState, isConnected, jobsWait, load, memory, seen, size, timeLeft, workerClass, workerSign, taken } from "./words";
 import { WorkerAct, ordersOf, type Order } from "./worker-act";
 
 const SHOWN = 24; // before somebody asks for all
@@ -80,7 +80,7 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
         </span>
       </h3>
       <dl className="vitals">
-        <Gauge about="slots" share={worker.slots > 0 ? Math.min(1, worker.running / worker.slots) : 0} words={`${worker.running} of ${worker.slots} in use`} />
+        <Gauge about="slots" share={worker.slots > 0 ? taken(worker) / worker.slots : 0} words={`${taken(worker)} of ${worker.slots} in use`} />
         <Gauge about="load" share={busy?.share ?? null} words={busy?.words ?? "unknown"} />
         <Gauge about="memory" share={room?.share ?? null} words={room?.words ?? "unknown"} />
         <dt>disk</dt>

@@ -2,7 +2,7 @@
 
 import { Link } from "wouter";
 import type { WorkerView } from "../api/types";
-import { byState, workerClass } from "../fleet/words";
+import { byState, taken, workerClass } from "../fleet/words";
 import { workerPath } from "../paths";
 import { useLive } from "../state/live";
 import { useIsLoaded, useWorld } from "../state/store";
@@ -11,8 +11,6 @@ import { Empty, Panel, StateBadge } from "../ui/parts";
 
 const WORKERS_SHOWN = 12;
 const CELLS_MAX = 32; // beyond that a cell stands for several slots
-
-const taken = (worker: WorkerView) => Math.min(worker.running, worker.slots);
 
 export function Slots() {
   const { store } = useLive();

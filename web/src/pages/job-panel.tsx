@@ -29,6 +29,7 @@ interface Props {
   readonly job: JobView;
   readonly hasItems: boolean; // it is a foreach job with instances
   readonly isOutdated: boolean;
+  readonly isRolledBack: boolean; // its run is a failed deploy, which only another deploy repairs
   readonly thing: Thing; // its run
   readonly address: Address;
   readonly onClose: () => void;
@@ -37,7 +38,7 @@ interface Props {
 
 const Declaration = lazy(() => import("./declaration"));
 
-export function JobPanel({ job, hasItems, isOutdated, thing, address, onClose, children }: Props) {
+export function JobPanel({ job, hasItems, isOutdated, isRolledBack, thing, address, onClose, children }: Props) {
   const act = useAct();
   const { tab, wide } = address;
   const attempts = attemptsOf(job);
@@ -50,7 +51,7 @@ export function JobPanel({ job, hasItems, isOutdated, thing, address, onClose, c
         <h2>{job.id}</h2>
         <StateBadge state={job.state} />
         <span className="spacer" />
-        {!children && (
+        {!children && !(isRolledBack && isOver(job.state)) && (
           <div className="actions">
             <Allowed to="submit" thing={thing}>
               <JobActions job={job} isOutdated={isOutdated} act={act} onAgain={() => move({ attempt: 0, line: null })} />

@@ -30,6 +30,9 @@ import { Triggers } from "./triggers";
 
 const TABS = ["runs", "versions"] as const;
 
+/** The editor cannot save such a pipeline, because masters never import code. */
+const hasFunctions = (saved: PipelineView) => (saved.jobs ?? []).some((job) => job.call != null);
+
 export function PipelinePage({ name }: { readonly name: string }) {
   const path = `/api/v1${pipelinePath(name)}`;
   const [tab, setTab] = useParam("tab");
@@ -58,6 +61,11 @@ export function PipelinePage({ name }: { readonly name: string }) {
       {saved?.source && (
         <p className="notice">
           {saved.source.path} in {saved.source.repo} at commit <code>{saved.source.commit.slice(0, 12)}</code>
+        </p>
+      )}
+      {saved && !saved.source && hasFunctions(saved) && (
+        <p className="reason">
+          This pipeline calls Python functions. To change it, edit its files and run <code>titan deploy</code> again.
         </p>
       )}
       <Figures name={name} history={history} saved={saved} />
@@ -128,9 +136,11 @@ function Actions({ saved, history }: { readonly saved: PipelineView; readonly hi
       <RepairButton isOffered={history.total > history.runs.length || history.runs.some((run) => run.state === "FAILED")} selection={{ pipeline: name }} thing={thing}>
         Repair failed runs…
       </RepairButton>
-      <Link className="button" href={`/dags/new?pipeline=${encodeURIComponent(name)}`}>
-        Edit
-      </Link>
+      {!hasFunctions(saved) && (
+        <Link className="button" href={`/dags/new?pipeline=${encodeURIComponent(name)}`}>
+          Edit
+        </Link>
+      )}
       <Allowed to="operate">
         <PauseButton pipeline={name} />
       </Allowed>

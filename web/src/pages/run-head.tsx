@@ -71,7 +71,7 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
         <Allowed to="submit" thing={thing}>
           {!view.over && view.pause == null && <PauseButton run={view.id} isPrimary={!isRepairable && deployed.length === 0} />}
           {view.over && again}
-          {deployed.map((service, at) => (
+          {(view.deploy_failure ? [] : deployed).map((service, at) => (
             <button key={service} type="button" className={at === 0 ? "primary" : undefined} onClick={() => setRestarting(service)}>
               Restart{deployed.length > 1 && ` ${service}`}…
             </button>
@@ -108,6 +108,11 @@ export function RunHead({ view, isEditing, onAdd, onEdit }: Props) {
       </div>
       <Origin view={view} />
       <Versions view={view} isRepairable={isRepairable} />
+      {view.deploy_failure && (
+        <p className="notice">
+          This deploy was rolled back{view.failed_job && ` because of ${view.failed_job}`}: {view.deploy_failure}. Fix the cause, then deploy again. <Link href="/services">See which services are running</Link>.
+        </p>
+      )}
       {view.files_expired && <p className="notice">The logs and files of this run have expired.</p>}
       {view.dependency && <DependencyNotice of={view.dependency} />}
       <Description text={view.description} />

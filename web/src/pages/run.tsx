@@ -49,7 +49,7 @@ export function RunPage({ run }: { readonly run: string }) {
   const editing = useEdits(run, view?.revision ?? 0, jobs);
   const address = addressOf(useParams());
   const { job: chosen, state: filter, view: shown } = address;
-  const { choose, open, close } = useChoice(address, view?.state === "FAILED" && editing.draft === null ? jobs : null);
+  const { choose, open, close } = useChoice(address, view?.state === "FAILED" && editing.draft === null ? jobs : null, view?.failed_job);
   const usual = useUsual(view?.over === false ? view.name : "");
   useTitle([view?.name ?? run, chosen].filter(Boolean).join(" › "), view?.state);
   const [level, setLevel] = useState<ReadonlySet<string> | null>(null); // only these jobs are listed
@@ -138,7 +138,7 @@ export function RunPage({ run }: { readonly run: string }) {
           {shown === "history" && <History run={run} thing={thing} revision={view.revision} onLook={look} />}
         </div>
         {job && (
-          <JobPanel key={job.id} job={job} hasItems={countsByGroup(jobs).has(job.id)} isOutdated={view.latest_version > view.pipeline_version} thing={thing} address={address} onClose={close}>
+          <JobPanel key={job.id} job={job} hasItems={countsByGroup(jobs).has(job.id)} isOutdated={view.latest_version > view.pipeline_version} isRolledBack={Boolean(view.deploy_failure)} thing={thing} address={address} onClose={close}>
             {edits}
           </JobPanel>
         )}

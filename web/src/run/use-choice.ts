@@ -12,13 +12,13 @@ export interface Choice {
   readonly close: () => void; // and back
 }
 
-/** `failedJobs`: the jobs of the run once it has failed, else null. */
-export function useChoice(address: Address, failedJobs: ReadonlyMap<string, JobView> | null): Choice {
+/** `failedJobs`: the jobs of the run once it has failed, else null. `cause`: the job to blame, if the run names one. */
+export function useChoice(address: Address, failedJobs: ReadonlyMap<string, JobView> | null, cause = ""): Choice {
   const opener = useRef<Element | null>(null);
   const isUntouched = useRef(true);
   if (address.job !== "" || address.group !== "" || address.view !== "graph") isUntouched.current = false;
   useEffect(() => {
-    if (failedJobs !== null && isUntouched.current) move({ job: firstFailure(failedJobs) });
+    if (failedJobs !== null && isUntouched.current) move({ job: failedJobs.has(cause) ? cause : firstFailure(failedJobs) });
   }, [failedJobs]);
 
   function choose(job: string) {
