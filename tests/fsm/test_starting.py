@@ -12,6 +12,7 @@ from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.errors import Conflict
+from titan.fsm.views import worker_view
 from titan.ids import RunId
 from titan.master.http.redeploy import command_to_repeat
 from titan.spec.model import SCHEDULED_TIME, Input, ScheduleSpec, TriggerSpec
@@ -87,3 +88,12 @@ def test_a_deployed_service_is_not_started_outside_its_deployment(machine: Machi
         again(machine, run)
     assert refused.value.reason == "deployed_service"
     assert again(machine, machine.submit([web])).services
+
+
+def test_a_worker_shows_the_slots_that_its_jobs_ask_for(machine: MachineDriver) -> None:
+    worker = machine.join(slots=8)
+    run = machine.submit([job("none", resources={"slots": 0}), job("three", resources={"slots": 3})])
+    for name in "none", "three":
+        machine.assign(run, name)
+    view = worker_view(machine.state, machine.state.workers[worker])
+    assert (view.running, view.slots_used) == (2, 3)
