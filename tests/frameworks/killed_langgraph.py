@@ -482,6 +482,33 @@ def check_limit() -> None:
     assert found == {one: ["killed", answer] for one, answer in right.items()}, found
 
 
+def fallback(case: str) -> Any:
+    """The job catches an error that does not come again, and resumes the thread."""
+
+    def flaky(state: State) -> Any:
+        if not (flag := Path(os.environ["EFFECTS"] + ".failed")).exists():
+            flag.touch()
+            raise LookupError("busy")
+        return node("flaky")(state)
+
+    graph, seen = durable(chain(first=None, flaky=flaky).compile()), []
+    try:
+        if case.endswith("stream"):
+            seen.extend(graph.stream({"log": []}, on(case)))
+        else:
+            graph.invoke({"log": []}, on(case))
+    except LookupError as error:
+        seen += [str(error), graph.invoke(None, on(case))]
+    return [seen, Path(os.environ["EFFECTS"]).read_text()] if is_retry() else die()
+
+
+def check_errors() -> None:
+    rest = ["busy", {"log": ["first", "flaky"]}]
+    for case, seen in ("error-invoke", []), ("error-stream", [{"first": {"log": ["first"]}}]):
+        found = [attempt(fallback, case, number) for number in (1, 2)]
+        assert found == ["killed", [[*seen, *rest], "first 0\nflaky 1\n"]], found
+
+
 def main(agents: str) -> None:
     warnings.filterwarnings("ignore", "create_react_agent has been moved")
     if agents == "basic":
@@ -491,6 +518,7 @@ def main(agents: str) -> None:
         threads = {one.key.split("/")[1] for one in current().client.store_list("langgraph/")}
         assert all(one.startswith(("react", "changed_input")) for one in threads), threads
     elif agents == "memory":
+        check_errors()
         check_limit()
         check_memory()
     elif agents == "wide":

@@ -439,10 +439,39 @@ def dated(case: str) -> Any:
     return output if is_retry() else die()
 
 
+def fallback(case: str) -> Any:
+    """The job catches a model or tool error that happens once, and asks another agent."""
+
+    def fail(where: str) -> None:
+        if case.endswith(where) and not is_retry():
+            raise LookupError(where)
+
+    def fetch(ctx: RunContext[list[str]]) -> None:
+        effect("fetch")
+        ctx.deps.append("tried")
+        fail("tool")
+
+    async def model(messages: Any, _info: Any) -> ModelResponse:
+        if messages[1:]:
+            fail("model")
+        return ModelResponse([TextPart("primary") if messages[1:] else ToolCallPart("fetch", {})])
+
+    notes: list[str] = []
+    try:
+        agent = Agent(FunctionModel(model), tools=[fetch], capabilities=[TitanDurability()])
+        answer = agent.run_sync("", deps=notes).output
+    except LookupError as error:
+        backup = Agent(TestModel(custom_output_text="backup"), capabilities=[TitanDurability()])
+        answer = f"{backup.run_sync('again').output} {error}"
+    return [answer, notes] if is_retry() else die()
+
+
 def check_paths() -> None:
     for agent, case, right in (
         (cancelling, "cancel-returns", ["stop"]),
         (cancelling, "cancel-waits", ["stop"]),
+        (fallback, "fallback-tool", ["backup tool", ["tried"]]),
+        (fallback, "fallback-model", ["backup model", ["tried"]]),
         (dated, "dated-during", "done"),
         (dated, "dated-after", "replay_diverged"),
     ):

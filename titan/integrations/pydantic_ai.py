@@ -43,6 +43,7 @@ from pydantic_ai.tools import ToolDefinition
 from pydantic_ai.usage import RunUsage
 
 from titan.errors import Conflict, UserError
+from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.call_journal import Call, Journal, Outcome, current_call
 from titan.integrations.object_changes import View
 from titan.integrations.outside_state import OutsideState
@@ -53,6 +54,7 @@ from titan.sdk import current, step
 _VOLATILE: Final = ("timestamp", "id")  # of a request's parts
 # The conversation goes on after these, so they are results.
 _ANSWERS: Final = (ModelRetry, ToolRetryError, ToolFailedError, ApprovalRequired, CallDeferred)
+_REFUSALS: Final = ("step_not_replayable", "replay_diverged")
 _WORKS: Final = contextvars.ContextVar[tuple["_Work", ...]]("the calls around", default=())
 
 
@@ -79,11 +81,21 @@ class TitanDurability(AbstractCapability[Any]):
         return replace(self, _run=_Run(run, ctx))
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
-        """Watches `deps` during the run."""
-        if self._run is None:
+        """Watches `deps` during the run, and keeps an error that the task goes on from."""
+        if (run := self._run) is None:
             return await handler()
-        with self._run.opened(ctx):
-            return await handler()
+        try:
+            with run.opened(ctx):
+                result = await handler()
+        except Exception as error:
+            if getattr(error, "reason", "") in _REFUSALS:
+                raise
+            run.raise_kept_error()
+            run.failures.record_final()
+            current()._note_failed_call(run.id, error)
+            raise
+        run.raise_kept_error()
+        return result
 
     def get_wrapper_model(self, model: Model) -> Model | None:
         """Makes the model's requests steps."""
@@ -135,41 +147,30 @@ class TitanDurability(AbstractCapability[Any]):
 
 class _LateUsage:
     """Whether work that a tool has left behind has added to an agent run's usage. A replay of the tool
-    would start no such work. It is a step of its own, since the tool's has been recorded by then."""
+    would start no such work."""
 
     def __init__(self, run: str) -> None:
-        self._run = run
-        self._task = current()
+        self._notes = AttemptNotes("late usage", run)
         self._is_noted = False
 
     def note(self) -> None:
         if not self._is_noted:
             self._is_noted = True
-            self._step(self._task.number, may_record=True)
+            self._notes.write(True)
 
     @functools.cached_property
     def was_noted(self) -> bool:
         """By an earlier attempt."""
-        for number in range(1, self._task.number):
-            with contextlib.suppress(_NotNoted):
-                return self._step(number, may_record=False)
-        return False
-
-    def _step(self, attempt: int, *, may_record: bool) -> bool:
-        def noted() -> bool:
-            if not may_record:
-                raise _NotNoted
-            return True
-
-        keyed = step("late usage", key=(self._run, attempt))
-        return contextvars.Context().run(keyed, noted)  # not as a part of the tool's step
+        return bool(self._notes.latest())
 
 
 class _Failures:
     """The errors of tools. One is recorded only when the agent goes on from it, because a hook has
-    handled it. Otherwise a retry runs the tool again."""
+    handled it. Otherwise a retry runs the tool again, unless the task has gone on from the run's error."""
 
-    def __init__(self) -> None:
+    def __init__(self, run: str, *, is_final: bool) -> None:
+        self._of_run = AttemptNotes("agent error", run)
+        self._final: dict[str, Outcome] = (is_final and self._of_run.latest()) or {}
         self._number = current().number
         self._unrecorded: dict[str, Outcome] = {}
 
@@ -181,7 +182,14 @@ class _Failures:
             call, outcome = self._unrecorded.popitem()
             await self._step(call, self._number, outcome)
 
+    def record_final(self) -> None:
+        """The run has failed."""
+        if self._unrecorded or self._number > 1:
+            self._of_run.write(dict(self._unrecorded))
+
     async def earlier(self, call: str) -> Outcome | None:
+        if call in self._final:
+            return self._final[call]
         for number in range(1, self._number):
             with contextlib.suppress(_NotNoted):
                 return await self._step(call, number, None)
@@ -207,7 +215,9 @@ class _Run:
 
     def __init__(self, id_: str, ctx: RunContext[Any]) -> None:
         self.id = id_
-        self.late_usage, self.failures = _LateUsage(id_), _Failures()
+        self.error = current()._begin_call(id_, name="an agent run")  # with which it has to end
+        self.late_usage = _LateUsage(id_)
+        self.failures = _Failures(id_, is_final=self.error is not None)
         self.ctx = ctx
         self.caller = current_call()
         self.path = id_  # a digest of the requests that the model has answered
@@ -239,6 +249,11 @@ class _Run:
         self.outside.include("capabilities", ctx.root_capability)
         with self.journal.opened(), self.outside.opened(), durable_run():
             yield
+
+    def raise_kept_error(self) -> None:
+        """The replay of a failed run ends where its records do."""
+        if self.error is not None:
+            raise self.error from None
 
     def watch_cancellation(self, ctx: RunContext[Any]) -> None:
         """pydantic-ai has no hook for `ctx.cancel()`, nor does it tell who has called it."""
@@ -320,6 +335,7 @@ class _Work:
 
     async def run(self, handler: Callable[[], Awaitable[Any]]) -> Any:
         """Returns what to record."""
+        self.agent_run.raise_kept_error()
         outside, has_failed = self.agent_run.outside, False
         with (
             outside.running(self._id, name=self.name) as beside,
@@ -416,6 +432,7 @@ class _DurableModel(WrapperModel):
         async def keyed(respond: Callable[..., Awaitable[ModelResponse]], *shown: Any) -> Any:
             @functools.wraps(respond)
             async def on_path(*_shown: Any) -> ModelResponse:
+                run.raise_kept_error()
                 if is_own:
                     current()._step_follows(path, inputs="instructions, messages or tools")
                 return await respond()

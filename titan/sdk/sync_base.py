@@ -187,6 +187,20 @@ class TaskBase(TaskFacts):
         if (order := current_order()) is not None and order.history.place():
             order.history.may_skip = order.history.turns.is_loose = True
 
+    def _begin_call(self, key: str, *, name: str) -> BaseException | None:
+        """For an adapter, after the first step of a call. The call must end with the error, if any."""
+        from titan.sdk.task.call_order import current_order
+
+        order = current_order()
+        return order.history.begin_adapters_call(key, name) if order else None
+
+    def _note_failed_call(self, key: str, error: Exception) -> None:
+        """`_begin_call` of a replay returns the error if the task goes on from it."""
+        from titan.sdk.task.call_order import current_order
+
+        if (order := current_order()) is not None:
+            order.history.note_error(key, error, place=b"", is_refused=self._holds_secret)
+
     def _spend_with_step(self, units: Mapping[str, int]) -> None:
         from titan.sdk.task.steps import spend_with_step
 

@@ -30,6 +30,7 @@ from langgraph.pregel import Pregel
 from langgraph.types import Command, GraphOutput, StateSnapshot
 
 from titan.errors import Conflict, UserError
+from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.langgraph import executors
 from titan.integrations.langgraph.process_state import ProcessState
 from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK, TitanSaver
@@ -80,7 +81,9 @@ class DurableGraph(Runnable[Any, Any]):
             call.process.note()
             return result
 
-        result = call.begin()(run, input)
+        recorded = call.begin()
+        with call.failing():
+            result = recorded(run, input)
         call.finish()
         return result
 
@@ -98,7 +101,9 @@ class DurableGraph(Runnable[Any, Any]):
             await asyncio.to_thread(call.process.note)
             return result
 
-        result = await (await asyncio.to_thread(call.begin))(run, input)
+        recorded = await asyncio.to_thread(call.begin)
+        with call.failing():
+            result = await recorded(run, input)
         await asyncio.to_thread(call.finish)
         return result
 
@@ -110,6 +115,7 @@ class DurableGraph(Runnable[Any, Any]):
         call = _Call(self.graph, "stream", input, config, how)
 
         def run(_shown: Any) -> Iterator[Any]:
+            yield from call.chunks_before_error()
             given = call.next_input()
             yield from call.earlier_chunks(is_stopped=given is _STOP)
             if given is not _STOP:
@@ -119,7 +125,10 @@ class DurableGraph(Runnable[Any, Any]):
                 call.process.note()
             call.check_order()
 
-        yield from call.begin()(run, input)
+        chunks = call.begin()(run, input)
+        with call.failing():
+            for chunk in chunks:
+                yield call.seen(chunk)
         call.finish()
 
     async def astream(
@@ -136,6 +145,8 @@ class DurableGraph(Runnable[Any, Any]):
         call = _Call(self.graph, "stream", input, config, how)
 
         async def run(_shown: Any) -> AsyncIterator[Any]:
+            for chunk in await asyncio.to_thread(call.chunks_before_error):
+                yield chunk
             given = await asyncio.to_thread(call.next_input)
             for chunk in await asyncio.to_thread(call.earlier_chunks, is_stopped=given is _STOP):
                 yield chunk
@@ -150,8 +161,10 @@ class DurableGraph(Runnable[Any, Any]):
         async def opened(shown: Any) -> AsyncIterator[Any]:
             return run(shown)
 
-        async for chunk in await (await asyncio.to_thread(call.begin))(opened, input):
-            yield chunk
+        chunks = await (await asyncio.to_thread(call.begin))(opened, input)
+        with call.failing():
+            async for chunk in chunks:
+                yield call.seen(chunk)
         await asyncio.to_thread(call.finish)
 
     def get_state(self, config: RunnableConfig, *, subgraphs: bool = False) -> StateSnapshot:
@@ -222,6 +235,8 @@ class _Call:
         self.how = how | {"durability": "sync"}
         self._mode = how.get("stream_mode") or (graph.stream_mode if kind == "stream" else "values")
         self._has_chunks = False
+        self._seen: list[Any] = []  # by the caller of a stream
+        self._error: BaseException | None = None  # that the task has gone on from
         self._order: UpdateOrder | None = None  # of a stream of updates, once it runs
 
     def begin(self) -> Any:
@@ -260,6 +275,7 @@ class _Call:
                 reason="step_changed",
             )
         token = self._began["token"]
+        self._error = current()._begin_call(token, name="a graph call")
         self._writes = executors.Writes(token)
         self._thread = token if self._thread is None else self._thread
         own: RunnableConfig = {"metadata": {CALL_MARK: token}}
@@ -298,6 +314,34 @@ class _Call:
         """While the graph runs."""
         return self.process.watched(str(self._thread))
 
+    @contextlib.contextmanager
+    def failing(self) -> Iterator[None]:
+        """Keeps the call's error for a replay, in case the task goes on from it."""
+        token = self._began["token"]
+        try:
+            yield
+        except Exception as error:
+            if error is self._error or getattr(error, "reason", "") == "step_not_replayable":
+                raise
+            if self._kind == "stream":
+                with contextlib.suppress(UserError):  # a replay then refuses
+                    AttemptNotes("graph error", token).write(self._seen)
+            current()._note_failed_call(token, error)
+            raise
+
+    def seen(self, chunk: Any) -> Any:
+        """The caller gets it."""
+        self._seen.append(chunk)
+        return chunk
+
+    def chunks_before_error(self) -> list[Any]:
+        """Those of a stream that has to fail again."""
+        if self._error is None:
+            return []
+        if (chunks := AttemptNotes("graph error", self._began["token"]).latest()) is None:
+            raise self._refusal("its items before its error could not be recorded")
+        return list(chunks)
+
     def finish(self) -> None:
         """The result is recorded. Nobody can continue a thread that the caller did not name."""
         if self._thread == self._began["token"]:
@@ -331,7 +375,9 @@ class _Call:
         return None
 
     def next_input(self) -> Any:
-        """What the graph still has to be given."""
+        """What the graph still has to be given. Raises the error that it has to end with."""
+        if self._error is not None:
+            raise self._error
         given, self._state = self._given, self.own_state()
         place, head = self.config["configurable"], self._began.get("head")
         is_at_head = head is not None and place.get("checkpoint_id") in (None, head)

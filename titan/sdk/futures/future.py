@@ -45,7 +45,7 @@ _SCALARS: Final = (type(None), bool, int, float, str, bytes)
 _ELSEWHERE: Final = {
     **dict.fromkeys(("get", "compute", "value"), ".result()"),
     "wait": ".exception(), or concurrent.futures.wait(futures)",
-    "ready": ".done()",
+    **dict.fromkeys(("ready", "state", "status"), ".done(), .cancelled() or .exception()"),
 }
 
 live_futures: weakref.WeakSet[TaskFuture[Any]] = (

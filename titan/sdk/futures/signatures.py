@@ -43,6 +43,7 @@ _ELSEWHERE: Final = {
         ("remote", "spawn", "delay", "apply_async"), ".submit(…), which returns a future"
     ),
     **dict.fromkeys(("expand", "for_each", "spawn_map"), ".map(items)"),
+    **dict.fromkeys(("serve", "deploy"), "`titan deploy FILE.py:TASK --cron …`"),
     "starmap": ".map(*zip(*rows))",
     **dict.fromkeys(("with_options", "override"), ".options(…)"),
     **dict.fromkeys(("local", "fn"), "an ordinary call"),

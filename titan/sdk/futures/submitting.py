@@ -62,6 +62,7 @@ _OF_A_CALL: Final = (
     "wait_for",
     "depends_on",
     "return_exceptions",
+    "pure",
 )  # what other libraries take beside its arguments
 _sent_iterators: Final[deque[object]] = deque(maxlen=64)
 _SHARED: Final = (

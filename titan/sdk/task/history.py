@@ -193,6 +193,18 @@ class History:
         """An adapter also records steps while an error or a cancellation passes."""
         self.commit(but=(_ERROR,) if is_awaited else (_ERROR, CANCELLED))
 
+    def begin_adapters_call(self, key: str, name: str) -> BaseException | None:
+        """An agent run or a graph call is an effect. Returns an error that the task has gone on from."""
+        with self._lock:
+            self.commit()
+            if not (error := self.recorded.get(_ERROR + key)):
+                return None
+            if (again := _restored(error)) is None:
+                self.leave(f"{name} had failed with an error that could not be recorded")
+            again.add_note(f"{name} keeps this error, since the task has gone on from it")
+            self._raised_beside[_ERROR + key] = again
+            return again
+
     def begin_wait(self, what: str) -> Callable[[], None]:
         """Returns what notes its timeout. Raises `TimeoutError` if it had one."""
         name = _scoped(_TIMEOUTS, what)
