@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import py_compile
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -193,6 +194,20 @@ def test_a_cluster_that_keeps_no_files_is_named(
     assert ["upgrade is not finished" in one for one in caplog.messages] == [True]
     with pytest.raises(NotFound, match="may be lost"):
         executor.download_files()
+
+
+def test_bytecode_that_calls_write_on_purpose_is_kept(shared, tmp_path):
+    (tmp_path / "a.py").touch()
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, project=tmp_path) as executor,
+    ):
+        executor.submit(
+            os.system, "mkdir -p b/__pycache__; touch b/b.py b/__pycache__/b.pyc"
+        ).result()
+        compiled = executor.submit(py_compile.compile, "a.py").result()
+    written = {str(one.relative_to(tmp_path)) for one in executor.download_files()}
+    assert written == {"b/b.py", "b/__pycache__/b.pyc", compiled}
 
 
 def test_a_folder_with_ignored_files_is_replaced_by_a_file_only_on_request(

@@ -41,6 +41,8 @@ class FolderChanges:
         self._without = without  # entries that count as absent
         self.pid = 0  # of the program, whose memory maps write without an event
         self._events, self._inbox = events, Inbox()
+        self.keeps_bytecode = False  # the program may compile files on purpose
+        self._made: set[str] = set()  # modules that the program has written
         self._opened: set[str] = set()
         self._mapped_count = 0
         self._has_blind_maps = is_in_memory(root)  # tmpfs does not stamp such writes
@@ -74,6 +76,7 @@ class FolderChanges:
             self._update(name, self._entry(name), changes)
         self._opened.update(one for one in inbox.opened if not one.endswith((".py", ".pyc")))
         self._compare_opened(changes)
+        self._made.update(name for name in changes if name.endswith(".py"))
         return {name: existed for name, existed in changes.items() if not self.is_bytecode(name)}
 
     def mapped(self) -> set[str]:
@@ -84,12 +87,13 @@ class FolderChanges:
             return set(self._opened)
 
     def is_bytecode(self, name: str) -> bool:
-        """Whether it is a bytecode folder, or a file in one that belongs to a module beside it."""
+        """Whether it is a bytecode folder, or a file in one that caches a module that was given."""
         above, found, file = name.rpartition(_BYTECODE)
         if not found or above[-1:] not in ("", "/") or file[:1] not in ("", "/"):
             return False
         source = f"{above}{file[1:].partition('.')[0]}.py"
-        return not file or (file.endswith(_COMPILED) and source in self.entries)
+        is_cache = source in self.entries and not (self.keeps_bytecode or source in self._made)
+        return not file or (file.endswith(_COMPILED) and is_cache)
 
     def close(self) -> None:
         """Stop watching."""

@@ -467,10 +467,25 @@ def _with_pytest(folder: Path, declaration: Declaration, *, below: str) -> list[
         if re.search(rb"^pytest", data, re.MULTILINE):
             name = json.dumps(below + str(file.relative_to(folder)))
             if re.search(rb"^(?:-[rce]|\.)", data, re.MULTILINE):
-                return [f"environment: {name}"]
+                if not declaration.is_package or _installs_project(file):
+                    return [f"environment: {name}"]
+                install = f"python -m pip install -r {shlex.quote(json.loads(name))}"
+                return [auto, f"setup: {_scalar(install)}"]
             return [auto, f"requirements: {name}"]
     listed = ", ".join(one if one.isalnum() else json.dumps(one) for one in _test_packages(folder))
     return [auto, f"requirements: [{listed}]"]
+
+
+def _installs_project(requirements: Path) -> bool:
+    """Whether the file, or one that it includes, names a local folder."""
+    files = [requirements]
+    for file in files:
+        text = _text(file)
+        if re.search(r"(?m)^(?:-e +)?(?:\.|file:)", text):
+            return True
+        included = (file.parent / one for one in re.findall(r"(?m)^-r *(\S+)", text))
+        files += {one.resolve() for one in included} - {*files}
+    return False
 
 
 def _test_packages(folder: Path) -> list[str]:

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from titan.exec.files.unkept import OWN_FOLDERS, SCRIPT_LINK, is_own_file, names_above
+from titan.exec.functions.protocol import COMPILES_FILE_NAME
 from titan.exec.workspaces.workspace import Workspace
 from titan.files.fileset import Found
 from titan.files.folder_changes import Entry, FolderChanges
@@ -113,6 +114,7 @@ class CallFolder:
     def written_in(self, workspace: Workspace) -> Written | None:
         """How it differs from what the workspace was given. For a call whose own process has ended."""
         before, entries = workspace.mtimes or {}, self.changes.entries
+        self.changes.keeps_bytecode = COMPILES_FILE_NAME in self._above.entries
         given = workspace.project.items if workspace.project else {}
         provided = tuple(f"{name}/" for name in workspace.provided)
         changed = [
@@ -129,8 +131,10 @@ class CallFolder:
     def _refresh(self) -> None:
         if self._events is not None:
             self._events.deliver()
+        above = self._above.take(is_delivered=True)
+        self.changes.keeps_bytecode = COMPILES_FILE_NAME in self._above.entries
         changed = self.changes.take(is_delivered=True)
-        for name, existed in self._above.take(is_delivered=True).items():
+        for name, existed in above.items():
             if not is_own_file(name):
                 changed[_ABOVE + name] = existed
         for name, existed in changed.items():

@@ -8,7 +8,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from titan.calls.by_value import SCRIPT_MODULE
-from titan.exec.functions.protocol import NO_RETRY_FILE_NAME, NOTES_FILE_NAME, UNFINISHED_FILE_NAME
+from titan.exec.functions.protocol import (
+    COMPILES_FILE_NAME,
+    NO_RETRY_FILE_NAME,
+    NOTES_FILE_NAME,
+    UNFINISHED_FILE_NAME,
+)
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.workspaces.workspace import Workspace
 from titan.files import outage_marker
@@ -22,7 +27,7 @@ _OWN_FILES: Final = re.compile(
     "|".join(
         (
             *(CALL_FILE_NAME, UNFINISHED_FILE_NAME, NOTES_FILE_NAME, NO_RETRY_FILE_NAME),
-            *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES, outage_marker.NAME),
+            *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES, outage_marker.NAME, COMPILES_FILE_NAME),
             r"output(\.line|\.pipe)?|command|git-trace|exit-code|left-running|value-.{32,}",
         )
     )

@@ -32,7 +32,7 @@ from titan.calls.parameters import IMPORTING, Parameters, as_received, hints_of
 from titan.calls.portable import plain_form
 from titan.calls.setup import run_once
 from titan.calls.values import PICKLED, Noted, decode_call, decode_result, noted_result, notes_in
-from titan.exec.functions.protocol import CallOrder
+from titan.exec.functions.protocol import COMPILES_FILE_NAME, CallOrder
 from titan.limits import (
     CALL_MAPPED_BYTES_MIN,
     CALL_MAPPINGS_MAX,
@@ -41,7 +41,7 @@ from titan.limits import (
     OUTPUT_BYTES_MAX,
 )
 from titan.spec.call_buffers import Readable, has_prefix
-from titan.spec.call_marks import BY_VALUE, EMPTY_NOTES, INVOKE_PREFIX
+from titan.spec.call_marks import BY_VALUE, EMPTY_NOTES, FOLDER_VARIABLE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
@@ -136,6 +136,8 @@ class Functions:
                 own.note_raised(error)
             raise
         finally:
+            if "py_compile" in sys.modules:
+                _note_compiler()
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish()
 
@@ -492,3 +494,9 @@ class ValueFiles:
                 return memoryview(mapped)
             content = memoryview(bytearray(size))
             return content[: file.readinto(content)]
+
+
+@functools.cache
+def _note_compiler() -> None:
+    with contextlib.suppress(OSError, KeyError):
+        open(f"{os.environ[FOLDER_VARIABLE]}/../{COMPILES_FILE_NAME}", "wb").close()
