@@ -72,7 +72,8 @@ async def test_saved_pipelines_follow_a_branch(shared: Cluster, tmp_path: Path) 
     commit(repo, {"hold.yaml": None})
     assert (await sync("--yes"))["pipelines"] == {"nightly": "same", "hold": "gone"}
     assert len(await client.list_saved_dags()) == 3, "nothing is deleted unasked"
-    await sync("--yes", "--prune")
+    git("clone", str(repo), "../clone", at=repo)
+    await titan("pipelines", "sync", str(repo.parent / "clone"), "--yes", "--prune", *masters)
     assert [one.name for one in await client.list_saved_dags()] == ["by-hand", "nightly"]
 
     commit(repo, {"bad.yaml": "jobs: [{id: a, comand: x}]\n"})

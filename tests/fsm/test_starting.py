@@ -92,7 +92,9 @@ def test_a_deployed_service_is_not_started_outside_its_deployment(machine: Machi
 
 def test_a_worker_shows_the_slots_that_its_jobs_ask_for(machine: MachineDriver) -> None:
     worker = machine.join(slots=8)
-    run = machine.submit([job("none", resources={"slots": 0}), job("three", resources={"slots": 3})])
+    run = machine.submit(
+        [job("none", resources={"slots": 0}), job("three", resources={"slots": 3})]
+    )
     for name in "none", "three":
         machine.assign(run, name)
     view = worker_view(machine.state, machine.state.workers[worker])

@@ -143,15 +143,16 @@ async def test_a_year_of_missed_minutes_is_counted_in_small_steps(leader: Leader
     assert firings[0].missed == 7 * 24 * 60 - 1
 
 
-async def test_a_backfill_runs_a_few_at_a_time_and_each_once(leader: Leader) -> None:
+@pytest.mark.parametrize(("overlap", "at_once"), [("allow", BACKFILLS_RUNNING_MAX), ("skip", 1)])
+async def test_a_backfill_runs_a_few_at_a_time_and_each_once(leader, overlap, at_once) -> None:
     declare(leader, cron="0 0 1 1 *")
     now = leader.machine.now_ms
-    declare(leader, cron="* * * * *", paused=True)
+    declare(leader, cron="* * * * *", paused=True, overlap=overlap)
     leader.machine.do(PauseSchedule(name="s", is_paused=True))
     leader.machine.do(BackfillSchedule(name="s", from_ms=now - 10 * MINUTE, until_ms=now))
     for _ in range(8):
         await leader.timetable.tick()
-    assert len(leader.state.runs) == BACKFILLS_RUNNING_MAX
+    assert len(leader.state.runs) == at_once
     for _ in range(20):
         for run in list(leader.state.runs):
             leader.machine.do(CancelRun(run=run))

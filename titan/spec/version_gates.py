@@ -176,6 +176,7 @@ class Since:
     NEEDED_BLOBS: Final = 8  # every master checks `Write.needs`
     ECHOED_PINGS: Final = 8  # every master answers a ping with its ID
     PLAIN_OUTPUTS: Final = 8  # expressions and collected outputs have a result's JSON value
+    SYNC_ORIGINS: Final = 8  # a synced pipeline names the origin of its clone
     SAVED_RERUNS: Final = 8  # a repeated run belongs to the saved pipeline of the original
 
 

@@ -12,11 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 
 import click
+from msgspec.structs import replace
 
 from titan.api.pipeline_changes import Step
 from titan.api.pipeline_commands import save_command
 from titan.api.pipelines import DeletePipeline
-from titan.api.schedules import DeleteSchedule, SetSchedule
+from titan.api.schedules import DeleteSchedule, ScheduleView, SetSchedule
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.saved import pipeline_changes
@@ -199,7 +200,7 @@ async def _apply(client: AsyncClient, imports: list[_Import], *, prefix: str, pr
         for name, saved in before.pipelines.items()
         if saved.labels.get(_LABEL) == prefix and name not in names
     ]
-    steps = [step for one in imports for step in one.steps]
+    steps = [_with_policies(step, before.schedules) for one in imports for step in one.steps]
     for name in gone if prune else ():
         steps += [DeleteSchedule(name=name)] if name in before.schedules else []
         steps.append(DeletePipeline(name=name))
@@ -214,6 +215,14 @@ async def _apply(client: AsyncClient, imports: list[_Import], *, prefix: str, pr
             if prune
             else f"{name} is not in the file; --prune deletes it, and until then it keeps its schedule"
         )
+
+
+def _with_policies(step: Step, schedules: Mapping[str, ScheduleView]) -> Step:
+    from titan.cli.saved.schedules import with_policies  # which lists this command
+
+    if not isinstance(step, SetSchedule):
+        return step
+    return replace(step, spec=with_policies(step.spec, schedules.get(step.name)))
 
 
 def _report(imports: list[_Import], problems: list[Problem], *, dry_run: bool) -> None:

@@ -45,6 +45,16 @@ def known_as(repo: str) -> str:
     return urlunsplit((parts.scheme, host, parts.path.rstrip("/").removesuffix(".git"), "", ""))
 
 
+def origin_of(repo: str) -> str:
+    """The name of the repository that a local one was cloned from; "" for any other."""
+    if "://" in repo or not (path := Path(repo).expanduser()).is_dir():
+        return ""
+    try:
+        return known_as(_git("config", "--get", "remote.origin.url", at=path).strip())
+    except UserError:  # it has none
+        return ""
+
+
 def check_out(repo: str, ref: str, folder: Path) -> Checkout:
     """Check out a branch, tag or commit into an empty folder, with its submodules and LFS files.
 

@@ -15,7 +15,7 @@ from titan.api.schedules import SetSchedule
 from titan.cli import ask, output
 from titan.cli.saved import pipeline_changes
 from titan.cli.saved.kept_file import print_kept
-from titan.cli.saved.schedules import lost_settings, readable
+from titan.cli.saved.schedules import lost_settings, readable, with_policies
 from titan.cli.submit import streams
 from titan.cli.submit.work import Asked, Words, default_name, is_service, work_of
 from titan.errors import Conflict, NotFound, UserError
@@ -39,6 +39,8 @@ def schedule_work(
             hint="write a pipeline file with a `schedule`, or pass --no-service",
         )
     work = work_of(words, asked)
+    earlier = readable(work.name)
+    when = with_policies(when, earlier)
     job = TitanJob(work.name, **work.how)
     given = streams.given_to_stdin() if asked.stdin else None
 
@@ -65,7 +67,6 @@ def schedule_work(
         versions = await pipeline_changes.apply(client, [save, schedule], revisions={})
         return spec, versions[spec.name]
 
-    earlier = readable(work.name)
     spec, version = ask.run(deploy)
     print_kept(spec, version)
     if earlier and not asked.name:

@@ -359,6 +359,14 @@ def _settings(one: ScheduleView) -> list[tuple[str, str]]:
     ]
 
 
+def with_policies(when: ScheduleSpec, earlier: ScheduleView | None) -> ScheduleSpec:
+    """For a crontab or a script, which say only when to run: the rest stays as it was set."""
+    if earlier is None:
+        return when
+    kept = {name: getattr(earlier.spec, name) for name in ("overlap", "catchup", "jitter_ms")}
+    return msgspec.structs.replace(when, **kept)
+
+
 def lost_settings(before: ScheduleView, after: ScheduleView) -> str:
     """The settings that a replaced schedule had, and no longer has."""
     kept = _settings(after)
@@ -428,6 +436,9 @@ def run_now(*, name: str, date: str | None) -> None:
 
     async def work(client: AsyncClient) -> tuple[ScheduleView, str, str]:
         one, run = await client.get_schedule(name), str(await client.run_schedule(name, date=date))
+        if one.live and one.spec.overlap != "allow":
+            why = f"overlap {one.spec.overlap} applies only to scheduled runs"
+            output.say(f"warning: this runs beside {one.live[0]}: {why}", err=True)
         await say_if_paused(client, run)
         return one, run, (await client.get_run(run)).date
 

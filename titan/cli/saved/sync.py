@@ -20,10 +20,11 @@ from titan.api.pipeline_changes import PipelinePlan, Step
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.saved import pipeline_changes
-from titan.cli.saved.git_checkout import check_out, known_as
+from titan.cli.saved.git_checkout import check_out, known_as, origin_of
 from titan.errors import Conflict, InvalidSpec, TitanError, UserError
 from titan.sdk.caller import owner
 from titan.spec.model import GitSource
+from titan.spec.version_gates import Since
 from titan.wire.messages import WriteDone
 from titan.wire.refusals import refusal
 
@@ -82,7 +83,9 @@ def sync(*, repo: str, ref: str, below: str, prune: bool, dry_run: bool, yes: bo
         folder = Path(name).resolve()
         checkout = check_out(repo, ref, folder)
         commit, repository = checkout.commit, Repository(folder, checkout, below=below)
-        source = GitSource(known_as(repo), ref, commit, path="", digest="")
+        has_origins = ask.run(lambda client: client._has_version(Since.SYNC_ORIGINS))
+        origin = origin_of(repo) if has_origins else ""
+        source = GitSource(known_as(repo), ref, commit, path="", digest="", origin=origin)
         rows = _plan(repository, source)
         to_do = [row for row in rows if row.change != SAME and (prune or row.change != GONE)]
         if not output.wants_json():
@@ -104,13 +107,27 @@ def sync(*, repo: str, ref: str, below: str, prune: bool, dry_run: bool, yes: bo
 def _plan(repository: Repository, source: GitSource) -> list[Row]:
     """Raises with everything that the loader or the cluster rejects."""
     deployed = ask.run(pipeline_changes.deployed)
-    synced = {
-        name: one.source.path
+    sources = {
+        name: one.source
         for name, one in deployed.pipelines.items()
-        if one.source and one.source.repo == source.repo and repository.covers(one.source.path)
+        if one.source and repository.covers(one.source.path)
     }
+    synced = {name: one.path for name, one in sources.items() if _is_same_repository(one, source)}
     split = ask.run(lambda client: client._splits_projects())
-    files = repository.pipelines(synced=set(synced.values()), split=split)
+    own = {name: path for name, path in synced.items() if sources[name].repo == source.repo}
+    files = repository.pipelines(synced=set(own.values()), split=split)
+    if synced.keys().isdisjoint(files):  # another clone may be of a branch with its own pipelines
+        synced = own
+    elif synced != own:
+        files = repository.pipelines(synced=set(synced.values()), split=split)
+    taken = {sources[name].repo for name in files if name in sources}
+    for name, one in sources.items():
+        if one.repo in taken and name not in synced and name not in files:
+            output.say(
+                f"note: {name} stays, since it was synced from {one.repo}; if that is this repository, "
+                f"delete it with `titan pipelines delete {name}`",
+                err=True,
+            )
     notes = [f"note: skipped {path}: {why}" for path, why in repository.skipped.items()]
     for note in filter(
         None, [*notes, *(deployed.note_on(one.loaded.spec) for one in files.values())]
@@ -132,6 +149,10 @@ def _plan(repository: Repository, source: GitSource) -> list[Row]:
         return [_compared(row, plans[row.name]) for row in rows]
 
     return ask.run(compare)
+
+
+def _is_same_repository(one: GitSource, other: GitSource) -> bool:
+    return one.repo == other.repo or (one.origin or one.repo) == (other.origin or other.repo)
 
 
 def _error(refused: dict[str, PipelinePlan]) -> TitanError:
@@ -164,7 +185,7 @@ def _row(file: PipelineFile, source: GitSource, deployed: pipeline_changes.Deplo
         return row
     if saved.source is None:
         return row._replace(change="changed", details=("replaces a version that was not synced",))
-    if saved.source.repo != source.repo:
+    if not _is_same_repository(saved.source, source):
         row = row._replace(details=(f"takes over the name from {saved.source.repo}",))
     return (
         row._replace(change=SAME, details=())

@@ -70,8 +70,17 @@ def overtaken(state: State, runs: Sequence[Run]) -> set[RunId]:
     """Those whose failures no longer matter: replaced runs, and trials whose date has run again."""
     tops = ((run, top_of(state, run)) for run in runs if run.date)
     trials = (run for run, top in tops if why_not_counted(state, top) or _is_trial(state, top))
+    trials = (run for run in trials if not _is_variant(state, top_of(state, run)))
     passed = (name for name, one in not_replayed(state, trials).items() if one.is_overtaken)
     return {*replacements(state, runs), *passed}
+
+
+def _is_variant(state: State, run: Run) -> bool:
+    """Its unusual values are among declared choices, such as regions, so it is work of its own."""
+    names = unusual_parameters(state, run)
+    saved = state.pipelines.get(qualified(run.namespace, run.pipeline))
+    inputs = saved.latest.inputs if saved else {}
+    return bool(names) and all(name in inputs and inputs[name].choices for name in names)
 
 
 def _is_manual(run: Run) -> bool:

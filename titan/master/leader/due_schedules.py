@@ -163,7 +163,7 @@ class CronScheduler(LeaderService):
             return
         # A held run may wait for the very date that this backfill is to run. Its trigger paces it.
         running = sum(is_live(state, run) and not state.runs[run].is_held for run in schedule.live)
-        if running >= BACKFILLS_RUNNING_MAX:
+        if running >= (BACKFILLS_RUNNING_MAX if schedule.spec.overlap == "allow" else 1):
             return
         times = backfill_times(asked, calendar)
         nominal_ms = next(times, 0)
