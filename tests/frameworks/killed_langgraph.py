@@ -16,6 +16,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Annotated, Any, TypedDict
+from unittest import mock
 
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessage
@@ -502,7 +503,16 @@ def fallback(case: str) -> Any:
     return [seen, Path(os.environ["EFFECTS"]).read_text()] if is_retry() else die()
 
 
+def counting(_case: str) -> Any:
+    """A node changes a variable, and the job is killed after the graph."""
+    seen: list[int] = []
+    with mock.patch("titan.integrations.langgraph.process_state._log") as log:
+        durable(chain(count=lambda _: seen.append(1)).compile()).invoke({"log": []})
+    return log.warning.call_count if is_retry() else die()
+
+
 def check_errors() -> None:
+    assert retried(counting) == ["killed", 1]
     rest = ["busy", {"log": ["first", "flaky"]}]
     for case, seen in ("error-invoke", []), ("error-stream", [{"first": {"log": ["first"]}}]):
         found = [attempt(fallback, case, number) for number in (1, 2)]

@@ -11,7 +11,7 @@ import functools
 import hashlib
 import sys
 from collections import deque
-from collections.abc import Collection, Iterator, Sized
+from collections.abc import Callable, Collection, Iterator, Sized
 from itertools import count, islice
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
@@ -73,21 +73,16 @@ class OutsideState:
             self._journal.replay(key, recorded, name=name)
 
     def _look(self) -> View:
-        counted = count()
-
         def states(value: Any) -> States | None:
             if value is self._root:
                 return [("parts", dict(value))]
-            if self._inside.watches(value) or next(counted) > OUTSIDE_OBJECTS_MAX:
+            if self._inside.watches(value):
                 return []
-            if isinstance(value, ModuleType):
-                names = {name: one for name, one in vars(value).items() if name[:2] != "__"}
-                return [("attributes", names)] if self._is_own(value.__name__) else []
             if _is_of_framework(value):  # such as an agent that a tool runs
                 return [("parts", self._code_in(value))]
-            return [("hidden", _top_of(value))] if _is_large(value) else None
+            return None
 
-        return View(self._root, packages=self._packages, special=states)
+        return view_of_code(self._root, packages=self._packages, special=states)
 
     def _is_own(self, module: object) -> bool:
         return is_own(module, self._packages) and not str(module).startswith(_FRAMEWORK)
@@ -108,6 +103,29 @@ class OutsideState:
                     waiting += _parts_of(one)
             self._code[id(holder)] = holder, dict(enumerate(found))
         return self._code[id(holder)][1]
+
+
+def view_of_code(
+    root: object,
+    *,
+    packages: Collection[str] = (),
+    special: Callable[[Any], States | None] = lambda _: None,
+) -> View:
+    """A `View` that also enters the user's modules, and whose cost is bounded."""
+    counted = count()
+
+    def states(value: Any) -> States | None:
+        if next(counted) > OUTSIDE_OBJECTS_MAX:
+            return []
+        if (found := special(value)) is not None:
+            return found
+        if isinstance(value, ModuleType):
+            if not is_own(value.__name__, packages):
+                return []
+            return [("attributes", {k: v for k, v in vars(value).items() if k[:2] != "__"})]
+        return [("hidden", _top_of(value))] if _is_large(value) else None
+
+    return View(root, packages=packages, special=states)
 
 
 @contextlib.contextmanager

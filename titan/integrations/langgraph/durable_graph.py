@@ -32,7 +32,7 @@ from langgraph.types import Command, GraphOutput, StateSnapshot
 from titan.errors import Conflict, UserError
 from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.langgraph import executors
-from titan.integrations.langgraph.process_state import ProcessState
+from titan.integrations.langgraph.process_state import ProcessState, function_of
 from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK, TitanSaver
 from titan.integrations.langgraph.update_order import UpdateOrder
 from titan.integrations.object_changes import variables_of
@@ -570,7 +570,7 @@ def _shape(graph: _Graph) -> str:
     """A digest of its name, and of its nodes with their functions and edges."""
     nodes = []
     for name, node in graph.nodes.items():
-        code = getattr(_function_of(node), "__code__", None)
+        code = getattr(function_of(node), "__code__", None)
         nodes.append(
             (name, code and (code.co_qualname, code.co_firstlineno), sorted(node.triggers))
         )
@@ -579,15 +579,11 @@ def _shape(graph: _Graph) -> str:
     return _digest([graph.name, nodes, edges, {it: [*one] for it, one in branches.items()}]).hex()
 
 
-def _function_of(node: Any) -> Any:
-    return getattr(node.bound, "func", None) or getattr(node.bound, "afunc", None)
-
-
 def _enclosed(graph: _Graph) -> list[object]:
     """The numbers and texts that a factory has given to its nodes. Those that a node assigns are state."""
     found: list[object] = []
     for node in graph.nodes.values():
-        function = _function_of(node)
+        function = function_of(node)
         while isinstance(function, functools.partial):
             found += (*function.args, *function.keywords.values())
             function = function.func

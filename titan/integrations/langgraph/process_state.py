@@ -1,6 +1,7 @@
 """What nodes can change in the process, and no checkpoint holds: store, cache, context and configuration.
 
 Before anything that lets a retry skip a node is stored, a step notes whether one of them has changed.
+The variables of nodes are often caches or logs, so their loss only gets a warning.
 """
 
 from __future__ import annotations
@@ -13,9 +14,14 @@ from typing import Any, Final
 
 from langgraph.pregel import Pregel
 
+from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.object_changes import View
+from titan.integrations.outside_state import view_of_code
 from titan.sdk import step
+from titan.user_log import UserLog
 
+_log = UserLog(__name__)
+_FUNCTIONS: Final = ("func", "afunc", "coroutine")
 _WATCHED: Final[list[tuple[str, ProcessState]]] = []  # with the thread of each
 
 
@@ -24,6 +30,12 @@ def note_changes(thread: str) -> None:
     for one, state in list(_WATCHED):
         if one == thread:
             state.note()
+
+
+def function_of(node: Any) -> Any:
+    """What a node or a tool calls; None if it is no function."""
+    runnable = getattr(node, "bound", node)
+    return next(filter(None, (getattr(runnable, one, None) for one in _FUNCTIONS)), None)
 
 
 class ProcessState:
@@ -38,7 +50,11 @@ class ProcessState:
         configurable: Mapping[str, Any],
     ) -> None:
         found = {"context": context} | {f"configurable[{k!r}]": v for k, v in configurable.items()}
+        self._code: list[object] = []
         for name, one in [("", graph), *graph.get_subgraphs(recurse=True)]:
+            for node in getattr(one, "nodes", {}).values():
+                tools = getattr(node.bound, "tools_by_name", {}).values()
+                self._code += map(function_of, (node, *tools))
             for kind in "store", "cache":
                 found[f"{name} {kind}".strip()] = getattr(one, kind, None)
         self._roots = {
@@ -47,12 +63,20 @@ class ProcessState:
             if not isinstance(one, str | int | float | None)
         }
         self._token = token
+        self._notes = AttemptNotes("graph variables", token)
+        self._code_before: View | None = None
         self._scope = contextvars.copy_context()
         self._lock = threading.Lock()
         self._before: dict[str, View] = {}
 
     def lost(self) -> str:
         """What an earlier attempt of the call has changed, if anything. Reads the notes to their end."""
+        if variable := self._notes.latest():
+            _log.warning(
+                "titan: nodes that do not run again have changed %s; keep what later code needs in the "
+                "graph's state",
+                variable,
+            )
         while self._roots:
             changed, is_new = self._step("")
             if changed or is_new:
@@ -63,6 +87,7 @@ class ProcessState:
     def watched(self, thread: str) -> Iterator[None]:
         """While the graph runs. Call `note` before its result is recorded."""
         self._before = {name: View(one) for name, one in self._roots.items()}
+        self._code_before = view_of_code(self._code)
         _WATCHED.append(entry := (thread, self))
         try:
             yield
@@ -72,6 +97,7 @@ class ProcessState:
     def note(self) -> None:
         """Records the first change."""
         with self._lock:
+            self._note_variables()
             changed = ", ".join(
                 f"{name} ({type(self._roots[name]).__name__})"
                 for name, view in self._before.items()
@@ -80,6 +106,14 @@ class ProcessState:
             if changed:
                 self._step(changed)
                 self._before = {}
+
+    def _note_variables(self) -> None:
+        before, found = self._code_before, []
+        with contextlib.suppress(RuntimeError):  # a node is changing one; the next write sees that
+            found = before.changes(view_of_code(self._code)) if before else []
+        if before and found:
+            self._code_before = None
+            self._notes.write(f"a variable{before.name(found[0][0])}")
 
     def _step(self, changed: str) -> tuple[str, bool]:
         """The next note, and whether it is this one and not that of an earlier attempt."""
