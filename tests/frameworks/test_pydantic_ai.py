@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import subprocess
+import sys
 import threading
 import time
 import uuid
@@ -157,3 +160,30 @@ async def test_other_instructions_repeat_an_agent_only_after_its_own_failure(
 
     found = await asyncio.gather(outcome("fails"), outcome("killed"))
     assert found == [("COMPLETED", "12"), ("FAILED", "1")]
+
+
+def test_a_retry_of_a_task_runs_a_failed_tool_again(shared, tmp_path):
+    (tmp_path / "flaky.py").write_text(FLAKY)
+    env = os.environ | {"TITAN_MASTERS": shared.addresses[0]}
+    done = subprocess.run(
+        [sys.executable, "flaky.py"], cwd=tmp_path, env=env, capture_output=True, check=False
+    )
+    assert done.stdout.splitlines()[-1:] == [b'{"fetch":2}'], done.stderr
+
+
+FLAKY = """
+from titan.sdk import current, task
+
+@task(retries=1, retry_backoff=0)
+def ask():
+    from pydantic_ai import Agent
+    from titan.integrations.pydantic_ai import TitanDurability
+
+    def fetch() -> int:
+        assert current().number > 1
+        return current().number
+
+    return Agent("test", tools=[fetch], capabilities=[TitanDurability()]).run_sync("").output
+
+print(ask.submit().result())
+"""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-from typing import Any
+from typing import Any, Final
 
 from titan.sdk import current, step
+
+_VALUE: Final = contextvars.ContextVar[object]("a note, which is no input of its step")
 
 
 class _NotNoted(Exception):
@@ -31,9 +33,13 @@ class AttemptNotes:
         return None
 
     def _step(self, attempt: int, value: object) -> Any:
-        def noted() -> Any:
-            if value is None:
-                raise _NotNoted
-            return value
+        """A step with a key would count as a cleanup if it were taken while an error passes."""
+        scope = contextvars.Context()
+        scope.run(_VALUE.set, value)
+        return scope.run(step, self._name, _noted, self._key, attempt)
 
-        return contextvars.Context().run(step(self._name, key=(self._key, attempt)), noted)
+
+def _noted(_call: str, _attempt: int) -> Any:
+    if (value := _VALUE.get()) is None:
+        raise _NotNoted
+    return value

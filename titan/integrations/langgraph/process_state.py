@@ -73,8 +73,8 @@ class ProcessState:
         """What an earlier attempt of the call has changed, if anything. Reads the notes to their end."""
         if variable := self._notes.latest():
             _log.warning(
-                "titan: nodes that do not run again have changed %s; keep what later code needs in the "
-                "graph's state",
+                "titan: nodes that do not run again have changed variables: %s; keep what later code "
+                "needs in the graph's state",
                 variable,
             )
         while self._roots:
@@ -113,7 +113,7 @@ class ProcessState:
             found = before.changes(view_of_code(self._code)) if before else []
         if before and found:
             self._code_before = None
-            self._notes.write(f"a variable{before.name(found[0][0])}")
+            self._notes.write(before.name(found[0][0]).lstrip("."))
 
     def _step(self, changed: str) -> tuple[str, bool]:
         """The next note, and whether it is this one and not that of an earlier attempt."""
