@@ -5,9 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import py_compile
+import subprocess
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -194,6 +197,33 @@ def test_a_cluster_that_keeps_no_files_is_named(
     assert ["upgrade is not finished" in one for one in caplog.messages] == [True]
     with pytest.raises(NotFound, match="may be lost"):
         executor.download_files()
+
+
+def test_an_interrupted_download_keeps_a_moved_file(shared, tmp_path):
+    (tmp_path / "old").write_text("rows")
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, project=tmp_path) as executor,
+    ):
+        executor.submit(os.rename, "old", "new").result()
+    with mock.patch("titan.sdk.open_runs.files._fetch", None), pytest.raises(TypeError):
+        executor.download_files()
+    assert [one.name for one in tmp_path.iterdir()] == ["old"]
+    executor.download_files()
+    assert [one.name for one in tmp_path.iterdir()] == ["new"]
+
+
+def test_a_failure_that_nothing_reads_is_reported_at_the_exit(shared, tmp_path):
+    def warnings(read):
+        script = "from titan.integrations.futures import TitanExecutor\n"
+        script += f"TitanExecutor().submit(open, 'no/x'){read}"
+        env = os.environ | {"TITAN_MASTERS": shared.addresses[0]}
+        done = subprocess.run(
+            [sys.executable, "-c", script], cwd=tmp_path, env=env, stderr=-1, check=True
+        )
+        return done.stderr.count(b"FileNotFoundError")
+
+    assert (warnings(""), warnings(".exception()")) == (1, 0)
 
 
 def test_bytecode_that_calls_write_on_purpose_is_kept(shared, tmp_path):

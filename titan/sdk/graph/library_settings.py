@@ -87,7 +87,7 @@ def left_behind(
     used |= set() if reads.isdisjoint(_PLOTS) else _PLOTTING
     # A worker that loads variables again lacks the file, which projects usually ignore.
     lacked = _settings(here) - _settings(there) | _settings(there) & {VARIABLE + ANY}
-    if reads.isdisjoint(("info", "debug")) or reads.isdisjoint(("logging", "logger", "log")):
+    if reads.isdisjoint(("info", "debug")):
         lacked.discard(_LEVEL)
     return sorted(one for one in lacked if _matters(one, used))
 

@@ -99,6 +99,7 @@ OPTIONS_ELSEWHERE: Final = {
         ("persist_result", "result_storage"),
         "no option: results are always kept; cache='1d' reuses them",
     ),
+    **dict.fromkeys(("schedule", "cron"), "`titan deploy FILE.py:TASK --cron …`"),
     "task_runner": "no option: calls run on the cluster",
     "log_prints": "no option: what a call prints is always logged",
 }

@@ -212,8 +212,12 @@ class CallFiles:
             await asyncio.to_thread(_save_copies, to, [name for _, name in blocked])
         if is_project and (unsent := [path for path, was_sent in unseen if not was_sent]):
             await asyncio.to_thread(_save_copies, to, unsent)
-        await asyncio.to_thread(_arrange, to, final)
+        last = _deleted_last(final)
+        await asyncio.to_thread(
+            _arrange, to, {it: one for it, one in final.items() if it not in last}
+        )
         written = await _fetch(client, to, final, stored)
+        await asyncio.to_thread(_arrange, to, last)
         if is_project and written:
             sent = await asyncio.to_thread(lambda: {to_text(name) for name, _ in walk(to)})
             for path in {path for path, one in final.items() if one.kind == "file"} - sent:
@@ -376,6 +380,16 @@ def _save_copies(folder: Path, paths: list[str]) -> None:
     names = list(map(to_name, paths))
     where = keep_copies(folder, names)
     _log.warning("titan: replacing %s, which the calls did not get; %s", named(names), where)
+
+
+def _deleted_last(final: dict[str, _Version]) -> dict[str, _Version]:
+    """Deletions that make room for nothing. A call may have moved the file, so its copy comes first."""
+    replaced = {path for path, one in final.items() if one.kind == "file"}
+    return {
+        path: one
+        for path, one in final.items()
+        if one.kind == "deleted" and replaced.isdisjoint(_folders_above([path]))
+    }
 
 
 def _arrange(folder: Path, final: dict[str, _Version]) -> None:

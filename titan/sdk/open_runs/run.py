@@ -33,6 +33,7 @@ from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs.edges import CallFuture, Edges, NestedFuture
 from titan.sdk.open_runs.projects import CallProjects
 from titan.sdk.open_runs.sender import Queued, Sender
+from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
 from titan.spec.isolation import needs_provisioning
@@ -95,6 +96,7 @@ class OpenRun:
         self._kept = KeptState()
         self._serializing = threading.RLock()
         self._count = 0
+        self._failures = UnreadFailures()
         self._nested: list[str] = []  # the jobs that it has added to a task's run
         weakref.finalize(self, self._thread.close).atexit = False
 
@@ -115,7 +117,7 @@ class OpenRun:
         serialized, and `RuntimeError` once the run is closed.
         """
         is_nested = bool(attempt_id(os.environ))
-        future: CallFuture[R] = NestedFuture() if is_nested else CallFuture()
+        future: CallFuture[R] = NestedFuture() if is_nested else PoolFuture(self._failures)
         self._submit(future, task, args, kwargs)
         if is_nested:
             self._nested.append(future.job_id)
