@@ -74,7 +74,12 @@ def repair(*, runs: tuple[str, ...], since: str, until: str, wait: bool, **given
         found = await client._repair(runs or None, **times, **given)  # type: ignore[arg-type]
         code = await report(client, found, wait=wait, is_latest=given["latest"])
         is_default = found.action == "rerun" and not (runs or given["state"])
-        if is_default and not (found.runs or found.refused or output.wants_json()):
+        if found.left_out and not output.wants_json():
+            if named := next((one.run for one in found.left_out if one.run), ""):
+                output.say(
+                    f"hint: a run that you name is not left out: titan repair {named}", err=True
+                )
+        elif is_default and not (found.runs or found.refused or output.wants_json()):
             output.say("hint: to rerun completed runs, add --state COMPLETED --job JOB", err=True)
         return code
 

@@ -53,7 +53,7 @@ def print_attention(found: Attention) -> None:
     """A few items of each kind. Commands get a line of their own, so that they can be copied."""
     output.say(title(found))
     places: Counter[str] = Counter()
-    for item in found.items:
+    for item in sorted(found.items, key=lambda one: one.kind in _WAITING):  # failures come first
         places[item.kind] += 1
         if places[item.kind] <= _SHOWN_PER_KIND:
             since = Styled(f" ({age(item)})", "dim") if item.since_ms else ""

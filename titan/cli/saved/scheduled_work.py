@@ -75,9 +75,12 @@ def schedule_work(
             "script, deploy both again with their own --name",
             err=True,
         )
-    if not asked.out:
-        note = "note: files that it writes in its own folder are not kept; name them with --out"
-        output.say(note, err=True)
+    kept = "" if asked.out else ", and what it writes there is not kept without --out"
+    output.say(
+        f"note: each run starts from a new copy of the folder as it is now{kept}; give an absolute "
+        "path to a file that the next run must see",
+        err=True,
+    )
     if earlier and (now := readable(spec.name)) and (lost := lost_settings(earlier, now)):
         output.say(f"note: the schedule no longer has {lost}", err=True)
 

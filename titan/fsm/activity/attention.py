@@ -33,7 +33,7 @@ from titan.fsm.repairs.passed_over import overtaken
 from titan.fsm.services.replicas import name_of, wanted
 from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, Service
+from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, OPEN, Service
 from titan.fsm.triggers import calendars
 from titan.fsm.triggers import views as triggers
 from titan.fsm.volumes import views as volumes
@@ -489,12 +489,18 @@ def open_failures(state: State, *, now_ms: int) -> Iterator[list[Run]]:
 
 def _unresolved(state: State, newest_first: list[Run], *, since_ms: int) -> Iterator[Run]:
     """A later success with the same date and parameters resolves a failure: `eu` says nothing of `apac`.
+    A later deploy resolves a failed one.
 
     An old failure expires, except in a saved pipeline that has not completed since.
     """
     completed: set[tuple[str, frozenset[tuple[str, object]]]] = set()
+    is_deployed = False
     for run in newest_first:
         work = run.date, frozenset(run.parameters.items())
+        if run.rollout is not None and run.rollout.failure and is_deployed:
+            continue
+        if run.rollout is not None and run.rollout.action == "deploy":
+            is_deployed |= not (run.rollout.failure or run.rollout.phase == OPEN)
         if run.state is RunState.COMPLETED:
             completed.add(work)
         elif run.state is RunState.FAILED and work not in completed:

@@ -101,6 +101,9 @@ def _judge(state: State, run: Run, others: list[Run], asked: Container[str]) -> 
     if not (uncounted or _is_trial(state, run)):  # a required parameter has no usual value
         named = {name: one for name, one in run.parameters.items() if name in asked}
         rivals = [one for one in rivals if named.items() <= one.parameters.items()]
+    if all(name in asked for name in unusual) and _is_variant(state, run):
+        own = {name: run.parameters[name] for name in unusual}
+        rivals = [one for one in rivals if own.items() <= one.parameters.items()]
     for one in rivals:
         is_newer = recency(one) > recency(run) or begun(one) > begun(run)
         if is_newer and (not one.ended_ms or one.state is RunState.COMPLETED):

@@ -16,7 +16,7 @@ export function Running({ activity }: { readonly activity: Activity | null }) {
   const more = (activity?.live_total ?? 0) - SHOWN;
   return (
     <Panel title="Running now" actions={<Link href="/runs">{more > 0 ? `${more.toLocaleString("en")} more` : "all runs"}</Link>}>
-      {activity?.live_total === 0 && <Empty>Nothing is running.</Empty>}
+      {activity?.live_total === 0 && <Empty>No runs are in progress.</Empty>}
       <ul className="live-runs">{activity?.live.slice(0, SHOWN).map((live) => <Row key={live.run.id} live={live} />)}</ul>
     </Panel>
   );

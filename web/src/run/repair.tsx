@@ -165,7 +165,7 @@ function Preview({ view }: { readonly view: RepairView }) {
       {[...view.refused, ...view.runs, ...leftOut].map((run) => (
         <li key={run.run || `${run.name} ${run.date}`}>
           {run.run ? <Link href={runPath(run.run)}>{[run.name, run.date || run.run.slice(-6)].join(" ")}</Link> : `${run.name} ${run.date}`}{" "}
-          {run.refused ? <span className="is-refused">Refused: {run.why}</span> : leftOut.includes(run) ? `Left out: ${run.why}.` : effect(run, view.action)}
+          {run.refused ? <span className="is-refused">Refused: {run.why}</span> : leftOut.includes(run) ? `Left out: ${run.why}.${run.run ? " Open it to rerun it by itself." : ""}` : effect(run, view.action)}
         </li>
       ))}
     </ul>
