@@ -511,7 +511,39 @@ def counting(_case: str) -> Any:
     return log.warning.call_count if is_retry() else die()
 
 
+def reviewed(case: str) -> Any:
+    """The job is killed as soon as an entrypoint has the result of its task."""
+
+    @task
+    def write() -> int:
+        effect("write")
+        return 7
+
+    def review(essay: int) -> int:
+        return interrupt(essay) if is_retry() else die()
+
+    async def later(_: Any) -> int:
+        return review(await write())
+
+    async def chunks(given: Any) -> list[Any]:
+        return [one async for one in graph.astream(given, on(case))]
+
+    def now(_: Any) -> int:
+        return review(write().result())
+
+    graph = durable(entrypoint()(later if case.endswith("async") else now))
+    names = []
+    for given in "cats", Command(resume=1):
+        is_async = case.endswith("async")
+        found = asyncio.run(chunks(given)) if is_async else graph.stream(given, on(case))
+        names += [name for one in found for name in one]
+    return [names, Path(os.environ["EFFECTS"]).read_text()]
+
+
 def check_errors() -> None:
+    for case, last in ("review-now", "now"), ("review-async", "later"):
+        found = [attempt(reviewed, case, number) for number in (1, 2)]
+        assert found == ["killed", [["write", "__interrupt__", last], "write\n"]], found
     assert retried(counting) == ["killed", 1]
     rest = ["busy", {"log": ["first", "flaky"]}]
     for case, seen in ("error-invoke", []), ("error-stream", [{"first": {"log": ["first"]}}]):
@@ -547,5 +579,4 @@ def main(agents: str) -> None:
         check(varied_values, in_flight=1)
         check(varied_updates, in_flight=1)
         check(tokens, in_flight=1, may_refuse="step_not_replayable")
-        # An entrypoint goes on while LangGraph stores its tasks' results, so both can be unrecorded.
-        check(functional_stream, in_flight=2, may_refuse="step_not_replayable")
+        check(functional_stream, in_flight=1, may_refuse="step_not_replayable")

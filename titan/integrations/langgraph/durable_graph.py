@@ -24,6 +24,7 @@ from langchain_core.runnables import Runnable, RunnableConfig
 from langchain_core.runnables.config import merge_configs
 from langgraph._internal._config import ensure_config
 from langgraph.channels import UntrackedValue
+from langgraph.checkpoint.base import CheckpointTuple
 from langgraph.config import get_config
 from langgraph.constants import TAG_HIDDEN
 from langgraph.pregel import Pregel
@@ -261,6 +262,7 @@ class _Call:
                 if state.metadata:  # the call continues from the checkpoint `head`
                     head = state.config["configurable"]["checkpoint_id"]
                     found |= {"head": head, "pending": _pending(state), "updates": self._updates()}
+                    found["returned"] = [*_returned(self._saver.get_tuple(self._on(self._thread)))]
             return found
 
         # Without a thread, only these can tell concurrent calls apart.
@@ -410,17 +412,15 @@ class _Call:
                 "no checkpoint holds the items of subgraphs, of version v2 or of other stream modes"
             )
             raise self._refusal(why, _STREAM_HINT)
-        if self._mode == "updates" and self._has_task_results():
-            why = 'its stream of "updates" would lack each @task that has finished'
-            raise self._refusal(why, _ORDER_HINT)
-
-    def _has_task_results(self) -> bool:
-        """Of the functional API's `@task`."""
-        own = self._saver.list(self._on(self._thread), filter={CALL_MARK: self._began["token"]})
-        head = {"thread_id": self._thread, "checkpoint_id": self._began.get("head")}
-        saved = [*own, self._saver.get_tuple({"configurable": head})]
-        writes = (write for one in saved if one for write in one.pending_writes or ())
-        return any(channel == "__return__" for _, channel, _ in writes)
+        if self._mode == "updates":
+            own = self._saver.list(self._on(self._thread), filter={CALL_MARK: self._began["token"]})
+            head = {"thread_id": self._thread, "checkpoint_id": self._began.get("head")}
+            saved = [*own, self._saver.get_tuple({"configurable": head})]
+            owed = _returned(*saved) - {*self._began.get("returned", ())}
+            if not owed <= _returned(self._saver.get_tuple(self._on(self._thread))):
+                why = 'its stream of "updates" would lack each @task of a finished node'
+                raise self._refusal(why, _ORDER_HINT)
+            self._writes.owed_updates = owed
 
     def _rest_of(self, command: Command[Any]) -> Command[Any] | None:
         """An answer goes only to the interrupt that it was given for."""
@@ -489,7 +489,7 @@ class _Call:
 
     def check_order(self) -> None:
         """The stream has ended."""
-        if self._order is not None and self._order.is_behind:
+        if self._writes.owed_updates or (self._order is not None and self._order.is_behind):
             raise self._refusal("its updates differ from those of an earlier attempt", _ORDER_HINT)
 
     @staticmethod
@@ -610,6 +610,13 @@ def _pending(state: StateSnapshot) -> list[str]:
         else:
             found += [one.id for one in task.interrupts if one in state.interrupts]
     return found
+
+
+def _returned(*saved: CheckpointTuple | None) -> set[str]:
+    """The IDs of the finished `@task`s in these checkpoints, except those of subgraphs."""
+    own = (one for one in saved if one and not one.config["configurable"].get("checkpoint_ns"))
+    writes = (write for one in own for write in one.pending_writes or ())
+    return {task for task, channel, _ in writes if channel == "__return__"}
 
 
 def _has_any(nodes: Sequence[str], state: StateSnapshot) -> bool:

@@ -5,7 +5,8 @@ would lose every finished node. It has no setting for that. `install` therefore 
 through which each graph and subgraph makes its executor. Other calls still get the usual ones.
 
 LangGraph also counts `recursion_limit` from where a graph or subgraph is resumed, so `install` lets each
-checkpoint say where its call began.
+checkpoint say where its call began. It also holds back the result of a `@task` until that is stored, and
+lets a resumed stream repeat the updates of finished ones.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ import threading
 import time
 from collections.abc import Callable
 from typing import Any, Final
-from weakref import WeakValueDictionary
+from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import run_in_executor
 from langgraph._internal._constants import CONFIG_KEY_RESUMING
-from langgraph.pregel import _loop
+from langgraph.pregel import _loop, _runner
 from langgraph.pregel._executor import AsyncBackgroundExecutor, BackgroundExecutor
 from langgraph.types import PregelExecutableTask
 
@@ -48,6 +49,23 @@ def install() -> None:
         return usual(loop, **how)
 
     _loop.PregelLoop._first = first  # type: ignore[method-assign, assignment]
+    accept, chain = _loop.PregelLoop.accept_push, getattr(_runner, "chain_future")  # noqa: B009
+
+    def accept_push(loop: Any, *args: Any, **kwargs: Any) -> Any:
+        pushed = accept(loop, *args, **kwargs)
+        is_durable = CALL_MARK in (loop.config.get("metadata") or ())
+        owed = _writes_of(loop.config).owed_updates if is_durable else set()
+        if pushed and pushed.writes and pushed.id in owed:
+            owed.discard(pushed.id)
+            loop.output_writes(pushed.id, pushed.writes, cached=True)
+        return pushed
+
+    def chain_future(source: Any, destination: Any) -> Any:
+        stored = _when_stored.pop(source, None)
+        return chain(source if stored is None else stored(source), destination)
+
+    _loop.PregelLoop.accept_push = accept_push  # type: ignore[method-assign, assignment]
+    setattr(_runner, "chain_future", chain_future)  # noqa: B010
 
 
 def _count_earlier_steps(loop: Any) -> None:
@@ -72,6 +90,7 @@ class Writes:
 
     def __init__(self, token: str) -> None:
         self.namespaces: set[str] = set()  # of the graphs that have begun in this attempt
+        self.owed_updates: set[str] = set()  # the finished `@task`s that a stream has to repeat
         self._unstored: set[threading.Event] = set()
         self._error: BaseException | None = None
         self._lock = threading.Lock()
@@ -108,6 +127,10 @@ class Writes:
 _writes: WeakValueDictionary[str, Writes] = WeakValueDictionary()  # by the call's token
 
 
+# For the future of a `@task`: what makes one that ends when its result is stored.
+_when_stored: WeakKeyDictionary[Any, Callable[[Any], Any]] = WeakKeyDictionary()
+
+
 def _writes_of(config: RunnableConfig) -> Writes:
     token = config["metadata"][CALL_MARK]
     return _writes.get(token) or Writes(token)
@@ -115,6 +138,11 @@ def _writes_of(config: RunnableConfig) -> Writes:
 
 def _is_node(args: tuple[Any, ...]) -> bool:
     return bool(args) and isinstance(args[0], PregelExecutableTask)
+
+
+def _is_task(args: tuple[Any, ...]) -> bool:
+    """Of the functional API."""
+    return _is_node(args) and args[0].path[-1] is True
 
 
 def _is_write(work: Callable[..., Any]) -> bool:
@@ -140,6 +168,8 @@ class _Threads(contextlib.ExitStack):
         return self._submit
 
     def _submit(self, work: Callable[..., Any], /, *args: Any, **how: Any) -> Any:
+        if _is_task(args):
+            return self._submit_task(work, *args, **how)
         if _is_node(args):
             return self._run(self._after_writes, work, *args, **how)
         if not _is_write(work):
@@ -149,6 +179,22 @@ class _Threads(contextlib.ExitStack):
             self._unstored.add(future)
         future.add_done_callback(self._forget)
         self._of_call.add(future)
+        return future
+
+    def _submit_task(self, work: Callable[..., Any], /, *args: Any, **how: Any) -> Any:
+        """Its callbacks must all run in its own thread, where the one that stores its result is first."""
+        is_chained = threading.Event()
+
+        def run(*args: Any, **kwargs: Any) -> Any:
+            is_chained.wait(SAVER_WRITES_WAIT_S)
+            return self._after_writes(work, *args, **kwargs)
+
+        def stored(source: Any) -> Any:
+            source.add_done_callback(lambda _: self._after_writes(bool))
+            is_chained.set()
+            return source
+
+        _when_stored[future := self._run(run, *args, **how)] = stored
         return future
 
     def _forget(self, future: concurrent.futures.Future[Any]) -> None:
@@ -180,7 +226,10 @@ class _Tasks(contextlib.AsyncExitStack):
 
     def _submit(self, work: Callable[..., Any], /, *args: Any, **how: Any) -> Any:
         if _is_node(args):
-            return self._nodes.submit(self._after_writes, work, *args, **how)
+            future = self._nodes.submit(self._after_writes, work, *args, **how)
+            if _is_task(args):
+                _when_stored[future] = lambda source: asyncio.ensure_future(self._stored(source))
+            return future
         if not _is_write(work):
             return self._nodes.submit(work, *args, **how)
         future = self._writes.submit(work, *args, **how)
@@ -188,6 +237,13 @@ class _Tasks(contextlib.AsyncExitStack):
         future.add_done_callback(self._unstored.discard)
         self._of_call.add(future)
         return future
+
+    async def _stored(self, task: asyncio.Future[Any]) -> Any:
+        result = await task
+        await asyncio.sleep(0)  # its callback submits the result
+        if self._unstored:
+            await asyncio.wait(list(self._unstored))
+        return result
 
     async def _after_writes(self, node: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         async with self._threads if _needs_thread(args[0]) else contextlib.nullcontext():
