@@ -95,7 +95,15 @@ def _current() -> _ProcessRun:
             temporary_cluster.start_if_needed()
         if (run := _runs.get(_key())) is None or run._sender.is_closing:
             run = _runs[_key()] = _ProcessRun()
+            _report_after_cells()
         return run
+
+
+@functools.cache
+def _report_after_cells() -> None:
+    """A notebook shows nothing that is written at its exit."""
+    if shell := getattr(sys.modules.get("IPython"), "get_ipython", lambda: None)():
+        shell.events.register("post_run_cell", lambda _result: _report_failures())
 
 
 def _name() -> str:
@@ -211,6 +219,10 @@ def _take_unseen() -> list[JobFuture[Any]]:
 def report_unseen() -> None:
     """A program that never looks at a future would otherwise end as if the call had succeeded."""
     unread_maps.report()
+    _report_failures()
+
+
+def _report_failures() -> None:
     if unseen := _take_unseen():
         job, error = unseen[0].job_id, unseen[0]._failure()
         text = str(error) if getattr(error, "job", "") else f"{job}: {error!r}"

@@ -428,12 +428,30 @@ def map_over(
     _check_lengths(task, sizes)
     if sizes and sizes[0] > 1 and not any(type(one) is range for one in iterables):
         _warn_of_shared(task, kwargs, count=sizes[0])
-    rows = zip(*iterables, strict=False)
+    rows = _rows(task, iterables) if iterables[1:] else zip(*iterables, strict=False)
     made = ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
     if len(iterables) > 1 and sizes and len(made) < sizes[0]:  # an iterator was too short
         made.cancel()
         _check_lengths(task, (len(made), sizes[0]))
     return made
+
+
+def _rows(task: Task[..., Any], iterables: Sequence[Any]) -> Iterator[tuple[Any, ...]]:
+    """As `zip`. A generator may be endless on purpose, so one that is longer only gets a warning."""
+    iterators, end = list(map(iter, iterables)), object()
+    for count in itertools.count():
+        row = tuple(
+            itertools.takewhile(lambda one: one is not end, (next(it, end) for it in iterators))
+        )
+        if len(row) == len(iterators):
+            yield row
+            continue
+        rest = (
+            one for at, one in enumerate(iterables) if at != len(row) and inspect.isgenerator(one)
+        )
+        if any(one.gi_frame is not None for one in rest):
+            say(f"{task.__qualname__}.map takes only the first {count} items of each generator")
+        return
 
 
 def _check_lengths(task: Task[..., Any], sizes: Sequence[int]) -> None:
