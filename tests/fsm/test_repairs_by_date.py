@@ -337,7 +337,7 @@ def test_filters_leave_out_a_trial_once_its_date_has_run_again(
         play(dated.machine, later)
     assert selection(dated, **filters) == ([], [trial])
     assert later in plan(dated.machine, pipeline="p", **filters).left_out[0].why
-    assert read(dated.state, GetAttention()).items == []
+    assert [one.command for one in read(dated.state, GetAttention()).items] == ["titan status m2"]
     [named] = plan(dated.machine, runs=(trial,)).runs
     assert named.parameters == {"rate": "8"}
 

@@ -359,6 +359,13 @@ def stop(name: tuple[str, ...], in_run: str) -> None:
         words = f"stopped: {', '.join(names)}" if names else f"no service of {name[0]} is deployed"
         left = ask.run(lambda client: client.list_services(unconfirmed=True))
         _report_stop(words, [one for one in left if one.service in names], names=names)
+        for one in ask.run(lambda client: client.list_services()):
+            if one.service in names:
+                output.say(
+                    f"warning: run {one.run} has its own {one.name}, which is not deployed and goes on; "
+                    f"to stop it: titan services stop {one.run} {one.service}{output.here()}",
+                    err=True,
+                )
         return
     run, job = read_target(name, in_run=in_run)
     target = Target(run_named(run, pick=Pick.ACTIVE), job)

@@ -243,6 +243,8 @@ def _report(imports: list[_Import], problems: list[Problem], *, dry_run: bool) -
             note(f"line {entry.line}: as in cron, the text after % is standard input; \\% is a %")
     if users := sorted({one.entry.user for one in imports} - {""}):
         note(f"the commands run as the worker's job user, not as {', '.join(users)}")
+    if any("PATH" not in one.entry.env for one in imports):
+        note("commands get the worker's PATH; for that of cron, add the line PATH=/usr/bin:/bin")
     if any(one.entry.env.get("MAILTO") for one in imports):
         note("MAILTO is not imported: output goes to the job's log; see `titan channels`")
     for problem in problems:
@@ -321,6 +323,8 @@ def _entry(
     Calendar(cron, timezone=timezone)
     if has_users and not _USER.fullmatch(user):
         raise ValueError(f"expected a user name after the time, not {user[:60]!r}")
+    if re.match(r"[*\d][*\d,/-]*[ \t]", rest):
+        raise ValueError("it has more than five time fields")
     command, *lines = _split_at_percent(rest)
     stdin = "\n".join(lines)
     if lines and not stdin.endswith("\n"):

@@ -237,6 +237,8 @@ def deploy(
     async def submit(client: AsyncClient) -> AsyncRunHandle:
         run = await submission.submit(client)  # first: if it is refused, nothing has changed
         await remove_old_starts(client, loaded, labels)
+        if names := {job.id for job in loaded.spec.jobs if job.type == "service"}:
+            await _warn_of_deployed(client, names, file=str(pipeline))
         return run
 
     _deploy(
@@ -571,6 +573,18 @@ async def _warn_if_saved(
             f"  to make it count, deploy any changes and run: {command}{output.here()}",
             err=True,
         )
+
+
+async def _warn_of_deployed(client: AsyncClient, names: set[Any], *, file: str) -> None:
+    with contextlib.suppress(TitanError):  # the run has started
+        if found := [
+            one for one in await client.list_services() if one.service in names and one.version
+        ]:
+            output.say(
+                f"warning: this starts another {found[0].service} beside the deployed one; to update "
+                f"that instead, cancel this run and use `titan services deploy {file}`",
+                err=True,
+            )
 
 
 def _of_work(

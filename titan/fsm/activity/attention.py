@@ -29,7 +29,7 @@ from titan.fsm.jobs.items import counts_of
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.tolerance import failed_by_itself
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.repairs.passed_over import overtaken
+from titan.fsm.repairs.passed_over import not_replayed, overtaken
 from titan.fsm.services.replicas import name_of, wanted
 from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
@@ -339,6 +339,8 @@ def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
     run, dates = runs[0], sorted(one.date for one in runs if one.date)
     if run.rollout is not None:  # a deploy is repaired by another deploy
         return "status", run.id
+    if run.date and any(one.is_overtaken for one in not_replayed(view, [run]).values()):
+        return "status", run.id  # a rerun could overwrite the result of its date
     if not run.date or len(dates) < 2:
         return "rerun", run.id
     saved = view.pipelines.get(run.pipeline)

@@ -67,10 +67,17 @@ def not_replayed(state: State, runs: Iterable[Run]) -> dict[RunId, PassedOver]:
 
 
 def overtaken(state: State, runs: Sequence[Run]) -> set[RunId]:
-    """Those whose failures no longer matter: replaced runs, and trials whose date has run again."""
+    """Those whose failures no longer matter: replaced runs, and uncounted ones whose date has run again.
+
+    A run with other parameters may be work of its own, such as another region, so its failure stays.
+    """
     tops = ((run, top_of(state, run)) for run in runs if run.date)
-    trials = (run for run, top in tops if why_not_counted(state, top) or _is_trial(state, top))
-    trials = (run for run in trials if not _is_variant(state, top_of(state, run)))
+    trials = (
+        run
+        for run, top in tops
+        if (why_not_counted(state, top) or _is_trial(state, top))
+        and not unusual_parameters(state, top)
+    )
     passed = (name for name, one in not_replayed(state, trials).items() if one.is_overtaken)
     return {*replacements(state, runs), *passed}
 

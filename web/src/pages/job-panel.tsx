@@ -111,7 +111,7 @@ function reveal(panel: HTMLElement | null): void {
 
 function Summary({ job }: { readonly job: JobView }) {
   const { answer } = useAnswer<JobView>(`/api/v1/runs/${encodeURIComponent(job.run)}/jobs/${encodeURIComponent(job.id)}`);
-  const command = answer?.command ?? "";
+  const command = answer?.command?.startsWith("__titan_") ? "" : (answer?.command ?? ""); // a function that was sent by value has no path
   const usedMb = Math.max(0, ...attemptsOf(job).map((each) => each.memoryMb));
   return (
     <>

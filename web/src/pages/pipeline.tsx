@@ -82,7 +82,7 @@ export function PipelinePage({ name }: { readonly name: string }) {
         <>
           <RecentRuns name={name} history={history} saved={saved} />
           <PipelineCharts pipeline={name} limit={Math.max(1, history.runs.length)} />
-          {saved ? <Schedules pipeline={name} /> : <Empty>To run, schedule and version this pipeline, save it with Edit or titan deploy FILE.</Empty>}
+          {saved ? <Schedules pipeline={name} /> : <Empty>To run, schedule and version this pipeline, save it with Edit or titan pipelines save FILE. Update services with titan services deploy FILE.</Empty>}
           <Triggers pipeline={name} />
         </>
       )}
