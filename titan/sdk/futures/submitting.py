@@ -439,6 +439,7 @@ def map_over(
 def _rows(task: Task[..., Any], iterables: Sequence[Any]) -> Iterator[tuple[Any, ...]]:
     """As `zip`. A generator may be endless on purpose, so one that is longer only gets a warning."""
     iterators, end = list(map(iter, iterables)), object()
+    generators = list(filter(inspect.isgenerator, iterables))
     for count in itertools.count():
         row = tuple(
             itertools.takewhile(lambda one: one is not end, (next(it, end) for it in iterators))
@@ -446,10 +447,10 @@ def _rows(task: Task[..., Any], iterables: Sequence[Any]) -> Iterator[tuple[Any,
         if len(row) == len(iterators):
             yield row
             continue
-        rest = (
-            one for at, one in enumerate(iterables) if at != len(row) and inspect.isgenerator(one)
-        )
-        if any(one.gi_frame is not None for one in rest):
+        ahead, behind = iterators[: len(row)], iterators[len(row) + 1 :]
+        if any(one in generators for one in ahead) or any(
+            next(one, end) is not end for one in behind if one in generators
+        ):
             say(f"{task.__qualname__}.map takes only the first {count} items of each generator")
         return
 
