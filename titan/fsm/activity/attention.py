@@ -483,7 +483,7 @@ def open_failures(state: State, *, now_ms: int) -> Iterator[list[Run]]:
             pipelines[run.namespace, run.name].append(run)
     since_ms = now_ms - ATTENTION_FAILURE_MS
     found = [list(_unresolved(state, runs, since_ms=since_ms)) for runs in pipelines.values()]
-    replaced = overtaken(state, list(chain.from_iterable(found)))
+    replaced = overtaken(state, list(chain.from_iterable(found)), keeps_unusual=True)
     for runs in found:
         if failed := [run for run in runs if run.id not in replaced]:
             yield failed

@@ -66,17 +66,17 @@ def not_replayed(state: State, runs: Iterable[Run]) -> dict[RunId, PassedOver]:
     return {name: found[top.id] for name, top in tops.items() if top.id in found}
 
 
-def overtaken(state: State, runs: Sequence[Run]) -> set[RunId]:
+def overtaken(state: State, runs: Sequence[Run], *, keeps_unusual: bool = False) -> set[RunId]:
     """Those whose failures no longer matter: replaced runs, and uncounted ones whose date has run again.
 
-    A run with other parameters may be work of its own, such as another region, so its failure stays.
+    `keeps_unusual`: not those with other parameters, which may be work of their own, such as a region.
     """
     tops = ((run, top_of(state, run)) for run in runs if run.date)
     trials = (
         run
         for run, top in tops
         if (why_not_counted(state, top) or _is_trial(state, top))
-        and not unusual_parameters(state, top)
+        and not (keeps_unusual and unusual_parameters(state, top))
     )
     passed = (name for name, one in not_replayed(state, trials).items() if one.is_overtaken)
     return {*replacements(state, runs), *passed}
