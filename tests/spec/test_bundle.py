@@ -105,6 +105,18 @@ def test_ignore_files_count_in_every_folder_and_titanignore_has_the_last_word(
     assert not any(part in name for name in names for part in (".git/", ".venv", "__pycache__"))
 
 
+@pytest.mark.parametrize(
+    ("own", "other", "named"),
+    [(0o600, 0o644, 1), (0o444, 0o664, 1), (0o600, 0o600, 0), (0o640, 0o755, 0)],
+)
+def test_a_mode_that_is_not_kept_is_named(tmp_path, caplog, own, other, named):
+    root = make(tmp_path / "project", key="x", other="y")
+    (root / "key").chmod(own)
+    (root / "other").chmod(other)
+    bundle_project(root).close()
+    assert [f"key ({own:o})" in one for one in caplog.messages] == [True] * named
+
+
 def test_links_are_kept_and_sockets_pass(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     root = make(tmp_path / "project", a="x", sub__b="y")
     (root / "sub" / "up").symlink_to("../a")

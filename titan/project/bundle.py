@@ -229,6 +229,7 @@ def _project_entries(
     entries: list[Entry] = []
     leaving: list[str] = []
     special: list[str] = []
+    restricted: dict[str, int] = {}
     inodes: dict[tuple[int, int], list[str]] = {}
     try:
         for name, about in walk(root, watch=watch, ignored=ignored):
@@ -237,6 +238,8 @@ def _project_entries(
             if stat.S_ISREG(about.st_mode):
                 file = (f"{root}/{name}", about.st_size, bool(about.st_mode & 0o111))
                 entries.append(Entry(name, *file, "", mtime_of(about), Status.of(about)))
+                if not (about.st_mode & stat.S_IWUSR and about.st_mode & 0o044):
+                    restricted[name] = stat.S_IMODE(about.st_mode)
                 if about.st_nlink > 1:
                     inodes.setdefault((about.st_dev, about.st_ino), []).append(name)
             elif stat.S_ISDIR(about.st_mode):
@@ -262,6 +265,9 @@ def _project_entries(
     _warn("FIFOs, sockets and devices are not uploaded", special, reported=reported)
     joined = [" = ".join(sorted(names)[:2]) for names in inodes.values() if names[1:]]
     _warn("hard links are uploaded as separate files", joined, reported=reported)
+    if restricted and len(restricted) < sum(bool(one.source) for one in entries):  # else a umask
+        modes = [f"{name} ({it:o})" for name, it in restricted.items() if ".git/" not in name]
+        _warn("private and read-only files arrive with mode 644 or 755", modes, reported=reported)
     return entries
 
 
