@@ -72,6 +72,9 @@ async def test_a_pylock_from_pdm_has_all_its_groups(shared, tmp_path, url):
     expected = await locally(project, (*pdm, "install"), **env)
     code, out, err = await on(shared, project)
     assert (code, out) == (0, expected), err
+    write(project, {"pyproject.toml": text.replace('["sample-lib"]', '["sample-lib<2"]')})
+    code, out, err = await on(shared, project, "--no-dev")
+    assert (code, out) == (0, "sample_lib-1.0.dist-info\n"), err
 
 
 async def test_without_a_lock_the_projects_own_tool_chooses_the_index(shared, tmp_path, url):

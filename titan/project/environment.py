@@ -323,9 +323,8 @@ class ProjectFiles:
             order = (*_LOCKS, *including)
         if self._has_stub_lock(folder):
             order = tuple(name for name in order if name != "uv.lock")
-        settings = _join(folder, "pdm.toml")
-        has_left_it = self.has(settings) and b"pylock" in self.read(settings)
-        if has_left_it or is_sandboxed:  # PDM may run a project's or package's code on the worker
+        # PDM may run a project's or package's code on the worker.
+        if is_sandboxed or self._pdm_writes_pylock(folder):
             order = tuple(name for name in order if name != "pdm.lock")
         for name in order:
             if self.has(file := _join(folder, name)):
@@ -350,6 +349,9 @@ class ProjectFiles:
             f"environment: {where} declares no dependencies",
             hint=f"Titan looks for {', '.join(DECLARING_FILES[:-1])} and a script's inline metadata",
         )
+
+    def _pdm_writes_pylock(self, folder: str) -> bool:
+        return self.has(settings := _join(folder, "pdm.toml")) and b"pylock" in self.read(settings)
 
     def _member_above(self, found: Declaration) -> str:
         """The project's name if it is a member in `LOCK_ABOVE`, whose files are then added."""
@@ -385,6 +387,8 @@ class ProjectFiles:
         pyproject = self.pyproject(folder)
         if kind == "pyproject":
             kind, file, pins = self._tool_for(file, pyproject, pins=pins, is_sandboxed=is_sandboxed)
+        if file == _join(folder, "pylock.toml") and not is_sandboxed:
+            kind = "pdm" if self._pdm_writes_pylock(folder) else kind
         is_package = kind != "requirements" and self._is_package(folder, pyproject)
         if kind == "requirements" or pins:
             self._add_requirements(pins or file, cwd=folder)

@@ -186,7 +186,7 @@ async def with_pdm(folder: BuildFolder, declaration: Declaration, *, toolbox: To
         missing = locks.pdm_missing_groups(declaration, selection)
         if missing or not is_current:  # as `pdm install` does, keep the versions that still fit
             await run([pdm, "lock", "--update-reuse", *missing])
-            if declaration.file.endswith(".lock"):
+            if declaration.file.endswith((".lock", "pylock.toml")):
                 folder.notes.append(
                     f"{declaration.file} lacks changes or groups, which were resolved here; run `pdm lock`"
                 )

@@ -103,7 +103,7 @@ def pdm_selection(declaration: Declaration, wanted: EnvironmentSpec) -> list[str
         return []
     known = [*table(declaration.pyproject, "dependency-groups")]
     known += table(declaration.pyproject, "tool", "pdm", "dev-dependencies")
-    locked = table(_lock(declaration), "metadata").get("groups", known)
+    locked = _pdm_groups(declaration) or known
     groups = selected_groups(
         wanted, known=known, defaults=[one for one in known if canonical(one) in locked]
     )
@@ -113,11 +113,18 @@ def pdm_selection(declaration: Declaration, wanted: EnvironmentSpec) -> list[str
 
 def pdm_missing_groups(declaration: Declaration, selection: Iterable[str]) -> list[str]:
     """The options of `pdm lock` if the lock file lacks a group of this selection; else none."""
-    groups = table(_lock(declaration), "metadata").get("groups", ())
+    groups = _pdm_groups(declaration)
     locked = {f"--group={canonical(str(name))}" for name in groups}
     asked = (one.partition("=")[2] for one in selection if one.startswith("--group="))
     wanted = {f"--group={canonical(name)}" for name in asked}
     return [] if wanted <= locked else sorted((wanted | locked) - {"--group=default"})
+
+
+def _pdm_groups(declaration: Declaration) -> list[str]:
+    """Those in its lock file, of either format."""
+    if "lock-version" in (lock := _lock(declaration)):
+        return [*lock.get("dependency-groups", ()), *lock.get("extras", ())]
+    return [*table(lock, "metadata").get("groups", ())]
 
 
 def from_pypi(declaration: Declaration) -> set[str]:
