@@ -130,6 +130,24 @@ async def test_a_download_does_not_hide_an_edit_that_was_made_during_the_run(sha
     assert shell("cat lib/made; make -s; cat lib/made", project).split() == ["1", "2"]
 
 
+@pytest.mark.parametrize(("edition", "state"), [(1, "COMPLETED"), (2, "FAILED")])
+async def test_an_edit_beside_a_removal_is_named(shared, project, edition, state):
+    (project / "p.yaml").write_text(
+        f"edition: {edition}"
+        + """
+name: p
+jobs:
+  - {id: a, command: mkdir d; touch d/x d/y, artifacts: {out: [d]}}
+  - {id: b, depends_on: a, command: rm d/x, artifacts: {in: ["a:d"], out: [d]}}
+  - {id: c, depends_on: a, command: date > d/x, artifacts: {in: ["a:d"], out: [d]}}
+  - {id: d, depends_on: [b, c], command: ls d, artifacts: {in: ["b:d", "c:d"]}}
+"""
+    )
+    run = await shared.client.submit_yaml(project / "p.yaml")
+    assert await run.wait() == state
+    assert "'d/x'" in (await shared.client.get_job("d", run)).reason
+
+
 async def test_a_removal_reaches_an_input_with_a_target(shared, project):
     (project / "p.yaml").write_text("""
 edition: 2

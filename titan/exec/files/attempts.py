@@ -140,7 +140,8 @@ class AttemptFiles:
                 project=None if order.spec.bundle else workspace.mtimes,
                 is_strict=order.spec.edition >= editions.STRICT,
             )
-            if remark := _remark_on_project(chosen):
+            disputes = (one.dispute for one in chosen if one.dispute)
+            if remark := next(disputes, "") or _remark_on_project(chosen):
                 self._resume_remarks[order.attempt] = remark
             await inputs.place(
                 chosen,

@@ -58,6 +58,7 @@ class Placed(NamedTuple):
     is_removed: bool = False  # the job has removed it
     lineage: Lineage = ()  # of a file that a job has written or removed
     is_from_earlier_project: bool = False  # untouched, and missing in this project
+    dispute: str = ""  # another job has removed it
 
     @property
     def name(self) -> str:
@@ -138,8 +139,8 @@ def _choose(
                 )
                 gone = Placed(entry, path, Digest(""), job=name, is_removed=True, lineage=lineage)
                 kept = chosen.setdefault(path, gone)
-                if is_strict and (kept.job, path.rpartition("/")[0]) not in cleared:
-                    _require_later(kept, gone)
+                if (kept.job, path.rpartition("/")[0]) not in cleared:
+                    chosen[path] = _beside_removal(kept, gone, is_strict=is_strict)
     return [*retyped.values(), *(chosen[target] for target in sorted(chosen))]
 
 
@@ -218,13 +219,17 @@ def _require_same(one: Placed, other: Placed) -> None:
     )
 
 
-def _require_later(kept: Placed, gone: Placed) -> None:
-    is_in_place = kept.lineage and kept.entry.path == kept.target
-    if is_in_place and kept.lineage[: len(gone.lineage)] != gone.lineage:
+def _beside_removal(kept: Placed, gone: Placed, *, is_strict: bool) -> Placed:
+    is_in_place = kept.lineage and not kept.is_removed and kept.entry.path == kept.target
+    if not is_in_place or kept.lineage[: len(gone.lineage)] == gone.lineage:
+        return kept
+    text = f"job {kept.job!r} has written {kept.target!r}, and job {gone.job!r} has removed it"
+    if is_strict:
         raise CannotStart(
-            f"job {kept.job!r} has written {kept.target!r}, and job {gone.job!r} has removed it",
+            text,
             hint="have one of them take the other's files with artifacts.in, or take it from only one",
         )
+    return kept._replace(dispute=f"{text}; this job got the file")
 
 
 def _above(
