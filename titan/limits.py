@@ -117,9 +117,11 @@ HISTORY_BYTES_MAX: Final = 8 * MIB  # of a task's observations and effects, abou
 STEP_FILES_BYTES_MAX: Final = 32 * MIB  # recorded at once, of what a step has written
 JOB_STEP_FILES_BYTES_MAX: Final = 256 * MIB  # of all steps of an attempt
 FAILED_STEP_EFFECTS_BYTES_MAX: Final = 4 * KIB  # they are part of the history
+FAILED_STEP_FILES_MAX: Final = 1000  # that are named there when their content does not fit
 # An agent's variables outside `deps` are compared twice for each call of a tool.
 OUTSIDE_OBJECTS_MAX: Final = 20_000
 OUTSIDE_ITEMS_MAX: Final = 1000
+OUTSIDE_DIGESTED_BYTES_MAX: Final = 8 * MIB  # of what is beyond those two limits
 OUTSIDE_CHANGE_BYTES_MAX: Final = 256 * KIB
 GRAPH_CHANGE_STEPS_MAX: Final = STEPS_PER_JOB_MAX // 4  # the job's own steps need the rest
 GRAPH_CHANGE_AUTHORS_MAX: Final = 256  # each change of a variable lists the nodes that were running

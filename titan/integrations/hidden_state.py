@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import inspect
-import math
 import os
 import pickle
 import sys
@@ -25,6 +24,13 @@ class _Database(NamedTuple):
     in_transaction: bool
     is_file: bool | None
     unsaved: bytes | None
+
+
+class Digest(NamedTuple):
+    """`top` shows some changes. `content` shows the rest, and is None if that cannot be compared."""
+
+    top: object
+    content: bytes | None
 
 
 def fingerprint(value: Any) -> object:
@@ -69,6 +75,8 @@ def is_database(value: object) -> bool:
 
 def has_changed(old: object, now: object) -> bool:
     """Whether the end of the process could lose something that happened between two fingerprints."""
+    if isinstance(old, Digest) and isinstance(now, Digest):
+        return old.top != now.top or len({old.content, now.content} - {None}) > 1
     if not (isinstance(old, _Database) and isinstance(now, _Database)):
         return old != now
     if old.unsaved is not None and now.unsaved is not None and old.unsaved != now.unsaved:
@@ -77,18 +85,11 @@ def has_changed(old: object, now: object) -> bool:
     return old.rows_changed != now.rows_changed and not is_saved
 
 
-def pickle_digest(value: object, *, room_bytes: float = math.inf) -> bytes | None:
-    """None if it cannot be pickled, or is too large."""
+def pickle_digest(value: object) -> bytes | None:
+    """None if it cannot be pickled."""
     made = hashlib.sha256()
-
-    def write(data: bytes) -> None:
-        nonlocal room_bytes
-        if (room_bytes := room_bytes - len(data)) < 0:
-            raise OverflowError
-        made.update(data)
-
     try:
-        pickle.Pickler(types.SimpleNamespace(write=write), protocol=4).dump(value)
+        pickle.Pickler(types.SimpleNamespace(write=made.update), protocol=4).dump(value)
     except Exception:  # each class refuses in its own way
         return None
     return made.digest()

@@ -47,7 +47,7 @@ _LIST_ITERATOR: Final[type] = type(iter([]))
 _ABSENT: Final = object()
 
 
-class _Node(NamedTuple):
+class Node(NamedTuple):
     """One object's own state. `kind` is a key of `_APPLY`, "hidden", or "parts", which never change."""
 
     owner: Any
@@ -77,7 +77,7 @@ class View:
     ) -> None:
         self.objects: dict[Path, Any] = {}
         self.paths: dict[int, Path] = {}
-        self.nodes: dict[tuple[int, str], _Node] = {}
+        self.nodes: dict[tuple[int, str], Node] = {}
         waiting: deque[tuple[Path, Any]] = deque([((), root)])
         while waiting:
             path, value = waiting.popleft()
@@ -88,7 +88,7 @@ class View:
                 continue
             self.objects[path], self.paths[id(value)] = value, path
             for kind, state in states_of(value, packages) if states is None else states:
-                self.nodes[id(value), kind] = _Node(value, kind, state)
+                self.nodes[id(value), kind] = Node(value, kind, state)
                 waiting.extend(
                     ((*path, (kind, key)), one)
                     for key, one in _children(kind, state)
@@ -102,10 +102,20 @@ class View:
         """
         found = _Changes()
         for key, node in self.nodes.items():
-            now = later.nodes.get(key)
+            now = later.nodes.get(key) or self._look_again(node, later)
             if now is not None and (edit := _edit(node, now.state)) is not None:
                 found.append((node.owner, node.kind, edit))
         return found
+
+    def _look_again(self, node: Node, later: View) -> Node | None:
+        """A node that `later` lacks, if it still counts."""
+        return None
+
+    def short_name(self, value: object) -> str:
+        """The nearest variable or attribute, and its class. The keys of dictionaries can be secrets."""
+        path = self.paths[id(value)]
+        names = [key for step, key in path if step in ("variables", "attributes", "class")]
+        return f"{names[-1]} ({type(value).__name__})" if names else f"a {type(value).__name__}"
 
     def name(self, value: object) -> str:
         """The way to one of the objects from an element of the root, and its class."""
@@ -240,7 +250,12 @@ def _is_record(value: object) -> bool:
 
 
 def _is_data(kind: Any) -> bool:
-    return kind.__hash__ is None or hasattr(kind, "__array__")
+    return kind.__hash__ is None or hasattr(kind, "__array__") or is_numpy_generator(kind)
+
+
+def is_numpy_generator(kind: type) -> bool:
+    """Of random numbers."""
+    return str(kind.__module__).startswith("numpy.random") and hasattr(kind, "standard_normal")
 
 
 @functools.cache
@@ -307,11 +322,13 @@ def _is_same(one: object, other: object) -> bool:
     return one is other or (type(one) is type(other) and type(one) in _SCALARS and one == other)
 
 
-def _edit(node: _Node, now: Any) -> Any:
+def _edit(node: Node, now: Any) -> Any:
     """None if nothing has changed."""
     old = node.state
     if node.kind == "hidden":
         return has_changed(old, now) or None
+    if node.kind == "modules":
+        return None
     if node.kind == "event":
         return None if old == now else now
     if node.kind == "content":
@@ -403,6 +420,8 @@ def _apply_content(owner: Any, new: Any) -> None:
         owner[:] = new
     elif hasattr(owner, "__array_interface__") and owner.shape == new.shape:
         owner[...] = new  # its views see the change too
+    elif hasattr(owner, "bit_generator"):
+        owner.bit_generator.state = new.bit_generator.state
     elif hasattr(owner, "__setstate__"):
         owner.__setstate__(new.__reduce_ex__(4)[2])
     else:
@@ -417,5 +436,6 @@ _APPLY: Final[dict[str, Any]] = {
     "content": _apply_content,
     "variables": _apply_variables,
     "class": _apply_class,
+    "import": lambda _, edit: edit(),
     "event": lambda owner, is_set: owner.set() if is_set else owner.clear(),
 }

@@ -2,48 +2,46 @@
 
 A replay makes those changes again where it can. Such data is often a cache or a log that other code shares,
 so where it cannot, a released program goes on with a warning.
-Of a large value only the top is compared, to keep a call cheap.
 """
 
 from __future__ import annotations
 
 import contextlib
+import dis
 import functools
-import hashlib
+import importlib
 import os
 import sys
-import weakref
-import zlib
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Sized
-from dis import opmap
+from collections.abc import Callable, Collection, Iterator
 from itertools import count, islice
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from titan.errors import Conflict
 from titan.integrations.call_journal import Call, Journal, Outcome
-from titan.integrations.harmless import is_client
-from titan.integrations.hidden_state import pickle_digest, rows_changed_in_memory
-from titan.integrations.object_changes import States, View, attributes_of, is_own, states_of
+from titan.integrations.harmless import drop_clients
+from titan.integrations.hidden_state import Digest
+from titan.integrations.large_objects import CONTAINERS, Digests, warn_of_uncompared
+from titan.integrations.late_imports import ImportWatcher
+from titan.integrations.object_changes import (
+    Node,
+    States,
+    View,
+    apply,
+    is_numpy_generator,
+    is_own,
+    states_of,
+)
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.sdk import current
 from titan.user_log import UserLog
 
 _log = UserLog(__name__)
 _FRAMEWORK: Final = "pydantic_ai."
-_CONTAINERS: Final = (dict, list, set, tuple, deque)
+_PLAIN: Final = ("list", "dict", "set", "attributes")
 _CALLED: Final = ("__call__", "__init__", "__enter__", "__exit__")
-_CHECKED_ITEMS_MAX: Final = 4_000_000  # of an array or table; of a larger one, every nth row
-_BOOKKEEPING: Final = (
-    "titan",
-    "pydantic",
-    "langgraph",
-    "langsmith",
-    "langchain_core.callbacks",
-    "jinja2",
-)
-_UNCOMPARED: Final = weakref.WeakValueDictionary[int, object]()  # too large, or not to be pickled
+_IMPORTED: Final[dict[str, View]] = {}  # late modules, as their import has left them
 _OPEN: Final[list[Journal]] = []
 
 
@@ -54,6 +52,7 @@ class OutsideState:
         self._inside, self.packages = inside, packages
         self._code: dict[int, tuple[object, dict[int, object]]] = {}  # by the `id` of its holder
         self._root: dict[str, dict[int, object]] = {}
+        self._warned: set[str] = set()
         self._journal = Journal(self._look, others=_OPEN, subject="a variable", drops_clients=True)
 
     def include(self, name: str, holder: object) -> None:
@@ -88,6 +87,9 @@ class OutsideState:
 
     def replay(self, key: str, recorded: Outcome | None, *, name: str) -> None:
         """Makes the changes again."""
+        if self._root.keys() - self._warned:
+            self._warned.update(self._root)
+            warn_of_uncompared(self._look())
         with _warning(name):
             self._journal.replay(key, recorded, name=name)
 
@@ -135,26 +137,76 @@ def view_of_code(
     special: Callable[[Any], States | None] = lambda _: None,
 ) -> View:
     """A `View` that also enters the user's modules, and whose cost is bounded."""
-    counted = count()
+    counted, digests = count(), Digests()
+    _watch_imports()
 
     def states(value: Any) -> States | None:
         if (found := special(value)) is not None:
             return found
-        if next(counted) > OUTSIDE_OBJECTS_MAX:
-            return []
         if isinstance(value, type | FunctionType) and is_own(value.__module__, packages):
-            return [*states_of(value, packages), ("code", _code_of(value))]
+            modules = _modules_of(value) if isinstance(value, FunctionType) else {}
+            return [*states_of(value, packages), ("code", _code_of(value)), ("modules", modules)]
         if value is os.environ:
             return [("dict", dict(value))]
         if isinstance(value, ModuleType):
             if not is_own(value.__name__, packages):
                 return []
             return [("attributes", {k: v for k, v in vars(value).copy().items() if k[:2] != "__"})]
-        if not _is_large(value, packages):
+        is_beyond = next(counted) > OUTSIDE_OBJECTS_MAX and (
+            isinstance(value, CONTAINERS) or is_own(type(value).__module__, packages)
+        )
+        if not (is_beyond or _is_large(value, packages)):
             return None
-        return [("hidden", _top_of(value)), ("parts", _functions_in(value))]
+        return [("hidden", digests.of(value)), ("parts", _functions_in(value))]
 
-    return View(root, packages=packages, special=states)
+    return _CodeView(root, packages=packages, special=states)
+
+
+class _CodeView(View):
+    def changes(self, later: View) -> list[tuple[Any, str, Any]]:
+        found, seen = super().changes(later), set[int]()
+        for name, first in list(_IMPORTED.items()):
+            module, root = first.objects[()], self.objects.get(())
+            if id(module) in self.paths or id(module) not in later.paths:
+                continue
+            own = View.changes(first, view_of_code(module))
+            own[:] = [it for it in own if id(it[0]) not in self.paths and id(it[0]) not in seen]
+            seen.update(first.paths)
+            drop_clients(first, own, with_own=True)
+            data, why = dump_changes(first, own)
+            again = functools.partial(_import_changed, name, data)
+            found.append((root, "hidden", True) if why else (root, "import", again))
+        return found
+
+    def _look_again(self, node: Node, later: View) -> Node | None:
+        """Data can cross a limit between two views."""
+        owner = node.owner
+        if isinstance(node.state, Digest):
+            is_watched = any((id(owner), one) in later.nodes for one in (*_PLAIN, "content"))
+            return node._replace(state=Digests().of(owner)) if is_watched else None
+        path = self.paths[id(owner)]
+        above = (self.objects[path[:end]] for end in range(len(path) + 1))
+        if node.kind in (*_PLAIN, "content") and any(
+            (id(it), "hidden") in later.nodes for it in above
+        ):
+            now = dict(states_of(owner, ())).get(node.kind)
+            return None if now is None else node._replace(state=now)
+        return None
+
+
+@functools.cache
+def _watch_imports() -> None:
+    def note(module: ModuleType) -> None:
+        if is_own(module.__name__, ()):
+            with contextlib.suppress(Exception):  # looking at an object can run any code
+                _IMPORTED[module.__name__] = view_of_code(module)
+
+    sys.meta_path.insert(0, ImportWatcher(note))
+
+
+def _import_changed(name: str, data: bytes) -> None:
+    """Recorded steps refer to this function by name."""
+    apply(view_of_code(importlib.import_module(name)).load(data))
 
 
 def dump_changes(view: View, found: list[Any]) -> tuple[bytes, str]:
@@ -174,7 +226,7 @@ def _code_of(value: type | FunctionType) -> dict[str, object]:
     """Methods lead to globals. A function can keep state in its defaults and attributes."""
     if isinstance(value, FunctionType):
         names = "__defaults__", "__kwdefaults__", "__dict__"
-        return {name: getattr(value, name) for name in names} | _named_by(value.__code__)
+        return {name: getattr(value, name) for name in names} | _environment_of(value.__code__)
     found = {}
     for name, member in vars(value).copy().items():
         code = member.__func__ if isinstance(member, staticmethod | classmethod) else member
@@ -184,13 +236,28 @@ def _code_of(value: type | FunctionType) -> dict[str, object]:
     return dict(found)
 
 
-def _named_by(code: CodeType) -> dict[str, object]:
-    """The modules that it may import, and the environment if it may assign to that."""
-    found: dict[str, object] = {
-        one: sys.modules[one] for one in code.co_names if one in sys.modules
-    }
-    may_assign = opmap["STORE_SUBSCR"] in code.co_code[::2] or "update" in code.co_names
-    return found | ({"environ": os.environ} if "environ" in code.co_names and may_assign else {})
+def _modules_of(function: FunctionType) -> dict[str, object]:
+    """Those that it imports, if they are loaded."""
+    names = _imports_in(function.__code__, function.__globals__.get("__package__"))
+    return {one: sys.modules[one] for one in names if one in sys.modules}
+
+
+@functools.lru_cache(maxsize=1024)
+def _imports_in(code: CodeType, package: str | None) -> tuple[str, ...]:
+    """Each name is also taken as relative to every package above the code."""
+    parts = package.split(".") if package else []
+    own = (one.argval for one in dis.get_instructions(code) if one.opname == "IMPORT_NAME")
+    found = [
+        ".".join([*parts[:end], it]).rstrip(".") for it in own for end in range(len(parts) + 1)
+    ]
+    inner = (_imports_in(one, package) for one in code.co_consts if isinstance(one, CodeType))
+    return (*found, *(name for names in inner for name in names))
+
+
+def _environment_of(code: CodeType) -> dict[str, object]:
+    """The environment, if the code may assign to it."""
+    may_assign = dis.opmap["STORE_SUBSCR"] in code.co_code[::2] or "update" in code.co_names
+    return {"environ": os.environ} if "environ" in code.co_names and may_assign else {}
 
 
 @contextlib.contextmanager
@@ -219,7 +286,7 @@ def _is_of_framework(value: object) -> bool:
 
 
 def _parts_of(value: Any) -> list[object]:
-    if isinstance(value, _CONTAINERS):
+    if isinstance(value, CONTAINERS):
         return [*islice(value.values() if isinstance(value, dict) else value, OUTSIDE_ITEMS_MAX)]
     if isinstance(value, functools.partial):
         return [value.func, value.args, value.keywords]
@@ -234,9 +301,11 @@ def _parts_of(value: Any) -> list[object]:
 def _is_large(value: Any, packages: Collection[str]) -> bool:
     """A library's object counts as large unless it is standard: it can be a model or a table."""
     module = type(value).__module__
-    if isinstance(value, (*_CONTAINERS, bytearray)):
+    if isinstance(value, (*CONTAINERS, bytearray)):
         return len(value) > OUTSIDE_ITEMS_MAX
-    is_standard = module.partition(".")[0] in sys.stdlib_module_names
+    is_standard = module.partition(".")[0] in sys.stdlib_module_names or is_numpy_generator(
+        type(value)
+    )
     if is_standard or isinstance(value, type) or is_own(module, packages):
         return False
     size = getattr(value, "size", None) if hasattr(type(value), "__array__") else None
@@ -249,54 +318,3 @@ def _functions_in(value: Any) -> dict[str, object]:
     attributes = getattr(value, "__dict__", {}) if callable(value) else {}
     code = (FunctionType, MethodType, functools.partial)
     return {name: one for name, one in attributes.items() if isinstance(one, code)}
-
-
-def _top_of(value: Any) -> object:
-    if not isinstance(value, (*_CONTAINERS, bytearray)):
-        with contextlib.suppress(Exception):  # a library may compute or refuse its length
-            if isinstance(value, Sized) and hasattr(value, "shape"):
-                return len(value), _checksums(value)
-        return rows_changed_in_memory(value), _digest_of_object(value)
-    with contextlib.suppress(RuntimeError):  # another thread is changing it
-        items = value.values() if isinstance(value, dict) else value
-        marks = [one if type(one) is int else id(one) for one in islice(items, OUTSIDE_ITEMS_MAX)]
-        return len(value), hashlib.sha256(repr(marks).encode()).digest()
-    return None
-
-
-def _digest_of_object(value: Any) -> object:
-    """Of a library's data, such as a graph or a workbook. Of a large one, only sizes count."""
-    module = str(type(value).__module__)
-    if callable(value) or module.startswith(_BOOKKEEPING) or is_client(value, with_own=False):
-        return None
-    with contextlib.suppress(Exception):  # a library may refuse a weak reference
-        if id(value) not in _UNCOMPARED:
-            if found := pickle_digest(attributes_of(value), room_bytes=OUTSIDE_CHANGE_BYTES_MAX):
-                return found
-            _UNCOMPARED[id(value)] = value
-        return [
-            len(one)
-            for one in vars(value).values()
-            if type(one) is dict and len(one) > OUTSIDE_ITEMS_MAX
-        ]
-    return None
-
-
-def _checksums(table: Any) -> object:
-    """Of a NumPy array, or of the columns of a pandas table. Arrow's arrays are replaced, not changed."""
-    package, found = type(table).__module__.partition(".")[0], []
-    if package not in ("numpy", "pandas") or type(table).__name__ == "memmap":
-        return tuple(table.shape)
-    every = 1 + table.size // _CHECKED_ITEMS_MAX
-    for name, column in (
-        islice(table.items(), OUTSIDE_ITEMS_MAX)
-        if hasattr(type(table), "columns")
-        else [("", table)]
-    ):
-        data = getattr(column, "array", column)
-        plain = getattr(data, "_ndarray", getattr(data, "_data", data))
-        if hasattr(plain, "tobytes"):
-            found.append((repr(name), zlib.crc32(plain[::every].tobytes())))
-        else:
-            found.append((repr(name), id(getattr(data, "_pa_array", None))))
-    return found

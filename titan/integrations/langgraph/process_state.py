@@ -29,6 +29,7 @@ from titan.integrations.langgraph import graph_objects
 from titan.integrations.langgraph.graph_objects import GraphObjects, item_at, item_digest
 from titan.integrations.langgraph.input_digests import digest_of
 from titan.integrations.langgraph.shared_objects import is_among, places_beside, places_in
+from titan.integrations.large_objects import warn_of_uncompared
 from titan.integrations.object_changes import KEYED, View, apply
 from titan.integrations.outside_state import dump_changes, view_of_code
 from titan.limits import GRAPH_CHANGE_AUTHORS_MAX, GRAPH_CHANGE_STEPS_MAX
@@ -385,6 +386,8 @@ class ProcessState:
 
     def load(self) -> None:
         """Reads the records of earlier attempts, and restores each `InMemoryCache`."""
+        with contextlib.suppress(Exception):  # looking at an object can run any code
+            warn_of_uncompared(self._objects.look())
         for entries, changes, loss in map(pickle.loads, self._notes.every()):
             next(_steps_of(current().attempt))
             if loss:
@@ -549,9 +552,7 @@ def _mark(value: object) -> str:
 
 
 def _name(view: View, owner: object, kind: str, edit: Any) -> str:
-    """Of what has changed. The keys of dictionaries can be secrets."""
+    """Of what has changed."""
     if kind in KEYED and kind != "dict":
         return ", ".join([*edit[0], *(name for name, _ in edit[1])])
-    path = view.paths[id(owner)]
-    names = [key for step, key in path if step in ("variables", "attributes", "class")]
-    return f"{names[-1]} ({type(owner).__name__})" if names else f"a {type(owner).__name__}"
+    return view.short_name(owner)

@@ -1,0 +1,97 @@
+"""Tools and nodes that change large, deep or late data, on both sides of each limit. For `kills.py`."""
+
+from __future__ import annotations
+
+import os
+import random
+import sys
+from pathlib import Path
+
+import numpy as np
+
+from tests.frameworks.killed_langgraph import chain
+from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
+from tests.frameworks.kills import attempt, die, is_retry
+from titan.integrations.langgraph import durable
+from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
+from titan.sdk import current
+
+REFUSED = "step_not_replayable"
+
+
+class Index:
+    __module__ = np.__name__  # as if it were installed
+
+    def __init__(self):
+        self.texts = ["x" * OUTSIDE_CHANGE_BYTES_MAX]
+
+
+def rows(count):
+    return [{"paid": 0} for _ in range(count)]
+
+
+def imports_own(_):
+    from late_cart import ITEMS
+
+    ITEMS.append(len(ITEMS))
+
+
+def imports_library(_):
+    import colorsys
+
+    return colorsys.ONE_THIRD
+
+
+def cases():
+    """What makes the data, what a call does to it, what is read from it, and the right answer."""
+    most, deep = OUTSIDE_ITEMS_MAX, lambda: [rows(500) for _ in range(OUTSIDE_OBJECTS_MAX // 450)]
+    return {
+        "item": (lambda: rows(most + 5), lambda it: it[-1].update(paid=1), bool, REFUSED),
+        "read": (lambda: rows(most + 5), lambda it: it[-1]["paid"], len, most + 5),
+        "grows": (
+            lambda: rows(most - 1),
+            lambda it: it.append(it[0].update(paid=len(it))),
+            lambda it: [len(it), it[0]],
+            [most + 1, {"paid": most}],
+        ),
+        "shrinks": (lambda: rows(most + 1), lambda it: it.clear(), len, REFUSED),
+        "deep": (deep, lambda it: it[-1][-1].update(paid=1), bool, REFUSED),
+        "library": (Index, lambda it: it.texts.append(""), bool, REFUSED),
+        "own": (bool, imports_own, lambda _: __import__("late_cart").ITEMS, [0, 1]),
+        "import": (bool, imports_library, bool, False),
+        "generator": (
+            lambda: np.random.default_rng(0),
+            lambda it: it.random(),
+            lambda it: it.random(),
+            np.random.default_rng(0).random(3)[2],
+        ),
+        "seed": (bool, lambda _: random.seed(7), lambda _: random.random(), 0.32383276483316237),
+    }
+
+
+def twice(case):
+    framework, name = case.split("-")
+    make, change, read, _ = cases()[name]
+    Path("late_cart.py").write_text("ITEMS = []")
+    sys.path.insert(0, os.fspath(Path.cwd()))
+    sys.modules.pop("colorsys", None)
+    data = make()
+
+    def call():
+        change(data)
+
+    if framework == "nodes":
+        durable(chain(a=lambda _: call(), b=lambda _: call()).compile()).invoke({"log": []})
+    else:
+        scripted([("call", {})], [("call", {})], tools=[call]).run_sync("")
+    return read(data) if is_retry() else die()
+
+
+def main(_agents):
+    os.environ |= {"PYDANTIC_AI_NO_BANNER": "1", "EFFECTS": os.devnull}
+    _warm_up()
+    type(current())._is_strict = lambda _: True
+    right = {f"{by}-{name}": one[-1] for name, one in cases().items() for by in ("nodes", "tools")}
+    found = {case: [attempt(twice, case, number) for number in (1, 2)] for case in right}
+    wrong = {case: one for case, one in found.items() if one != ["killed", right[case]]}
+    assert not wrong, wrong
