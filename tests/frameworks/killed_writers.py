@@ -80,6 +80,7 @@ def ways(handle, database):
         lambda _: Path("counter").unlink(missing_ok=True),
         shell("echo $0 >> report; chmod +x report"),
         shell("mkdir -p tree; cp report tree/$0; ln -sfn $0 link"),
+        shell("ln -f report twin || true"),
         shell("mkdir -p tree; mv tree moved-$0"),
     ]
 
@@ -178,6 +179,21 @@ def lost(case):
     uses["rewrite"] = lambda: path.write_text("new") and path.read_text()
     uses.get(use, bool)()
     return current_order().history.finish()
+
+
+def unnoticed(case):
+    """A step leaves a change that neither the size nor the end of one file shows."""
+    Path("large").write_bytes(bytes(STEP_FILES_BYTES_MAX if case == "middle" else 1))
+
+    write, read = {
+        "middle": (lambda: os.write(it := os.open("large", 1), b"x") and os.close(it), "large"),
+        "linked": (lambda: os.link("large", "twin"), "twin"),
+    }[case]
+    step("write", key=0)(write)
+    if not is_retry():
+        die()
+    append("x", "large" if case == "linked" else "other")
+    return len(Path(read).read_bytes())
 
 
 def absolute(_case):
@@ -319,6 +335,7 @@ def main(_agents):
         (interpreted, "table"): REFUSED,
     }
     right |= {(opened, one): REFUSED for one in ("unnamed", "shelf", "mapped", "reader")}
+    right |= {(unnoticed, "middle"): REFUSED, (unnoticed, "linked"): 2}
     np.random.seed(0)
     right |= {(opened, "named"): "b'x'", (opened, "seeded"): np.random.RandomState(0).rand(2)[1]}
     found = {key: [attempt(*key, number) for number in (1, 2)] for key in right}

@@ -14,7 +14,7 @@ from titan.sdk import TitanJob
 
 CASES = [("pydantic_ai", "basic"), ("langgraph", "basic"), ("langgraph", "wide")]
 CASES += [("pydantic_ai", "memory"), ("langgraph", "memory"), ("pydantic_ai", "usage")]
-CASES += [("langgraph", "tokens"), ("graph_memory", "all"), ("writers", "all")]
+CASES += [("langgraph", "tokens"), ("graph_memory", "all"), ("writers", "all"), ("memory", "all")]
 if LONG:
     CASES += [
         ("pydantic_ai", "more"),
@@ -60,3 +60,32 @@ async def test_no_retry_completes_with_what_was_concluded_from_a_missing_file(sh
     run = await shared.client.submit_job(TitanJob("a", script_content=script, **how))
     assert await run.wait() == "FAILED"
     assert len((await shared.client.get_job("a", run)).history) == 3
+
+
+LOSER = """
+import contextlib, os, subprocess
+from titan.sdk import current, step
+
+os.makedirs(".venv/lib/python/site-packages")
+with contextlib.suppress(subprocess.CalledProcessError):
+    step("write", subprocess.check_call, os.environ["WRITE"], shell=True)
+step("next", bool)
+if current().number == 1:
+    os.kill(os.getpid(), 9)
+os.path.exists("out/b"), os.system("true")
+"""
+
+
+@pytest.mark.parametrize(
+    ("write", "lost"),
+    [
+        ("mkdir out; for x in a b c; do seq 2000 > out/$x; done; false", "out/b"),
+        ("mkdir .venv/lib/python/site-packages/a-1.dist-info", ".venv "),
+        ("mkdir .venv/lib/python/site-packages/__pycache__", ""),
+    ],
+)
+async def test_a_retry_fails_without_a_steps_packages_or_a_failed_steps_files(shared, write, lost):
+    job = TitanJob("a", script_content=LOSER, env={"WRITE": write}, retries=1)
+    run = await shared.client.submit_job(job)
+    assert await run.wait() == ("FAILED" if lost else "COMPLETED"), await run.logs("a")
+    assert lost in await run.logs("a")

@@ -13,7 +13,7 @@ import stat
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 
-from titan.files.inotify import FolderEvents, Inbox, is_in_memory
+from titan.files.inotify import FolderEvents, Inbox, WatchBudget, is_in_memory
 from titan.files.mappings import mapped_files
 from titan.limits import OPENED_FILES_POLLED_MAX
 
@@ -162,3 +162,18 @@ class FolderChanges:
         if stat.S_ISDIR(seen.st_mode):
             return Entry(seen.st_ino, seen.st_mode)
         return Entry(seen.st_ino, seen.st_mode, seen.st_size, seen.st_mtime_ns, seen.st_ctime_ns)
+
+
+class OwnFolderChanges(FolderChanges):
+    """Of this process. A small folder is walked: a user has few inotify instances, and many tasks."""
+
+    def __init__(self, root: str, *, walked_max: int, without: Collection[str] = ()) -> None:
+        super().__init__(root, events=None, without=without)
+        self._walked_max = walked_max
+
+    def take(self, *, is_delivered: bool = False) -> dict[str, bool]:
+        """The walk that finds the last unwatched changes also adds the watches."""
+        if not self.pid and len(self.entries) > self._walked_max:
+            self.pid, self._events = os.getpid(), FolderEvents(WatchBudget())
+            self._inbox.has_news = self._inbox.is_incomplete = True
+        return super().take(is_delivered=is_delivered)

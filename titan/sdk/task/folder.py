@@ -21,8 +21,7 @@ import msgspec
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.errors import Conflict, LimitExceeded
 from titan.files.folder_changes import Entry as Status
-from titan.files.folder_changes import FolderChanges
-from titan.files.inotify import FolderEvents, WatchBudget
+from titan.files.folder_changes import OwnFolderChanges
 from titan.limits import PROJECT_CHANGES_QUIET_MAX, PROJECT_PACK_TRIES_MAX
 from titan.project import import_roots
 from titan.project.bundle import Bundle, bundle_entries
@@ -35,7 +34,7 @@ from titan.spec.secret_forms import forms_of
 from titan.user_log import UserLog
 
 _log = UserLog(__name__)
-_WALKED_MAX: Final = 16  # a user has few inotify instances, and many tasks may wait at once
+_WALKED_MAX: Final = 16
 _OWN: Final = f"{SCRIPT_MODULE}.py"
 
 
@@ -67,8 +66,7 @@ class _Folder:
     def __init__(self, root: str, *, since_ns: int) -> None:
         self._root = root
         self._lock = threading.Lock()
-        self._changes = FolderChanges(root, events=None)
-        self._is_walked = True
+        self._changes = OwnFolderChanges(root, walked_max=_WALKED_MAX)
         self._touched = self._touched_since(since_ns)
         self._is_stale = bool(self._touched)
         self._changed: dict[str, Status | None] = {}  # those that count; None: deleted
@@ -116,11 +114,7 @@ class _Folder:
                     ) from None
 
     def _refresh(self) -> None:
-        before = self._changes
-        if self._is_walked and len(before.entries) > _WALKED_MAX:
-            self._is_walked = False
-            self._changes = FolderChanges(before.root, events=FolderEvents(WatchBudget()))
-        if news := before.take():
+        if news := self._changes.take():
             self._touched.update(news)
             self._is_stale = True
         if not self._is_stale:

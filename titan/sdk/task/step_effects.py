@@ -17,7 +17,7 @@ from itertools import islice, pairwise
 from typing import Any, Final, NamedTuple
 
 from titan.calls.by_value import variables_of
-from titan.limits import FAILED_STEP_EFFECTS_BYTES_MAX
+from titan.limits import FAILED_STEP_EFFECTS_BYTES_MAX, FAILED_STEP_FILES_MAX
 from titan.open_objects import open_state
 from titan.sdk.task.context import step_watcher
 from titan.sdk.task.files.attempt import WrittenFiles, has_open_files
@@ -57,7 +57,6 @@ class StepEffects:
         self._memory = None if watcher is None else watcher(name, key, (work, *call))
         is_main = threading.current_thread() is threading.main_thread() and is_main_coroutine()
         self._files = WrittenFiles(has_company=not (is_main or watcher))
-        self._glances = is_main and not watcher
         self._changed: dict[str, object] = {}
         self._ends: list[int] = []
         self._parts: Iterator[Sequence[FileChange]] = iter(())  # that a replay has yet to repeat
@@ -100,9 +99,16 @@ class StepEffects:
             return b""
         if len(data := pickle.dumps(made)) <= FAILED_STEP_EFFECTS_BYTES_MAX:
             return data
-        tops = {one.path.partition("/")[0]: one for one in made.files}
-        files = [one._replace(content=b"", loss="its step has failed") for one in tops.values()]
-        return pickle.dumps(made._replace(files=files[:_GLANCE_ITEMS_MAX]))
+        latest = {(one.place, one.path): one for one in made.files}
+        if len(latest) > FAILED_STEP_FILES_MAX:
+            return pickle.dumps(
+                made._replace(files=(), store=f"{len(latest)} files in a failed step")
+            )
+        files = [
+            one._replace(content=b"", loss="its step has failed") if one.mode else one
+            for one in latest.values()
+        ]
+        return pickle.dumps(made._replace(files=files))
 
     def repeat(self, recorded: Effects) -> None:
         """Raises `Conflict` if it cannot."""
@@ -126,7 +132,7 @@ class StepEffects:
             self._files.repeat(part)
 
     def _variables(self) -> dict[str, Any]:
-        if not self._glances:
+        if self._memory is not None:
             return {}
         work, (args, kwargs) = self._work, self._call
         given = (getattr(work, "__self__", None), *args, *kwargs.values())

@@ -39,6 +39,8 @@ class FileChange(NamedTuple):
     place: str = ""  # the label of the folder that `path` is in
     origin: Origin | None = None
     is_of_handle: bool = False  # it has moved the position of an open file
+    mtime_ns: int = 0
+    twin: str = ""  # another name of the same file
 
 
 class File:
@@ -56,6 +58,20 @@ class File:
             return ABSENT
         size = seen.st_size if stat.S_ISREG(seen.st_mode) else "-"
         return f"{size} {hashlib.sha256(data).hexdigest()[:24]}"
+
+    def unmarked_version(self) -> int | None:
+        """The time of its last write, if a write need not show in its mark."""
+        with contextlib.suppress(OSError):
+            seen = self.path.lstat()
+            if stat.S_ISREG(seen.st_mode) and seen.st_size > _MARKED_BYTES:
+                return seen.st_mtime_ns
+        return None
+
+    def link_to(self, twin: File) -> None:
+        """Makes it another name of that file. Raises `OSError`."""
+        if twin.path.is_file() and not self.path.samefile(twin.path):
+            self.path.unlink()
+            self.path.hardlink_to(twin.path)
 
     def read(self, mode: int, start: int, end: int) -> bytes:
         """A part of a file, or the target of a link. Raises `OSError`."""

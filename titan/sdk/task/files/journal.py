@@ -240,7 +240,7 @@ class Journal:
 
     def _on_fork(self, *words: str) -> None:
         if (call := self._author()) is not OUTSIDE:
-            call.words.update(words, [""])
+            self._recorder.note_program(call, words)
 
     def _writing(self, name: str, handle: Any, data: Any, is_text: bool) -> Any:
         if os.getpid() != self._guard.pid:  # in a fork, the lock may be held for ever

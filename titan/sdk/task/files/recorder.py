@@ -20,8 +20,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-from titan.files.folder_changes import Entry, FolderChanges
-from titan.files.inotify import FolderEvents, WatchBudget, has_writer
+from titan.files.folder_changes import Entry, OwnFolderChanges
+from titan.files.inotify import has_writer
 from titan.files.mappings import mapped_files
 from titan.limits import JOB_STEP_FILES_BYTES_MAX, STEP_FILES_BYTES_MAX
 from titan.sdk.task.files.changes import FileChange
@@ -29,7 +29,7 @@ from titan.sdk.task.files.handles import Handles
 from titan.sdk.task.files.places import TEMPORARY
 from titan.sdk.task.files.random_names import RandomNames
 
-_WALKED_MAX: Final = 32  # a user has few inotify instances, and many tasks may wait at once
+_WALKED_MAX: Final = 32
 _ENTRY_BYTES: Final = 4096  # what a path costs beside its content
 _INSTALLED: Final = (".venv", "venv", "node_modules")  # too large to watch
 _CACHES: Final = re.compile(r"(?:^|/)(?:__pycache__|\.[^/]*cache)(?:/|$)")
@@ -39,6 +39,7 @@ _CREDENTIALS: Final = re.compile(
 )
 _NOT_MAPPED: Final = (".db", ".sqlite", ".sqlite3", "-shm", "-wal", "-journal")  # for speed
 _SQLITE: Final = b"SQLite format 3\0"
+_INSTALLS: Final = "a step has installed packages there, which is the work of `setup`"
 _WAS_OPEN: Final = "it was written through a handle or transaction that stayed open"
 
 
@@ -84,6 +85,7 @@ class _Claim:
     is_of_handle: bool = False
     is_doubtful: bool = False
     loss: str = ""
+    twin: str = ""
 
 
 class Folder:
@@ -92,17 +94,15 @@ class Folder:
     def __init__(self, root: str, *, label: str) -> None:
         self.root, self.label = root, label
         self.without = [one for one in _INSTALLED if Path(root, one).exists()]
-        self.changes = FolderChanges(root, events=None, without=self.without)
-        self._is_walked = True
+        self.changes = OwnFolderChanges(root, walked_max=_WALKED_MAX, without=self.without)
 
-    def take(self) -> dict[str, bool]:
-        """As `FolderChanges.take`."""
-        before = self.changes
-        if self._is_walked and len(before.entries) > _WALKED_MAX:
-            self._is_walked, events = False, FolderEvents(WatchBudget())
-            self.changes = FolderChanges(self.root, events=events, without=self.without)
-            self.changes.pid = os.getpid()
-        return before.take()
+    def packages(self) -> dict[str, set[str]]:
+        """What is installed in each of the folders that are not watched."""
+        patterns = "lib/*/site-packages/*.dist-info", "*/package.json", "@*/*/package.json"
+        return {
+            name: {str(it) for one in patterns for it in Path(self.root, name).glob(one)}
+            for name in self.without
+        }
 
 
 class Recorder:
@@ -121,7 +121,21 @@ class Recorder:
         self._room_bytes = JOB_STEP_FILES_BYTES_MAX
         is_temporary = folder.label == TEMPORARY
         self.names = RandomNames(folder.root, outside=OUTSIDE.id) if is_temporary else None
-        folder.take()
+        self._packages: dict[Call, dict[str, set[str]]] = {}  # before its first program
+        folder.changes.take()
+
+    def note_program(self, call: Call, words: Iterable[str]) -> None:
+        """It is about to start one with this command."""
+        call.words.update(words, [""])
+        if call not in self._packages and self._folder.without:
+            self._packages[call] = self._folder.packages()
+
+    def _compare_packages(self, call: Call) -> None:
+        before, own = self._packages.pop(call, {}), frozenset([call.id])
+        for name, now in self._folder.packages().items() if before else ():
+            if now != before[name]:
+                lost = FileChange(uuid.uuid4().hex, name, mode=stat.S_IFDIR, loss=_INSTALLS)
+                call.add(lost._replace(authors=own, replayed=own, place=self._folder.label))
 
     def innermost(self) -> frozenset[Call]:
         """The others are probably waiting for these."""
@@ -154,6 +168,7 @@ class Recorder:
         """Its changes are complete afterwards."""
         shared = {name: one for name, one in self._claims.items() if call in one.authors}
         self.pause(call)
+        self._compare_packages(call)
         self.running.discard(call)
         for name, claim in shared.items():
             if rest := claim.authors & self.running:
@@ -205,7 +220,7 @@ class Recorder:
 
     def scan(self, *, but: Iterable[str] = ()) -> None:
         """Looks at the folder. `but`: paths that a replay has changed."""
-        changed = self._folder.take()
+        changed = self._folder.changes.take()
         for name in but:
             changed.pop(name, None)
         self._guess(changed)
@@ -248,10 +263,26 @@ class Recorder:
         for top, size in reversed(sizes.most_common()):
             if (room := room - size) >= 0:
                 kept.add(top)
-        for name, claim, now in sorted(found, key=_order):
+        found.sort(key=_order)
+        self._find_twins(found)
+        for name, claim, now in found:
             if now and name.partition("/")[0] not in kept:
                 claim.loss = claim.loss or "it is too large to record"
             self._give(name, claim, now)
+
+    def _find_twins(self, found: list[tuple[str, _Claim, Entry | None]]) -> None:
+        """A hard link refers to a name that a replay has before it."""
+        linked: dict[str, tuple[_Claim, int]] = {}
+        for name, claim, now in found:
+            with contextlib.suppress(OSError):
+                path = Path(self._folder.root, name)
+                if now and stat.S_ISREG(now.mode) and path.lstat().st_nlink > 1:
+                    linked[name] = claim, now.inode
+        entries = self._folder.changes.entries.items() if linked else ()
+        first = {one.inode: name for name, one in entries if name not in linked}
+        for name, (claim, inode) in linked.items():
+            claim.twin, claim.offset = first.get(inode, ""), None
+            first.setdefault(inode, name)
 
     def _is_left_out(self, name: str, claim: _Claim, now: Entry | None) -> bool:
         is_installed = name.partition("/")[0] in self._folder.without
@@ -301,6 +332,8 @@ class Recorder:
             place=self._folder.label,
             origin=origin,
             is_of_handle=claim.is_of_handle,
+            mtime_ns=now.mtime_ns if now else 0,
+            twin=claim.twin,
         )
         for call in claim.authors:
             call.add(change._replace(replayed=frozenset([call.id])))

@@ -27,6 +27,7 @@ class Replay:
         self.missing: dict[str, list[FileChange]] = {}
         self.held: set[str] = set()  # the missing files that were open: no event tells of a use
         self._replayed: dict[str, frozenset[str]] = {}  # by the ID of a change
+        self._outdated: dict[str, int | None] = {}  # the version of each that lacks the change
 
     def repeat(self, changes: Iterable[FileChange]) -> None:
         """Those of one record."""
@@ -38,10 +39,13 @@ class Replay:
                 self._recorder.settle([name])
                 self.missing.setdefault(name, []).append(change)
             while self._apply_next(name):
-                written.update(parents_of(name), [name])
+                written.update(parents_of(name), [name, change.twin])
             if not self.missing.get(name):
                 self.forget(name)
-            elif database_of(name) in self._handles.held:
+                continue
+            version = self._handles.file(name).unmarked_version()
+            self._outdated[name] = None if version == change.mtime_ns else version
+            if database_of(name) in self._handles.held:
                 self.held.add(name)
         names = self._recorder.names
         self._recorder.scan(but=written.union(names.links if names else ()))
@@ -64,6 +68,8 @@ class Replay:
                 return True
             try:
                 file.apply(change)
+                if change.twin:
+                    file.link_to(self._handles.file(change.twin))
             except OSError as error:
                 waiting.append(change._replace(loss=f"it cannot be written ({error.strerror})"))
             marks[name] = file.mark()
@@ -78,15 +84,18 @@ class Replay:
     def forget(self, name: str) -> None:
         """Its earlier content no longer matters."""
         self.missing.pop(name, None)
+        self._outdated.pop(name, None)
         self.held.discard(name)
 
     def why_missing(self, name: str) -> str:
         """Returns "" if it is not, also because the job has made it again."""
         if not (waiting := self.missing.get(name)):
             return ""
-        mark = self._handles.file(name).mark()
+        mark = (file := self._handles.file(name)).mark()
         # An open file is often changed in the middle, which the mark of a large one does not show.
         is_remade = mark == waiting[-1].after and (mark == ABSENT or name not in self.held)
+        if outdated := self._outdated.get(name):
+            is_remade = is_remade and file.unmarked_version() != outdated
         if not is_remade and all(one.is_doubtful for one in waiting):
             if not any(one.loss for one in waiting):
                 is_remade = name in self._recorder.rewritten
