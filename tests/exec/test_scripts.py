@@ -64,6 +64,7 @@ def test_a_shell_that_is_not_here_may_be_elsewhere(tmp_path: Path) -> None:
         ("import sys", [PYTHON]),
         ("#!/usr/bin/env python3", [PYTHON]),
         ("#!/usr/bin/python3 -u", [PYTHON]),
+        ("#!/usr/bin/env A=1 python3", ["/usr/bin/env", "A=1", "python3"]),
         ("#!/usr/bin/env -S python3 -O", [PYTHON, "-O"]),
         ("#!/usr/bin/env -S uv run --script", ["/usr/bin/env", "-S uv run --script"]),
     ],

@@ -213,7 +213,8 @@ def _interpreter(asked: Shebang, *, name: str) -> tuple[bytes, ...] | None:
     """What to run a script by, None when the kernel finds it by itself. Raises `NotPrepared`."""
     if not os.access(asked.words[0], os.X_OK):
         return tuple(_shell_for(asked, name=name))
-    return asked.words if asked.is_from_windows else None
+    is_split = asked.program == b"env" and len(asked.words) > 2
+    return asked.words if asked.is_from_windows or is_split else None
 
 
 def _python_for(asked: Shebang, *, python: str) -> list[bytes]:

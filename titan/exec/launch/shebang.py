@@ -8,6 +8,7 @@ Only what a script names is told here; `command_line.py` says what runs it.
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -53,6 +54,8 @@ def shebang_of(text: bytes) -> Shebang:
     if _name_of(program) in SHELLS:
         options = [word for option in options for word in option.split()]
         rest = [program, *options] if is_env else options
+    elif is_env and rest and re.match(rb"\w+=", rest[0]):
+        rest = rest[0].split()  # as on macOS. Given one word, `env` would run the script again
     return Shebang(
         (name, *rest), _name_of(program), tuple(options), is_from_windows=whole.endswith(b"\r")
     )
