@@ -127,7 +127,8 @@ async def test_changed_globals_travel_or_are_named_and_others_stay_the_workers(
         (tmp_path / f"{name}.py").write_text(text)
     found, said = await python(shared, tmp_path, "main.py")
     assert found == [[True, 1], [True, 1], [4, 8], 9, [1] * 11, [2] * 11, [3] * 11]
-    assert said.startswith("quiet")
+    first, then = said.split("\n", 1)
+    assert ("settings.TOKEN" in first, then.startswith("quiet")) == (True, True)
     names = "CONFIG RATE EPOCHS ARRAY FRAME LARGE Limits.most default.__defaults__"
     names += " Limits.Inner.least OPTIONS"
     assert named(said) == {f"settings.{one}" for one in names.split()}
@@ -626,3 +627,31 @@ async def test_what_a_call_changes_in_its_copy_of_a_script_is_named(
     }
     names = {"NOISE", "TEXT", "Noise.rng", "Noise.seen", "hidden", "the default of rng"}
     assert set(re.findall(r"copy of ([\w. ]+):", then)) == names
+
+
+DRAWN = """
+import random
+from datetime import datetime
+
+ROWS, NAMES = list(range(100)), [1, 2, 3, 4, 5, 6, 7, 8, 9]
+random.shuffle(ROWS)
+random.shuffle(NAMES)
+TRAIN = ROWS[:80]
+WORDS = list(set("abcdefghijklmnop"))
+INDEX = {word: at for at, word in enumerate(WORDS)}
+SORTED = sorted(list(set("ab")))
+OUT = f"runs/{datetime.now()}"
+random.seed(1)
+FIXED = random.random()
+
+def read():
+    return TRAIN, NAMES, INDEX, SORTED, FIXED, OUT[:4]
+"""
+
+
+async def test_what_an_import_draws_by_chance_travels_or_is_named(shared, tmp_path):
+    (tmp_path / "data.py").write_text(DRAWN)
+    script = "import data\nprint(json.dumps(task(data.read).submit().result() == data.read()))"
+    (tmp_path / "main.py").write_text(HEAD + script)
+    found, said = await python(shared, tmp_path, "main.py")
+    assert (found, re.findall(r"data\.([A-Z]+)", said)) == (True, ["OUT"])

@@ -11,6 +11,8 @@ from __future__ import annotations
 import ast
 import atexit
 import functools
+import logging
+import math
 import sys
 import time
 from collections.abc import Hashable, Iterable, Iterator, Sequence, Sized
@@ -21,12 +23,14 @@ from weakref import WeakKeyDictionary
 from titan.calls.contents import Contents
 from titan.limits import GLOBAL_COMPARISON_QUICK_S, GLOBAL_COMPARISON_S_MAX
 from titan.sdk.graph import imports, sources
+from titan.sdk.graph.import_chance import DRAWN
 from titan.sdk.graph.import_reads import ImportReads, Read
 from titan.sdk.graph.imports import MISSING, SCRIPTS, Place
 from titan.sdk.graph.marks import CODE, SCALARS, has_unsent_change, mark_of
 from titan.sdk.graph.projects import is_users_module
 
 _FUNCTIONS_MAX: Final = 256
+_DRAWN_ITEMS_MAX: Final = 100_000  # they are serialized for each call
 _WITHOUT_CODE: Final = (type(None), BuiltinFunctionType)
 _SHARE_OF_TIME: Final = 0.05  # that comparing large values may take in the long run
 _SLOW_TIMES: Final = 3  # once may be a busy machine
@@ -63,6 +67,7 @@ class Global:
         self.is_touched = False  # code outside of the call may
         self.was_named = False
         self.reads: Sequence[Read] = ()  # the files that an import has made it of
+        self.chance = ""  # why each import makes another value
         self._slow = self._last = 0  # slow comparisons in a row, and the `id` of the last value
 
     @property
@@ -77,6 +82,20 @@ class Global:
             is_same = type(self.mark) is tuple and self.mark[0] == id(value)
             return is_same or bool(self.reads and self.mark == id(value))
         return has_unsent_change(value, self.mark)
+
+    def note_reads(self, reads: set[Read]) -> None:
+        """Drawn data travels. A single value may be meant to identify a process, and is only named."""
+        self.reads = sorted(one for one in reads if one.path)
+        chances, kind = {one.chance for one in reads if one.chance}, type(value := self.value)
+        is_table = hasattr(kind, "__array__") and hasattr(kind, "shape")
+        is_data = is_table or issubclass(kind, list | tuple | dict | set)
+        is_literal = self.literal is not MISSING and not sources.differs(value, self.literal)
+        if not chances or is_literal or issubclass(kind, (*CODE, logging.Logger)):
+            return
+        self.chance, self.literal = min(chances), MISSING
+        size = (math.prod(value.shape) if is_table else len(value)) if is_data else math.inf
+        self.is_changed |= chances == {DRAWN} and size <= _DRAWN_ITEMS_MAX
+        self.is_unsure = True
 
     def _changed_file(self) -> str:
         since = self.module.__name__
@@ -121,6 +140,12 @@ class Global:
             say(
                 f"this process has {self.label} from an earlier version of {file}, and calls read the "
                 "present one; pass the value as an argument, or read the file in the function"
+            )
+            return
+        if self.chance:
+            say(
+                f"each process makes its own {self.label}, which depends on {self.chance}; "
+                "to share this one, pass it as an argument"
             )
             return
         verb = "has set" if is_sure else "may have changed"
@@ -234,7 +259,7 @@ class _Study:
                         one.is_changed |= is_sure
                         one.is_unsure |= not is_sure
                     if type(value) is not FunctionType and not sources.is_task(value):
-                        one.reads = sorted(self._import_reads.of(module).get(place[0], ()))
+                        one.note_reads(self._import_reads.of(module).get(place[0], set()))
                     yield one
 
     def _global(self, module: ModuleType, place: Place) -> Global | None:

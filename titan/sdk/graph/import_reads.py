@@ -20,7 +20,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from titan.limits import IMPORT_FILES_MAX
-from titan.sdk.graph import imports, sources
+from titan.sdk.graph import import_chance, imports, sources
 from titan.sdk.graph.early_edits import started_s
 
 _READS: Final = re.compile(
@@ -44,6 +44,7 @@ class Read(NamedTuple):
     path: str
     module: str
     was_there: bool
+    chance: str = ""  # in place of a file: see `import_chance.py`
 
     def has_changed(self, *, since: str) -> bool:
         """After that import, or that of the module `since`."""
@@ -68,6 +69,7 @@ class ImportReads:
 
     def __init__(self, trees: Mapping[ModuleType, ast.Module]) -> None:
         self._trees = trees
+        self._seeded: set[ModuleType] = set()
         self._found: dict[ModuleType, dict[str, set[Read]]] = {}
 
     def of(self, module: ModuleType) -> dict[str, set[Read]]:
@@ -87,7 +89,8 @@ class ImportReads:
                     taken = given.keys() if one.name == "*" else given.keys() & {one.name}
                     found |= {one.asname or name: given[name] for name in taken}
             elif not sources.is_guard(statement):
-                self._follow(statement, module, found, given=given)
+                for part in _assignments_in(statement):
+                    self._follow(part, module, found, given=given)
         return found
 
     def _follow(
@@ -109,6 +112,10 @@ class ImportReads:
             reads.update(
                 Read(path, module.__name__, os.path.lexists(path)) for path in _files(names, homes)
             )
+        if import_chance.seeds(nodes):
+            self._seeded.add(module)
+        chances = import_chance.chances(nodes, vars(module), is_seeded=module in self._seeded)
+        reads.update(Read("", module.__name__, was_there=False, chance=one) for one in chances)
         for name in _written(statement, module, nodes=own, called=nodes) if reads else ():
             found[name] = found.get(name, set()) | reads
 
@@ -129,6 +136,14 @@ class ImportReads:
                         if getattr(one, "name", "") == function.__name__:
                             waiting.append((home, list(ast.walk(one))))
                             yield waiting[-1]
+
+
+def _assignments_in(statement: ast.stmt) -> list[ast.stmt]:
+    """`a, b = x, y` is two."""
+    match statement:
+        case ast.Assign([ast.Tuple(names)], ast.Tuple(values)) if len(names) == len(values):
+            return [ast.Assign([name], one) for name, one in zip(names, values, strict=True)]
+    return [statement]
 
 
 def _evaluated(node: ast.AST) -> list[ast.AST]:
@@ -172,6 +187,8 @@ def _written(
 def _changed_in_place(node: ast.AST) -> str:
     """`x` for `x[k] = v`, `x.a = v` and `x.update(…)`; "" for other nodes."""
     match node:
+        case ast.Call(func=ast.Attribute(attr="shuffle") | ast.Name(id="shuffle"), args=[owner]):
+            pass
         case ast.Expr(value=ast.Call(func=ast.Attribute(value=owner, attr=name))):
             if not _FILLS.match(name):
                 return ""
