@@ -8,10 +8,11 @@ import sys
 from pathlib import Path
 
 import numpy as np
+import requests
 
 from tests.frameworks.killed_langgraph import chain
 from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
-from tests.frameworks.kills import attempt, die, is_retry
+from tests.frameworks.kills import attempt, check, die, effect, is_retry
 from titan.integrations.langgraph import durable
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.sdk import current
@@ -65,7 +66,7 @@ def cases():
             lambda it: it.random(),
             np.random.default_rng(0).random(3)[2],
         ),
-        "seed": (bool, lambda _: random.seed(7), lambda _: random.random(), 0.32383276483316237),
+        "header": (requests.Session, lambda it: it.headers.update(team="a"), bool, REFUSED),
     }
 
 
@@ -87,6 +88,24 @@ def twice(case):
     return read(data) if is_retry() else die()
 
 
+def seeded(framework):
+    def run(_case):
+        def call(name: str):
+            effect(name)
+            if name == "a":
+                random.seed(7)
+            return np.float64(random.random()) if name == "c" else 0
+
+        if framework == "nodes":
+            nodes = {one: lambda _, name=one: {"log": [call(name)]} for one in "abcd"}
+            return durable(chain(**nodes).compile()).invoke({"log": []}), random.random()
+        scripted(*([("call", {"name": one})] for one in "ac"), tools=[call]).run_sync("")
+        return random.random()
+
+    run.__name__ = f"seeded-{framework}"
+    return run
+
+
 def main(_agents):
     os.environ |= {"PYDANTIC_AI_NO_BANNER": "1", "EFFECTS": os.devnull}
     _warm_up()
@@ -95,3 +114,5 @@ def main(_agents):
     found = {case: [attempt(twice, case, number) for number in (1, 2)] for case in right}
     wrong = {case: one for case, one in found.items() if one != ["killed", right[case]]}
     assert not wrong, wrong
+    for framework in "nodes", "tools":
+        check(seeded(framework), in_flight=1, every=2)

@@ -32,6 +32,7 @@ import titan.master.app
 import titan.master.leader.last_inputs
 import titan.master.watch.watcher
 import titan.sdk.graph.projects
+import titan.sdk.transport.retry
 from tests.sim.children import Executions, SimWarden
 from tests.sim.loop import LIFE, SimLoop
 from tests.sim.rollouts import probe
@@ -79,6 +80,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     """Replace time, chance, threads and the warden for the rest of this process's life."""
     entropy = random.Random(f"entropy {seed}")
     random.seed(f"product {seed}")
+    titan.sdk.transport.retry.jitter = random
     os.urandom = entropy.randbytes
     time.monotonic = loop.time
     time.monotonic_ns = lambda: int(loop.time() * 1e9)

@@ -14,6 +14,12 @@ import sys
 import types
 from typing import Any, Final, NamedTuple
 
+from titan.integrations.embedded_stores import stored_in
+
+_BOOKKEEPING: Final = (
+    *("titan", "pydantic", "langgraph", "langsmith", "langchain_core.callbacks", "jinja2"),
+    *("openai", "anthropic", "anyio", "rich.", "tqdm.", "logfire", "loguru", "opentelemetry"),
+)
 CLIENTS: Final = ("Client", "Session", "Connection", "Pool", "PoolManager", "Transport")
 
 
@@ -52,7 +58,23 @@ def fingerprint(value: Any) -> object:
     for part in list(getattr(value, "__dict__", {}).values()):  # such as a store over SQLite
         if is_database(part) and (inner := _database(part)) and inner.is_file is False:
             return inner
-    return None if any(name.endswith(CLIENTS) for _, name in classes) else pickle_digest(value)
+    if (stored := stored_in(value)) is not None:
+        return stored
+    is_client = any(name.endswith(CLIENTS) for _, name in classes)
+    found = None if is_client else pickle_digest(value)
+    return found if found or is_bookkeeping(value) else digest_of_client(value)
+
+
+def is_bookkeeping(value: object) -> bool:
+    """Whether a retry can do without what it holds: it is a model's client, a log or a lock."""
+    module = str(type(value).__module__)
+    return module.startswith(_BOOKKEEPING) or module.partition(".")[0] in sys.stdlib_module_names
+
+
+def digest_of_client(client: Any) -> Digest:
+    """A login may set the headers of an HTTP session."""
+    is_http = str(type(client).__module__).startswith(("requests.", "httpx", "aiohttp."))
+    return Digest(dict(getattr(client, "headers", ())) if is_http else None, None)
 
 
 def rows_changed_in_memory(value: Any) -> int | None:

@@ -15,8 +15,14 @@ from collections.abc import Sized
 from itertools import islice
 from typing import Any, Final
 
+from titan.integrations.embedded_stores import stored_in
 from titan.integrations.harmless import is_client
-from titan.integrations.hidden_state import Digest, rows_changed_in_memory
+from titan.integrations.hidden_state import (
+    Digest,
+    digest_of_client,
+    is_bookkeeping,
+    rows_changed_in_memory,
+)
 from titan.integrations.object_changes import View, attributes_of
 from titan.limits import OUTSIDE_DIGESTED_BYTES_MAX, OUTSIDE_ITEMS_MAX
 from titan.user_log import warn_once
@@ -25,10 +31,6 @@ CONTAINERS: Final = (dict, list, set, tuple, deque)
 _CHECKED_ITEMS_MAX: Final = 4_000_000  # of an array or table; of a larger one, every nth row
 _OBJECT_BYTES: Final = 128  # what one digest costs beside its data
 _REMEMBERED_MAX: Final = 1024
-_BOOKKEEPING: Final = (
-    *("titan", "pydantic", "langgraph", "langsmith", "langchain_core.callbacks", "jinja2"),
-    *("openai", "anthropic", "httpx", "rich.", "tqdm.", "logfire", "loguru", "opentelemetry"),
-)
 _TOO_LARGE: Final[set[object]] = set()  # no references: they would keep the data alive
 
 
@@ -47,14 +49,19 @@ class Digests:
                 return self._of_table(value)
         if (rows := rows_changed_in_memory(value)) is not None:
             return Digest(rows, b"")
-        if callable(value) or str(type(value).__module__).startswith(_BOOKKEEPING):
+        if callable(value) or is_bookkeeping(value):
             return Digest(None, b"")
+        if (stored := stored_in(value)) is not None:
+            return Digest(None, stored)
         if is_client(value, with_own=False):
-            return Digest(None, None)
+            return digest_of_client(value)
         attributes = attributes_of(value)
         tables = (one for one in attributes.values() if type(one) is dict)
         sizes = [len(one) for one in tables if len(one) > OUTSIDE_ITEMS_MAX]
-        return Digest(sizes, self._pickled(attributes or value, key=(id(value), type(value))))
+        key = id(value), type(value)
+        # Its own pickle may hold cached properties, but only that reaches the data of an extension.
+        content = self._pickled(attributes, key=key) if attributes else None
+        return Digest(sizes, content or self._pickled(value, key=key))
 
     def _of_table(self, table: Any) -> Digest:
         """Arrow's arrays are replaced, not changed."""

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from titan.errors import Conflict
 from titan.integrations.call_journal import Call, Journal, Outcome
+from titan.integrations.embedded_stores import stored_in_module
 from titan.integrations.harmless import drop_clients
 from titan.integrations.hidden_state import Digest
 from titan.integrations.large_objects import CONTAINERS, Digests, warn_of_uncompared
@@ -89,6 +90,7 @@ class OutsideState:
         """Makes the changes again."""
         if self._root.keys() - self._warned:
             self._warned.update(self._root)
+            self._inside.warn_of_uncompared()
             warn_of_uncompared(self._look())
         with _warning(name):
             self._journal.replay(key, recorded, name=name)
@@ -150,7 +152,7 @@ def view_of_code(
             return [("dict", dict(value))]
         if isinstance(value, ModuleType):
             if not is_own(value.__name__, packages):
-                return []
+                return [("hidden", stored)] if (stored := stored_in_module(value)) else []
             return [("attributes", {k: v for k, v in vars(value).copy().items() if k[:2] != "__"})]
         is_beyond = next(counted) > OUTSIDE_OBJECTS_MAX and (
             isinstance(value, CONTAINERS) or is_own(type(value).__module__, packages)

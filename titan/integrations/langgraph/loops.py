@@ -32,7 +32,7 @@ from langgraph.cache.memory import InMemoryCache
 from langgraph.channels import UntrackedValue
 from langgraph.config import get_config
 from langgraph.errors import GraphBubbleUp, GraphInterrupt
-from langgraph.pregel import _runner
+from langgraph.pregel import _loop, _runner
 from langgraph.pregel._loop import AsyncPregelLoop, PregelLoop, SyncPregelLoop
 from langgraph.pregel.protocol import StreamProtocol
 
@@ -59,6 +59,9 @@ _CALLER: Final = "titan_caller"  # there too: the task that has called the subgr
 _INPUT: Final = "titan_input"  # a digest of that of a subgraph, after "+" if it ran beside another
 _EMITTER: Final = contextvars.ContextVar[tuple[GraphItems, str] | None]("in a hook", default=None)
 _PUSHED: Final = contextvars.ContextVar[tuple[TaskCalls, str] | None]("until chained", default=None)
+_ON_CHECKPOINT: Final = contextvars.ContextVar[Callable[[], object]](
+    "before its write", default=bool
+)
 _calls: WeakValueDictionary[str, Loops] = WeakValueDictionary()  # by token
 
 
@@ -82,6 +85,14 @@ def install() -> None:
             return await arun(task, *args, **how)
 
     vars(_runner).update(run_with_retry=run_with_retry, arun_with_retry=arun_with_retry)
+    create = getattr(_loop, "create_checkpoint")  # noqa: B009
+
+    def create_checkpoint(*args: Any, **how: Any) -> Any:
+        made = create(*args, **how)
+        _ON_CHECKPOINT.get()()
+        return made
+
+    vars(_loop).update(create_checkpoint=create_checkpoint)
 
 
 def _call_of(loop_or_task: Any) -> Loops | None:
@@ -367,7 +378,13 @@ class Loops:
     def _put_checkpoint(self, run: Callable[[], None], loop: Any, *_: Any) -> None:
         if COUNTS in loop.checkpoint_config.get("metadata", ()):
             _mark(loop, {COUNTS: counts_of(loop.channels)})
-        run()
+        # The checkpoint's ID is drawn from the global generator, which the program may have seeded.
+        author = (*self._lineages[loop][""], loop.step, "checkpoint")
+        token = _ON_CHECKPOINT.set(functools.partial(self._process.note_generators, author))
+        try:
+            run()
+        finally:
+            _ON_CHECKPOINT.reset(token)
 
     def _tick(self, run: Callable[[], bool], loop: Any) -> bool:
         if loop in self._as_child and (error := self._as_child[loop].error) is not None:

@@ -213,6 +213,10 @@ class ProcessState:
                     self._compare_read(task)
                 self._end(task, before)
 
+    def note_generators(self, author: Lineage) -> None:
+        """LangGraph itself has drawn random numbers."""
+        current()._written_files(on_change=functools.partial(self._add_file, author)).note_draw()
+
     def note_call(self) -> None:
         """A `@task` is being called. What has changed so far is not its work."""
         with _LOCK:

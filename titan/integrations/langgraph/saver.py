@@ -320,9 +320,16 @@ class TitanSaver(BaseCheckpointSaver[int]):
 
     def _dump(self, value: Any, chunks: Chunks) -> _Value:
         def serialized(one: Any) -> bytes:
-            kind, data = self.serde.dumps_typed(one)
+            exact = exact_copy(one) if self.is_replayed and allows_pickle(self.serde) else b""
+            try:
+                kind, data = self.serde.dumps_typed(one)
+            except TypeError as error:
+                if not exact:
+                    error.add_note("a graph's state is stored; pass such objects in its context")
+                    raise
+                kind, data = "only a pickle", b""  # which the serializer refuses to load
             usual = kind.encode() + b"\0" + data
-            if self.is_replayed and allows_pickle(self.serde) and (exact := exact_copy(one)):
+            if exact:
                 return _EXACT + b"\0" + msgspec.msgpack.encode((exact, usual))
             return usual
 

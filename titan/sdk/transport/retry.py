@@ -80,6 +80,7 @@ _STRANGE: Final = (
     "own_foreign",
 )  # refusals that other credentials may mend
 _STRIKES_MAX: Final = 2  # failures in a row that do not end the connection, before another master
+jitter = random.SystemRandom()  # the program may have seeded the global generator
 
 
 class _Patience:
@@ -125,7 +126,7 @@ class _Patience:
     async def pause(self) -> bool:
         """Wait before the next try; False when the deadline leaves no room for one."""
         backoff_ms = Backoff(CLIENT_BACKOFF_MS, cap=CLIENT_BACKOFF_CAP_MS)
-        pause_s = backoff_ms.jittered(self._failures, draw=random.random()) / 1000
+        pause_s = backoff_ms.jittered(self._failures, draw=jitter.random()) / 1000
         self._failures += 1
         if pause_s >= self.left_s:
             return False

@@ -63,9 +63,18 @@ class WrittenFiles:
             call.add(FileChange(uuid.uuid4().hex, now, place=_CHDIR))
         if _drawn() > drawn and not call.opened:
             call.add(FileChange(uuid.uuid4().hex, "", place=_PLOT))
-        states = attempt.generators.changed(states, is_tool=self._is_tool) if attempt else {}
+        if attempt:
+            self._add_states(attempt.generators.changed(states, is_tool=self._is_tool))
+
+    def note_draw(self) -> None:
+        """In place of `watched`, for code that has only used the generator of `random`."""
+        if attempt := _current():
+            others = attempt.generators.states() | {"random": b""}
+            self._add_states(attempt.generators.changed(others, is_tool=False))
+
+    def _add_states(self, states: dict[str, bytes]) -> None:
         for first, state in states.items():
-            call.add(FileChange(uuid.uuid4().hex, first, content=state, place=_RANDOM))
+            self._call.add(FileChange(uuid.uuid4().hex, first, content=state, place=_RANDOM))
 
     def repeat(self, changes: Sequence[FileChange]) -> None:
         """In place of its code. The calls around it record the changes too."""
