@@ -334,7 +334,7 @@ NODE_ROOT = '{"workspaces": ["a"], "scripts": {"build": "x"}}'
         ({"setup.py": "", "test_a.py": "", "Makefile": "test: a\n\t./a"}, "pytest", "Makefile"),
         ({"setup.py": "", "test_a.py": "", "Makefile": "test:\n\tpytest"}, "pytest", ""),
         (
-            {"setup.py": "", "test_a.py": "", "tox.ini": "commands = pytest src"},
+            {"setup.py": "", "test_a.py": "", "tox.ini": "[testenv]\ncommands = pytest src"},
             "pytest",
             "tox.ini",
         ),

@@ -15,7 +15,9 @@ from typing import Final, NamedTuple
 import click
 
 from titan.cli import output
+from titan.cli.submit.init_declared import Command, declared, text_of
 from titan.cli.submit.init_git import send_repository
+from titan.cli.submit.init_tests import Job, Plan, django_runner, is_plain_pytest
 from titan.cli.text import Styled
 from titan.errors import InvalidSpec, UserError
 from titan.limits import BUNDLE_FILES_MAX
@@ -117,9 +119,14 @@ _MEMBER_TESTS: Final = {
 }
 _RUNS_MEMBERS: Final = re.compile(r"workspaces|-ws\b| -r\b|--recursive|turbo|lerna|\bnx ")
 _NODE_TEST: Final = re.compile(r'"test" *: *"(?!.*no test specified)((?:[^"\\]|\\.)*)')
-_TOX_COMMANDS: Final = re.compile(r"(?m)^commands *=(?!\s*pytest(?: \{posargs\})? *$(?!\n[ \t]))")
 _TEST_NAMES: Final = ("test", "tests", "testing", "dev")
-_TEST_FILES: Final = ("*requirements*.txt", "requirements/*.txt", "test*/requirements.txt")
+_TEST_FILES: Final = (
+    "*requirements*.txt",
+    "requirements/*.txt",
+    "test*/requirements.txt",
+    "env/*test*.txt",
+)
+_FOR_TESTS: Final = re.compile(r"(?:^|[/_-])test(?:s|ing)?(?:.requirements)?\.txt$")
 _PYTEST_SETTINGS: Final = (  # a file, and what in it says where the tests are
     ("pytest.ini", r"\[pytest\]"),
     *(
@@ -154,6 +161,7 @@ _OF_OTHER_LANGUAGE: Final = re.compile(
     r"(?:^|/)(?:go\.mod|pom\.xml|build\.gradle(?:\.kts)?|Cargo\.toml|composer\.json|mix\.exs"
     r"|Makefile\.PL|[^/]+\.(?:csproj|gemspec))$"
 )
+_COMPILE: Final = "python -m compileall -q -x '/[.]|[{][{]|/(templates?|fixtures|testdata)/'"
 _IGNORE: Final = "--ignore="
 _REPLACE: Final = "  # replace with your command"
 
@@ -212,12 +220,16 @@ def pipeline_for(folder: Path, *, member: str = "", file: str = FILE) -> Detecte
     parts = [one if one.id else _untested(folder, one, names, beside=others) for one in parts]
     if not (parts := [one for one in parts if one.id]):
         return None
+    parts, left = _with_declared(folder, parts, names=names, member=member)
+    left += _other_node_tests(folder, names, parts, below=member)
+    parts = [_with_members(one, parts, names=names) for one in parts]
     name = (
         re.sub(r"[^A-Za-z0-9._-]+", "-", (folder / member).resolve().name).strip("-._")[:60]
         or "project"
     )
     lines = [
         f"# titan run {file}",
+        *_name_left(left),
         "",
         "edition: 2",
         f"name: {json.dumps(name)}",
@@ -236,9 +248,6 @@ def pipeline_for(folder: Path, *, member: str = "", file: str = FILE) -> Detecte
         lines += [f"  - id: {job}", *(f"    {line}" for line in fields)]
     if untested := _other_projects(names, parts, below=member):
         output.say(f"warning: no job tests {output.some(untested)}; add your own", err=True)
-    if unused := _other_tests(folder, names, parts, below=member):
-        text = f"no job runs the test command of {output.some(unused)}, which may test more"
-        output.say(f"warning: {text}", err=True)
     found = " and ".join(part.below + part.found for part in parts)
     if (own := _declaration(folder / member)) is not None and own.note:
         output.say(f"note: {own.note}", err=True)
@@ -258,28 +267,103 @@ def _other_projects(names: list[str], parts: list[_Part], *, below: str) -> list
     ]
 
 
-def _other_tests(top: Path, names: list[str], parts: list[_Part], *, below: str) -> list[str]:
-    """The files with a test command that the pipeline passes over."""
-    found, own, recursive = list[str](), set[str](), list[str]()
-    for part in parts:
-        folder = top / part.below
-        makefile, target = _makefile(folder), _test_target(folder)
-        script = _NODE_TEST.search(_text(folder / "package.json")) if part.kind == "node" else None
-        command = f"{part.command} {script[1] if script else ''}"
-        if makefile and target and "make " not in command and not _only_runs_pytest(folder, target):
-            found.append(part.below + makefile.name)
-        if _TOX_COMMANDS.search(_text(folder / "tox.ini")):
-            found.append(f"{part.below}tox.ini")
-        if part.kind == "node":
-            own.add(part.below)
-            recursive += [part.below] if _RUNS_MEMBERS.search(command) else []
-    for inner in _project_folders(names):
-        is_open = inner.startswith(below) and not (
-            inner in own or inner.startswith(tuple(recursive))
-        )
-        if is_open and _NODE_TEST.search(_text(top / inner / "package.json")):
-            found.append(f"{inner}package.json")
-    return [*dict.fromkeys(found)]
+def _with_declared(
+    top: Path, parts: list[_Part], *, names: list[str], member: str
+) -> tuple[list[_Part], list[Command]]:
+    """The jobs with the project's own test commands, and the commands that none of them runs."""
+    made = {one.below for one in parts if one.command.startswith("make ")}
+    own = {one.below: one for one in parts if one.kind == "python" and one.below not in made}
+    jobs: dict[str, Job] = {}
+    for below, part in own.items():
+        declaration = _declaration(top / below, top=top)
+        pytest = "pytest" if part.command.startswith("pytest") else "python -m pytest"
+        jobs[below] = Job([part.command], pytest, f"{part.fields} {_required(declaration)}")
+    commands = [
+        one
+        for below in sorted({"", *(part.below for part in parts)})
+        for one in declared(top, below=below)
+        if f"{one.folder}/".startswith(member)
+        and not (one.file.endswith("akefile") and _runs_make(top, below, parts))
+    ]
+    left = Plan(top, names=names, jobs=jobs).take_over(commands)
+    return [
+        _with_steps(top, one, jobs[one.below].steps) if one is own.get(one.below) else one
+        for one in parts
+    ], left
+
+
+def _runs_make(top: Path, below: str, parts: list[_Part]) -> bool:
+    script = _NODE_TEST.search(text_of(top / below / "package.json"))
+    own = (one.command for one in parts if one.below == below)
+    return any("make " in one for one in (*own, script[1] if script else ""))
+
+
+def _required(declaration: Declaration | None) -> str:
+    """A text that names the packages that every environment of the project has."""
+    if declaration is None:
+        return ""
+    lists = [declaration.files.get(one, b"") for one in _own_lists(declaration)]
+    tables = (table(declaration.pyproject, *one) for one in (["project"], ["tool", "poetry"]))
+    return f"{b' '.join(lists).split()} {[one.get('dependencies') for one in tables]}"
+
+
+def _with_steps(top: Path, part: _Part, steps: list[str]) -> _Part:
+    if (command := " && ".join(steps)) == part.command:
+        return part
+    if "pytest" not in part.command and (declaration := _declaration(top / part.below, top=top)):
+        part = part._replace(fields=_with_pytest(top / part.below, declaration, below=part.below))
+    return part._replace(id="test", command=command, comment="")
+
+
+def _with_members(part: _Part, parts: list[_Part], *, names: list[str]) -> _Part:
+    """Also compile the projects inside this one that have no job: its tests may not import them."""
+    if part.kind != "python" or "compileall" in part.command:
+        return part
+    inner = (one.below for one in parts if one.kind == "python")
+    tested = tuple(one for one in inner if not part.below.startswith(one))
+    code = [one for one in names if _is_code(one) and not one.startswith(tested)]
+    members = [
+        _argument(one.removeprefix(part.below))
+        for one in _project_folders(names)
+        if one != part.below and one.startswith(part.below)
+        if f"{one}pyproject.toml" in names or f"{one}setup.py" in names
+        if any(name.startswith(one) for name in code)
+    ]
+    command = f"{_COMPILE} {' '.join(members)} && {part.command}"
+    return part._replace(command=command) if members else part
+
+
+def _is_code(name: str) -> bool:
+    is_tool = re.search(r"(?:^|/)(?:scripts/|(?:setup|conftest|noxfile|duties)\.py)", name)
+    return name.endswith(".py") and not is_tool and not _NO_PROJECT.search(name)
+
+
+def _other_node_tests(
+    top: Path, names: list[str], parts: list[_Part], *, below: str
+) -> list[Command]:
+    """The test scripts of packages that the pipeline passes over."""
+    folders = _project_folders(names)
+    scripts = {one: _NODE_TEST.findall(text_of(top / one / "package.json")) for one in folders}
+    own = {
+        one.below: f"{one.command} {scripts.get(one.below)}" for one in parts if one.kind == "node"
+    }
+    recursive = tuple(one for one, command in own.items() if _RUNS_MEMBERS.search(command))
+    return [
+        Command(f"{one}package.json", "test", one, script[:1])
+        for one, script in scripts.items()
+        if script and one.startswith(below) and not (one in own or one.startswith(recursive))
+    ]
+
+
+def _name_left(commands: list[Command]) -> list[str]:
+    """Warn of these commands, and return the comments that name them."""
+    if files := [*dict.fromkeys(one.file for one in commands)]:
+        text = f"no job runs a test command of {output.some(files)}, which may test more"
+        output.say(f"warning: {text}; see the comments in the pipeline", err=True)
+    lines = (
+        " ".join((f"# Not run, from {one.file}:", *one.prefix, *one.words)) for one in commands
+    )
+    return ["".join(filter(str.isprintable, one)) for one in dict.fromkeys(lines)]
 
 
 def _with_own_tests(top: Path, below: str, parts: list[_Part], *, names: list[str]) -> list[_Part]:
@@ -303,12 +387,13 @@ def _with_own_tests(top: Path, below: str, parts: list[_Part], *, names: list[st
 
 
 def _untested(top: Path, outer: _Part, names: list[str], *, beside: tuple[str, ...]) -> _Part:
-    """A project whose tests all have jobs of their own gets one for its other packages, if it has any."""
+    """A project whose tests all have jobs of their own gets one for its other code, if it has any."""
     tested = tuple(one for one in beside if not outer.below.startswith(one))
     rest = (one for one in names if one.startswith(outer.below) and not one.startswith(tested))
     sources = [one.removeprefix(outer.below) for one in rest if one.endswith(".py")]
     declaration = _declaration(top / outer.below, top=top)
-    if declaration is None or _IMPORT_ALL not in (command := _check(sources, declaration)):
+    command = "" if declaration is None else _check(sources, declaration)
+    if not command or not (_IMPORT_ALL in command or any(map(_is_code, sources))):
         return outer
     return outer._replace(id="main", command=command, comment=_REPLACE)
 
@@ -358,7 +443,7 @@ def _declaration(folder: Path, *, top: Path | None = None) -> Declaration | None
 def _python(
     folder: Path, declaration: Declaration, sources: list[str], *, below: str, has_dbt: bool
 ) -> _Part | None:
-    is_configured = any(re.search(mark, _text(folder / name)) for name, mark in _PYTEST_SETTINGS)
+    is_configured = any(re.search(mark, text_of(folder / name)) for name, mark in _PYTEST_SETTINGS)
     tests = [] if is_configured else _tests_among(sources)
     if not any(
         name.startswith(f"{one}/") for one in declaration.local.values() for name in sources
@@ -371,6 +456,13 @@ def _python(
     )
     if "manage.py" in sources and not is_configured and "pytest" not in str(declaration.files):
         return _Part(label, "test", environment, "python manage.py test")
+    if (
+        not is_configured
+        and "pytest" not in str(declaration.files)
+        and (runner := django_runner(folder))
+    ):
+        fields = _with_pytest(folder, declaration, below=below, has_runner=True)
+        return _Part(label, "test", fields, shlex.join(["python", runner]))
     if tests is not None:
         # Only `python -m` lets the tests import a project that is not installed.
         words = ["pytest"] if declaration.is_package else ["python", "-m", "pytest"]
@@ -379,10 +471,10 @@ def _python(
         return _Part(label, "test", fields, shlex.join([*words, *tests]))
     if has_dbt:
         return None
-    if (target := _test_target(folder)) and not _only_runs_pytest(folder, target):
+    if (target := _test_target(folder)) and not is_plain_pytest(folder, target=target):
         return _Part(label, "test", environment, f"make {target}")
     own = (one for one in sources if not _NO_PROJECT.search(one))
-    if inline := sorted(one for one in own if _INLINE_TEST.search(_text(folder / one))):
+    if inline := sorted(one for one in own if _INLINE_TEST.search(text_of(folder / one))):
         words = ["pytest"] if declaration.is_package else ["python", "-m", "pytest"]
         fields = _with_pytest(folder, declaration, below=below)
         return _Part(label, "test", fields, shlex.join([*words, *inline]))
@@ -421,7 +513,7 @@ def _check(sources: list[str], declaration: Declaration) -> str:
     path = f"PYTHONPATH={shlex.quote(places)} " if places else ""
     names = " ".join(sorted(packages))
     imports = f' && {path}python -c "{_IMPORT_ALL}" {names}' if packages else ""
-    return f"python -m compileall -q -x '/[.]' .{imports}"
+    return f"{_COMPILE} .{imports}"
 
 
 def _namespaces(sources: list[str], packages: set[str]) -> set[str]:
@@ -440,7 +532,7 @@ def _namespaces(sources: list[str], packages: set[str]) -> set[str]:
 def _with_unittests(folder: Path, sources: list[str]) -> list[str]:
     """The options with which pytest also collects the files that only unittest would."""
     others = filter(_OF_UNITTEST.search, sources)
-    tests = (one for one in others if _defines_test(_text(folder / one)))
+    tests = (one for one in others if _defines_test(text_of(folder / one)))
     # By their folders: elsewhere, a file named test.py may be an ordinary module.
     more = {f"{one.rpartition('/')[0]}/test*.py" if "/" in one else one for one in tests}
     patterns = " ".join(re.sub(r"[\s'\"\\]", "?", one) for one in sorted(more))
@@ -469,7 +561,7 @@ def _environment(declaration: Declaration, *selection: str, below: str) -> str:
 def _dbt(folder: Path, declaration: Declaration | None, *, below: str) -> _Part | None:
     if not (folder / "dbt_project.yml").is_file():
         return None
-    profile = re.search(r"\btype: *[\"']?(\w+)", _text(folder / "profiles.yml"))
+    profile = re.search(r"\btype: *[\"']?(\w+)", text_of(folder / "profiles.yml"))
     job = [] if declaration is None else [_environment(declaration, below=below)]
     if declaration is None or "dbt-" not in str(declaration.files):
         adapter = f"[dbt-{profile[1]}]" if profile else "[dbt-core]  # add your adapter"
@@ -487,12 +579,12 @@ def _undeclared(folder: Path, names: list[str], *, without: tuple[str, ...]) -> 
     if tests is not None and not target:
         words = ["python", "-m", "pytest", *(_IGNORE + one for one in without)]
         words += _with_unittests(folder, names)
-        return _Part(tests, "test", ["requirements: [pytest]"], shlex.join(words))
+        return _Part(tests, "test", ["requirements: [pytest]"], shlex.join(words), kind="python")
     for name in () if target else _TEST_NAMES[:2]:
         if inner := _test_target(folder / name):
             command = f"{'make && ' if makefile else ''}make -C {name} {inner}"
             return _Part(f"a Makefile in {name}/", inner, [], command)
-    is_pytest = _only_runs_pytest(folder, target)
+    is_pytest = is_plain_pytest(folder, target=target)
     if makefile is None or (is_pytest and tests is None):
         return None
     fields = ["requirements: [pytest]"] if is_pytest else []
@@ -505,28 +597,18 @@ def _undeclared(folder: Path, names: list[str], *, without: tuple[str, ...]) -> 
     )
 
 
-def _only_runs_pytest(folder: Path, target: str) -> bool:
-    makefile = _makefile(folder)
-    rule = rf"(?m)^{target}: *\n\t@?(?:python3? -m )?pytest(?: \.)? *$(?!\n\t)"
-    return makefile is not None and re.search(rule, _text(makefile)) is not None
-
-
 def _makefile(folder: Path) -> Path | None:
     return next((folder / name for name in _MAKEFILES if (folder / name).is_file()), None)
 
 
 def _test_target(folder: Path) -> str:
     makefile = _makefile(folder)
-    targets = " ".join(_RULE.findall("" if makefile is None else _text(makefile))).split()
+    targets = " ".join(_RULE.findall("" if makefile is None else text_of(makefile))).split()
     found = next((name for name in ("test", "tests", "check") if name in targets), "")
     # It may only build the program that another target runs.
     runner = rf"(?m)^(check|run[-_]?tests?) *:.*(?<![\w./-]){found}(?![\w./-]).*\n\t.*\./"
-    above = re.search(runner, _text(makefile)) if makefile and found else None
+    above = re.search(runner, text_of(makefile)) if makefile and found else None
     return above[1] if above else found
-
-
-def _text(file: Path) -> str:
-    return file.read_text(errors="replace") if file.is_file() else ""
 
 
 def _scalar(text: str) -> str:
@@ -534,7 +616,9 @@ def _scalar(text: str) -> str:
     return text if re.fullmatch(r"\w[\w ./&'=-]*", text) else json.dumps(text)
 
 
-def _with_pytest(folder: Path, declaration: Declaration, *, below: str) -> list[str]:
+def _with_pytest(
+    folder: Path, declaration: Declaration, *, below: str, has_runner: bool = False
+) -> list[str]:
     """The fields that install the project together with what its tests need."""
     pyproject, auto = declaration.pyproject, _environment(declaration, below=below)
     if declaration.kind not in ("requirements", "conda"):
@@ -560,7 +644,9 @@ def _with_pytest(folder: Path, declaration: Declaration, *, below: str) -> list[
         return [auto]
     for file in (one for pattern in _TEST_FILES for one in sorted(folder.glob(pattern))):
         data = file.read_bytes()
-        if re.search(rb"^pytest", data, re.MULTILINE):
+        if re.search(rb"^pytest", data, re.MULTILINE) or (
+            has_runner and _FOR_TESTS.search(str(file.relative_to(folder)))
+        ):
             name = json.dumps(below + str(file.relative_to(folder)))
             if re.search(rb"^(?:-[rce]|\.)", data, re.MULTILINE):
                 if not declaration.is_package or _installs_project(file):
@@ -576,7 +662,7 @@ def _installs_project(requirements: Path) -> bool:
     """Whether the file, or one that it includes, names a local folder."""
     files = [requirements]
     for file in files:
-        text = _text(file)
+        text = text_of(file)
         if re.search(r"(?m)^(?:-e +)?(?:\.|file:)", text):
             return True
         included = (file.parent / one for one in re.findall(r"(?m)^-r *(\S+)", text))
@@ -586,8 +672,8 @@ def _installs_project(requirements: Path) -> bool:
 
 def _test_packages(folder: Path) -> list[str]:
     """pytest, and what tox or `tests_require` adds to it in every environment."""
-    tox = _TOX_DEPS.search(_text(folder / "tox.ini"))
-    setup = re.search(r"tests_require *= *\[([^][]*)\]", _text(folder / "setup.py"))
+    tox = _TOX_DEPS.search(text_of(folder / "tox.ini"))
+    setup = re.search(r"tests_require *= *\[([^][]*)\]", text_of(folder / "setup.py"))
     lines = (
         tox[1].splitlines()
         if tox

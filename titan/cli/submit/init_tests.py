@@ -1,0 +1,304 @@
+"""For `titan init`: which declared commands test more than the jobs do, and can run in them.
+
+Commands are compared by what they reach: pairs of a way to test and a file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import posixpath
+import re
+import shlex
+import sys
+import tomllib
+from collections.abc import Iterator
+from fnmatch import fnmatch
+from pathlib import Path, PurePosixPath
+from typing import Final, NamedTuple
+
+from titan.cli.submit.init_declared import UNREADABLE, Command, declared, sections, text_of
+from titan.project.environment import table
+
+_DROPPED_FLAG: Final = re.compile(
+    r"-[vqxslbf]+|-[rnW].+|--(?:verbose|quiet|exitfirst|showlocals|no-cov\S*|no-header|strict\S*|ff"
+    r"|cov-(?:branch|append)|disable-\S*warnings|buffer|failfast|cache-clear|full-trace|mypy|flake8)"
+)
+_DROPPED_OPTION: Final = re.compile(
+    r"-[rnW]|--(?:cov\S*|junit\S*|html|tb|color|capture|durations\S*|maxfail|basetemp|log-\S*|dist"
+    r"|numprocesses|timeout|reruns\S*|report-log|verbosity|testrunner)"
+)
+_KEPT_FLAG: Final = re.compile(r"--doctest-(?:modules|continue-on-failure|ignore-import-errors)")
+_KEPT_OPTION: Final = re.compile(
+    r"-[kmo]|--(?:ignore(?:-glob)?|deselect|doctest-glob|import-mode|settings)"
+)
+_DISCOVERY: Final = {"--start-directory": "-s", "--pattern": "-p", "--top-level-directory": "-t"}
+_NO_CHECK: Final = re.compile(r"(?<![a-z])bench|benchmark|codspeed|--(?:collect-only|version|help)")
+_OUTSIDE: Final = re.compile(r"integration|e2e|(?<![a-z])(?:live|prod\b)|smoke|deploy|downstream")
+_NOT_OWN: Final = re.compile(r"(?:^|/)(?:build|dist|node_modules|venv)/")
+_LOADS: Final = re.compile(r"(?m)^(?:def load_tests\(|load_tests *=)")
+_CASE: Final = re.compile(r"(?ms)^class \w+\([^)]*Test.*def test")
+_IMPORT: Final = re.compile(r"(?m)^(?:import (?=[\w.]+ *(?:$|[,#]|as ))|from (?=\S+ import))(\w+)")
+# A script may start linters or installers, or use what Python 3.13 removed.
+_RISKY_SCRIPT: Final = re.compile(r"makeSuite|subprocess|os\.(?:system|exec)")
+_SETTINGS: Final = (
+    ("pytest.toml", "pytest"),
+    ("pytest.ini", "pytest"),
+    ("pyproject.toml", "tool.pytest.ini_options"),
+    ("pyproject.toml", "tool.pytest"),
+    ("tox.ini", "pytest"),
+    ("setup.cfg", "tool:pytest"),
+)
+_Reach = set[tuple[str, str]]
+
+
+class _Call(NamedTuple):
+    """A runner's arguments, without those for coverage and reports."""
+
+    paths: list[str]
+    options: list[tuple[str, str]]
+    unknown: list[str]
+
+    def values(self, *names: str) -> list[str]:
+        return [value for name, value in self.options if name in names]
+
+
+def _call(words: list[str]) -> _Call:
+    call, rest = _Call([], [], []), [one for one in words[1:] if one]
+    while rest:
+        word = rest.pop(0)
+        name, equals, value = word.partition("=")
+        name = _DISCOVERY.get(name, name)
+        discovers = words[0] == "unittest" and name in _DISCOVERY.values()
+        if not word.startswith("-"):
+            call.paths.append(word)
+        elif _KEPT_FLAG.fullmatch(word):
+            call.options.append((word, ""))
+        elif discovers or not _DROPPED_FLAG.fullmatch(word):
+            is_kept = discovers or _KEPT_OPTION.fullmatch(name)
+            if not equals and rest and not rest[0].startswith("-"):
+                value = rest.pop(0)
+            if is_kept:
+                call.options.append((name, value))
+            elif not _DROPPED_OPTION.fullmatch(name):
+                call.unknown.append(word)
+    call.unknown.extend(re.findall(r"[$`{]", str(call)))  # unresolved variables
+    return call
+
+
+def is_plain_pytest(folder: Path, *, target: str) -> bool:
+    """Whether the Makefile's target tests just what `pytest` does."""
+    own = [one for one in declared(folder) if one.task == target and one.file.endswith("akefile")]
+    return bool(own) and all(
+        one.words[0] == "pytest" and _call(one.words) in (([], [], []), (["."], [], []))
+        for one in own
+    )
+
+
+def django_runner(folder: Path) -> str:
+    """The script that configures Django for a library's tests; "" if there is none."""
+    texts = {one.file: text_of(folder / one.file) for one in declared(folder) if not one.task}
+    plain = (one for one, text in texts.items() if not _RISKY_SCRIPT.search(text))
+    return next((one for one in plain if re.search("(?:from|import) django", texts[one])), "")
+
+
+def _inside(name: str, places: list[str]) -> bool:
+    return any(one == "." or fnmatch(f"{name}/", f"{one}/*") for one in places)
+
+
+def _is_named(name: str, patterns: list[str]) -> bool:
+    return any(
+        fnmatch(f"/{name}", f"*/{one}") if "/" in one else fnmatch(posixpath.basename(name), one)
+        for one in patterns
+    )
+
+
+class Job(NamedTuple):
+    """A job for Python code."""
+
+    steps: list[str]  # its commands
+    pytest: str  # how it starts pytest
+    requirements: str  # names the packages that it has
+
+
+class Plan:
+    """Extends the steps of jobs. `jobs`: by their folders, which are "" or end in "/"."""
+
+    def __init__(self, top: Path, *, names: list[str], jobs: dict[str, Job]) -> None:
+        self._top, self._jobs = top, jobs
+        self._names = [one for one in names if not _NOT_OWN.search(one)]
+        self._reached: _Reach = set()
+        for below, job in jobs.items():
+            self._reached |= self._of_step(below, job.steps[0])
+
+    def take_over(self, commands: list[Command]) -> list[Command]:
+        """Returns the commands that may test more, but cannot be run."""
+        commands = [one for one in commands if not _NO_CHECK.search(str([one.task, one.words]))]
+        commands += [one for below in self._jobs for one in self._only_by_unittest(below)]
+        for command in commands:
+            self._add(command)
+        return [one for one in commands if self._is_open(one) or self._reach(one) - self._reached]
+
+    def _add(self, command: Command) -> None:
+        below = f"{command.folder}/".removeprefix("./")
+        job, reach, call = self._jobs.get(below), self._reach(command), _call(command.words)
+        files = {name for _, name in reach - self._reached}
+        if job is None or not files or not self._can_run(command, below, files):
+            return
+        program, paths = command.words[0], call.paths
+        options = [word for pair in call.options for word in pair if word]
+        start = "python" if program.endswith(".py") else "python -m"
+        start = job.pytest if program == "pytest" else f"{start} {shlex.quote(program)}"
+        if program in ("pytest", "doctest"):  # the shell expands their patterns
+            paths = [one if re.fullmatch(r"[\w./*-]+", one) else shlex.quote(one) for one in paths]
+        else:
+            paths = [*map(shlex.quote, paths)]
+        is_whole = not call.values("-k", "-m", "--deselect") and "::" not in str(paths)
+        if program == "pytest" and is_whole:
+            job.steps[:] = [
+                one for one in job.steps if not set() < self._of_step(below, one) <= reach
+            ]
+        job.steps.append(" ".join((start, *paths, *map(shlex.quote, options))))
+        self._reached |= reach
+
+    def _can_run(self, command: Command, below: str, files: set[str]) -> bool:
+        if command.needs_more or self._is_open(command):
+            return False
+        if command.task and _OUTSIDE.search(f"{command.task} {command.words}"):
+            return False
+        if any(self._owner(one) != below for one in files):
+            return False
+        if _RISKY_SCRIPT.search(self._text(below + command.words[0])):
+            return False
+        known = {part for one in self._names if one.endswith(".py") for part in one[:-3].split("/")}
+        known |= {*re.findall(r"\w+", self._jobs[below].requirements.lower().replace("-", "_"))}
+        known |= self._imports({one for _, one in self._reached if self._owner(one) == below})
+        return self._imports(files) <= {"pytest", *known, *sys.stdlib_module_names}
+
+    def _is_open(self, command: Command) -> bool:
+        """Whether it is unknown what the command tests."""
+        program, call = command.words[0], _call(command.words)
+        if command.prefix or call.unknown:
+            return True
+        if program == "pytest" and call.values("-m") and "-m" in dict(self._defaults(command)):
+            return True  # it may select what the settings leave out
+        if program in ("pytest", "doctest"):
+            places = self._places(command, call.paths or ["."])
+            return not all(any(_inside(name, [one]) for name in self._names) for one in places)
+        return not self._reach(command)
+
+    def _of_step(self, below: str, step: str) -> _Reach:
+        words = shlex.split(re.sub(r"^python (?:-m )?", "", step))
+        return self._reach(Command("", "", below or ".", words))
+
+    def _reach(self, command: Command) -> _Reach:
+        program, call = command.words[0], _call(command.words)
+        if program == "pytest":
+            return self._by_pytest(command, call)
+        if program == "unittest":
+            return self._by_unittest(command, call)
+        if program == "doctest":
+            return {("doctest", one) for one in self._files(command, call.paths)}
+        (file,) = self._places(command, [program])
+        if file not in self._names or not file.endswith(".py") or program == "setup.py":
+            return set()
+        text = self._text(file)
+        if _CASE.search(text) and not ("doctest" in text and "__main__" in text):
+            return {("test", file)}
+        is_runner = re.search("unittest|doctest|pytest|django|assert ", text)
+        more = self._by_unittest(command, _Call([], [], [])) if "django" in text else set()
+        return {("script", file), *more} if is_runner else set()
+
+    def _by_pytest(self, command: Command, call: _Call) -> _Reach:
+        call = call._replace(options=self._defaults(command) + call.options)
+        overrides = (one.partition("=") for one in call.values("-o"))
+        settings = self._settings(command) | {key: value.split() for key, _, value in overrides}
+        paths = call.paths or settings.get("testpaths", [])
+        ignored = self._places(command, call.values("--ignore", "--ignore-glob"))
+        skipped = [f"*{one}" for one in settings.get("norecursedirs", []) if one[:1] != "."]
+        given, reach = self._places(command, paths), _Reach()
+        ignored = [one for one in ignored + skipped if not any(_inside(x, [one]) for x in given)]
+        for name in self._files(command, paths) or self._files(command, ["."]):
+            is_given = any(
+                fnmatch(name, one) and name.count("/") == one.count("/") for one in given
+            )
+            if _inside(name, ignored):
+                continue
+            if name.endswith(".py"):
+                patterns = settings.get("python_files", ["test_*.py", "*_test.py"])
+                if is_given or _is_named(name, patterns):
+                    reach.add(("test", name))
+                if call.values("--doctest-modules") and ">>>" in self._text(name):
+                    reach.add(("doctest", name))
+                if call.values("--doctest-modules") and not re.search(
+                    r"\btest|conftest|setup", name
+                ):
+                    reach.add(("import", name))
+            elif is_given or _is_named(name, call.values("--doctest-glob") or ["test*.txt"]):
+                reach |= {("doctest", name)} if ">>>" in self._text(name) else set()
+        if call.values("-k", "-m") != [v for k, v in self._defaults(command) if k in ("-k", "-m")]:
+            return {(str(call), name) for _, name in reach - self._reached}  # only a part of each
+        return reach
+
+    def _by_unittest(self, command: Command, call: _Call) -> _Reach:
+        if call.paths[:1] in ([], ["discover"]):
+            start = (call.values("-s") or call.paths[1:] or ["."])[:1]
+            patterns = [*(call.values("-p") or call.paths[2:3] or ["test*.py"]), "__init__.py"]
+            (root,) = self._places(command, start)
+            found = (one for one in self._files(command, start) if _is_named(one, patterns))
+            files = [one for one in found if _inside(root, [self._import_root(one)])]
+        else:
+            modules = [one.removesuffix(".py").replace(".", "/") for one in call.paths]
+            files = self._files(command, [f"{one}.py" for one in modules])
+        ways = (("test", _CASE), ("load_tests", _LOADS))
+        return {(way, one) for one in files for way, mark in ways if mark.search(self._text(one))}
+
+    def _only_by_unittest(self, below: str) -> Iterator[Command]:
+        """Commands for `load_tests`, and for files whose names pytest passes over."""
+        plain = Command("", "", posixpath.normpath(below), ["unittest"])
+        for name in sorted({one for _, one in self._reach(plain) | self._reached}):
+            path, text = PurePosixPath(name.removeprefix(below)), self._text(name)
+            is_missed = _CASE.search(text) and re.match("test[^_]", path.name)
+            if self._owner(name) == below and (is_missed or _LOADS.search(text)):
+                root = posixpath.relpath(self._import_root(name), plain.folder)
+                words = ["discover", "-s", str(path.parent), "-t", root]
+                if path.name != "__init__.py":
+                    words = [str(path)] if root == "." else [*words, "-p", path.name]
+                yield Command(name, "", plain.folder, ["unittest", *words], "django" in text)
+
+    def _settings(self, command: Command) -> dict[str, list[str]]:
+        for name, section in _SETTINGS:
+            text = self._text(f"{command.folder}/{name}")
+            with contextlib.suppress(*UNREADABLE):
+                document = tomllib.loads(text) if name.endswith(".toml") else sections(text)
+                if found := table(document, *section.split(".")):
+                    return {
+                        key: [*map(str, one)] if isinstance(one, list) else shlex.split(str(one))
+                        for key, one in found.items()
+                        if key in ("addopts", "testpaths", "python_files", "norecursedirs")
+                    }
+        return {}
+
+    def _defaults(self, command: Command) -> list[tuple[str, str]]:
+        return _call(["pytest", *self._settings(command).get("addopts", [])]).options
+
+    def _import_root(self, name: str) -> str:
+        parents = PurePosixPath(name).parents
+        return str(next((one for one in parents if f"{one}/__init__.py" not in self._names), "."))
+
+    def _places(self, command: Command, paths: list[str]) -> list[str]:
+        joined = (posixpath.join(command.folder, one.partition("::")[0]) for one in paths)
+        return [*map(posixpath.normpath, joined)]
+
+    def _files(self, command: Command, paths: list[str]) -> list[str]:
+        places = self._places(command, paths)
+        return [one for one in self._names if _inside(one, places)]
+
+    def _owner(self, name: str) -> str | None:
+        return max(filter(name.startswith, self._jobs), key=len, default=None)
+
+    def _imports(self, files: set[str]) -> set[str]:
+        sources = (self._text(one) for one in files if one.endswith(".py"))
+        return {one for source in sources for one in _IMPORT.findall(source)}
+
+    def _text(self, name: str) -> str:
+        return text_of(self._top / name)
