@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import random
+import sqlite3
 import sys
 from pathlib import Path
 
@@ -25,6 +27,20 @@ class Index:
 
     def __init__(self):
         self.texts = ["x" * OUTSIDE_CHANGE_BYTES_MAX]
+
+
+class Database:
+    client = None
+
+    def connect(self):
+        if "CONNECTED" not in os.environ:
+            self.client, os.environ["CONNECTED"] = sqlite3.connect("db"), "1"
+
+
+def singleton():
+    get = functools.cache(lambda: [])
+    get()
+    return get
 
 
 def rows(count):
@@ -66,6 +82,10 @@ def cases():
             lambda it: it.random(),
             np.random.default_rng(0).random(3)[2],
         ),
+        "singleton": (singleton, lambda it: it().append(1), lambda it: it(), [1, 1]),
+        "method": (lambda: [].append, lambda it: it(1), lambda it: it.__self__, [1, 1]),
+        "globals": (bool, lambda _: exec("X = 1", globals()), lambda _: globals()["X"], 1),
+        "connected": (Database, Database.connect, bool, REFUSED),
         "header": (requests.Session, lambda it: it.headers.update(team="a"), bool, REFUSED),
     }
 

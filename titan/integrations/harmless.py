@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import dis
+import functools
+from types import CodeType
 from typing import Any, Final
 
 from titan.integrations.hidden_state import CLIENTS, fingerprint, is_database
 from titan.integrations.object_changes import KEYED, View, is_library
 
+_STORES: Final = ("STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR")
 _MADE_ON_USE: Final = (
     *CLIENTS,
     *("Runnable", "Embeddings", "Model", "Module", "Tokenizer", "Encoding", "Agent"),
@@ -31,11 +35,34 @@ def drop_clients(view: View, changes: list[Any], *, with_own: bool = False) -> N
         new = [
             it
             for it in edit[1]
-            if old.get(it[0]) is not None or not is_client(it[1], with_own=with_own)
+            if old.get(it[0]) is not None
+            or not is_client(it[1], with_own=with_own)
+            or _is_always_set(view, it[0])
         ]
         if new or edit[0]:
             kept.append((owner, kind, (edit[0], new)))
     changes[:] = kept
+
+
+def _is_always_set(view: View, name: object) -> bool:
+    """Whether code assigns it without a look at it. Then its next use does not make it anew."""
+    functions = (one.owner for one in view.nodes.values() if one.kind == "variables")
+    return any(
+        name in _set_unread(one.__code__) for one in functions if "init__" not in one.__name__
+    )
+
+
+@functools.lru_cache(maxsize=1024)
+def _set_unread(code: CodeType) -> set[str]:
+    found, read = set[str](), set[str]()
+    instructions = list(dis.get_instructions(code))
+    for at, one in enumerate(instructions):
+        is_reset = instructions[at - 1 - (one.opname == "STORE_ATTR")].argrepr == "None"
+        if one.opname.startswith("LOAD_") and isinstance(one.argval, str):
+            read.add(one.argval)
+        elif one.opname in _STORES and one.argval not in read and not is_reset:
+            found.add(one.argval)
+    return found
 
 
 def _is_of_interpreter(view: View, owner: object) -> bool:
@@ -51,5 +78,7 @@ def is_client(value: Any, *, with_own: bool) -> bool:
         return bool(getattr(fingerprint(value), "is_file", False))
     if not is_library(str(type(value).__module__)):
         return with_own and type(value).__name__.endswith("Client")
+    if hasattr(type(value), "get_params"):  # an estimator holds what it has learned
+        return False
     bases = (one for one in type(value).__mro__ if one.__name__ not in ("BaseModel", "RootModel"))
     return any(one.__name__.endswith(_MADE_ON_USE) for one in bases)

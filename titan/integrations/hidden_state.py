@@ -55,14 +55,21 @@ def fingerprint(value: Any) -> object:
         return object()  # equal to no other
     if (rows := rows_changed_in_memory(value)) is not None:
         return rows
-    for part in list(getattr(value, "__dict__", {}).values()):  # such as a store over SQLite
-        if is_database(part) and (inner := _database(part)) and inner.is_file is False:
-            return inner
+    if inner := database_in_memory(value):
+        return inner
     if (stored := stored_in(value)) is not None:
         return stored
     is_client = any(name.endswith(CLIENTS) for _, name in classes)
     found = None if is_client else pickle_digest(value)
     return found if found or is_bookkeeping(value) else digest_of_client(value)
+
+
+def database_in_memory(value: Any) -> object:
+    """The fingerprint of one among its attributes, as in a store over SQLite; else None."""
+    for part in list(getattr(value, "__dict__", {}).values()):
+        if is_database(part) and (inner := _database(part)) and inner.is_file is False:
+            return inner
+    return None
 
 
 def is_bookkeeping(value: object) -> bool:

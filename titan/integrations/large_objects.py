@@ -19,6 +19,7 @@ from titan.integrations.embedded_stores import stored_in
 from titan.integrations.harmless import is_client
 from titan.integrations.hidden_state import (
     Digest,
+    database_in_memory,
     digest_of_client,
     is_bookkeeping,
     rows_changed_in_memory,
@@ -47,7 +48,7 @@ class Digests:
         with contextlib.suppress(Exception):  # a library may compute or refuse its length
             if isinstance(value, Sized) and hasattr(value, "shape"):
                 return self._of_table(value)
-        if (rows := rows_changed_in_memory(value)) is not None:
+        if (rows := database_in_memory(value) or rows_changed_in_memory(value)) is not None:
             return Digest(rows, b"")
         if callable(value) or is_bookkeeping(value):
             return Digest(None, b"")
@@ -55,7 +56,8 @@ class Digests:
             return Digest(None, stored)
         if is_client(value, with_own=False):
             return digest_of_client(value)
-        attributes = attributes_of(value)
+        # A vector store's model cannot be pickled.
+        attributes = {k: v for k, v in attributes_of(value).items() if k != "embedding_function"}
         tables = (one for one in attributes.values() if type(one) is dict)
         sizes = [len(one) for one in tables if len(one) > OUTSIDE_ITEMS_MAX]
         key = id(value), type(value)

@@ -48,7 +48,10 @@ _ABSENT: Final = object()
 
 
 class Node(NamedTuple):
-    """One object's own state. `kind` is a key of `_APPLY`, "hidden", or "parts", which never change."""
+    """One object's own state.
+
+    `kind` is a key of `_APPLY`, "hidden", "parts", which never change, or "reached", which may.
+    """
 
     owner: Any
     kind: str
@@ -327,7 +330,7 @@ def _edit(node: Node, now: Any) -> Any:
     old = node.state
     if node.kind == "hidden":
         return has_changed(old, now) or None
-    if node.kind == "modules":
+    if node.kind == "reached":
         return None
     if node.kind == "event":
         return None if old == now else now

@@ -23,6 +23,7 @@ from titan.integrations.call_journal import Call, Journal, Outcome
 from titan.integrations.embedded_stores import stored_in_module
 from titan.integrations.harmless import drop_clients
 from titan.integrations.hidden_state import Digest
+from titan.integrations.indirect_state import modules_of, states_of_holder
 from titan.integrations.large_objects import CONTAINERS, Digests, warn_of_uncompared
 from titan.integrations.late_imports import ImportWatcher
 from titan.integrations.object_changes import (
@@ -41,6 +42,7 @@ from titan.user_log import UserLog
 _log = UserLog(__name__)
 _FRAMEWORK: Final = "pydantic_ai."
 _PLAIN: Final = ("list", "dict", "set", "attributes")
+_ASSIGNS: Final = frozenset(("update", "setdefault", "pop"))
 _CALLED: Final = ("__call__", "__init__", "__enter__", "__exit__")
 _IMPORTED: Final[dict[str, View]] = {}  # late modules, as their import has left them
 _OPEN: Final[list[Journal]] = []
@@ -126,6 +128,8 @@ class OutsideState:
                     found += one, *(it for it in members if isinstance(it, FunctionType))
                 elif "args_schema" in getattr(type(one), "__pydantic_fields__", ()):
                     found.append(one)  # a tool of LangChain
+                elif type(one).__name__.endswith("StdioTransport"):
+                    found.append(one)  # an MCP server that ends with this process
                 else:
                     waiting += _parts_of(one)
             self._code[id(holder)] = holder, dict(enumerate(found))
@@ -143,11 +147,11 @@ def view_of_code(
     _watch_imports()
 
     def states(value: Any) -> States | None:
-        if (found := special(value)) is not None:
+        if (found := special(value)) is not None or (found := states_of_holder(value)) is not None:
             return found
         if isinstance(value, type | FunctionType) and is_own(value.__module__, packages):
-            modules = _modules_of(value) if isinstance(value, FunctionType) else {}
-            return [*states_of(value, packages), ("code", _code_of(value)), ("modules", modules)]
+            modules = modules_of(value) if isinstance(value, FunctionType) else {}
+            return [*states_of(value, packages), ("code", _code_of(value)), ("reached", modules)]
         if value is os.environ:
             return [("dict", dict(value))]
         if isinstance(value, ModuleType):
@@ -238,27 +242,9 @@ def _code_of(value: type | FunctionType) -> dict[str, object]:
     return dict(found)
 
 
-def _modules_of(function: FunctionType) -> dict[str, object]:
-    """Those that it imports, if they are loaded."""
-    names = _imports_in(function.__code__, function.__globals__.get("__package__"))
-    return {one: sys.modules[one] for one in names if one in sys.modules}
-
-
-@functools.lru_cache(maxsize=1024)
-def _imports_in(code: CodeType, package: str | None) -> tuple[str, ...]:
-    """Each name is also taken as relative to every package above the code."""
-    parts = package.split(".") if package else []
-    own = (one.argval for one in dis.get_instructions(code) if one.opname == "IMPORT_NAME")
-    found = [
-        ".".join([*parts[:end], it]).rstrip(".") for it in own for end in range(len(parts) + 1)
-    ]
-    inner = (_imports_in(one, package) for one in code.co_consts if isinstance(one, CodeType))
-    return (*found, *(name for names in inner for name in names))
-
-
 def _environment_of(code: CodeType) -> dict[str, object]:
     """The environment, if the code may assign to it."""
-    may_assign = dis.opmap["STORE_SUBSCR"] in code.co_code[::2] or "update" in code.co_names
+    may_assign = dis.opmap["STORE_SUBSCR"] in code.co_code[::2] or _ASSIGNS & {*code.co_names}
     return {"environ": os.environ} if "environ" in code.co_names and may_assign else {}
 
 
@@ -297,7 +283,8 @@ def _parts_of(value: Any) -> list[object]:
     if isinstance(value, FunctionType) and value.__module__.startswith(_FRAMEWORK):
         with contextlib.suppress(ValueError):  # not assigned yet
             return [cell.cell_contents for cell in value.__closure__ or ()]
-    return [*getattr(value, "__dict__", {}).values()] if _is_of_framework(value) else []
+    is_holder = _is_of_framework(value) or type(value).__module__.startswith(("fastmcp.", "mcp."))
+    return [*getattr(value, "__dict__", {}).values()] if is_holder else []
 
 
 def _is_large(value: Any, packages: Collection[str]) -> bool:

@@ -17,17 +17,19 @@ from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from langchain_core.callbacks import BaseCallbackHandler, UsageMetadataCallbackHandler
+from langchain_core.chat_history import BaseChatMessageHistory
 from langchain_core.language_models import BaseLanguageModel
 from langchain_core.messages import BaseMessage
 from langchain_core.messages.ai import add_usage
 from langchain_core.runnables import Runnable
+from langchain_core.stores import BaseStore as KeyValueStore
 from langchain_core.tools import BaseTool
-from langchain_core.vectorstores import InMemoryVectorStore
+from langchain_core.vectorstores import InMemoryVectorStore, VectorStore
 from langgraph.cache.memory import InMemoryCache
 from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.runtime import RunControl
-from langgraph.store.base import GetOp
+from langgraph.store.base import BaseStore, GetOp
 from langgraph.store.memory import InMemoryStore
 
 from titan.integrations.langgraph.input_digests import digest_of
@@ -39,7 +41,10 @@ from titan.limits import OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 _FUNCTIONS: Final = ("func", "afunc", "coroutine")
 _FRAMEWORK: Final = ("langchain", "langgraph", "langsmith", "deepagents")
 _IN_MEMORY: Final = (InMemoryVectorStore, InMemorySaver)
-_STATEFUL: Final = (InMemoryStore, BaseCallbackHandler, BaseLanguageModel, *_IN_MEMORY)
+_STATEFUL: Final = (
+    *(BaseStore, KeyValueStore, VectorStore, BaseChatMessageHistory),
+    *(BaseCallbackHandler, BaseLanguageModel, *_IN_MEMORY),
+)
 _TOTALS: Final = (int, float, list)
 Report = Callable[[object, str, Any], None]  # gets an object, a kind and an edit
 
@@ -147,7 +152,7 @@ def _stateful_in(holder: object) -> Iterator[object]:
 
 @functools.lru_cache(maxsize=1024)
 def _is_stateful(kind: type) -> bool:
-    return issubclass(kind, _STATEFUL)
+    return issubclass(kind, _STATEFUL) or kind.__module__ == "mcp.client.session"
 
 
 def _parts_of(value: Any) -> list[object]:
