@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
+import io
 import os
 import random
 import sqlite3
 import sys
 from pathlib import Path
+from typing import Any, TypedDict
 
 import numpy as np
 import requests
+from langgraph.func import entrypoint, task
+from langgraph.graph import StateGraph
 
 from tests.frameworks.killed_langgraph import chain
 from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
@@ -126,6 +131,54 @@ def seeded(framework):
     return run
 
 
+class Payments(TypedDict):
+    orders: list
+    picked: Any
+
+
+def shared_state(_case):
+    """The state has an order twice, and shares objects with a variable and the input."""
+    accounts, given = {"ann": {"paid": 0}}, {"paid": 0}
+
+    def pay(state):
+        effect("pay")
+        for one in state["picked"]:
+            one["paid"] += 1
+        return {"picked": [state["picked"][-1] is given]}
+
+    def pick(state):
+        return {"picked": (state["orders"][1], accounts["ann"], state["picked"])}
+
+    nodes = [("plan", lambda _: {"orders": rows(2)}), pick, pay]
+    graph = StateGraph(Payments).add_sequence(nodes).set_entry_point("plan")
+    return durable(graph.compile()).invoke({"picked": given}), accounts
+
+
+def shared_result(_case):
+    @task
+    def pick(orders):
+        effect("pick")
+        return orders[1]
+
+    @entrypoint()
+    def pay(_):
+        pick(orders := rows(2)).result()["paid"] += 1
+        return orders
+
+    return durable(pay).invoke(0)
+
+
+def dialogue(_case):
+    def ask(_):
+        effect("ask")
+        print(input())  # noqa: T201
+
+    Path("answers").write_text("a\nb\nc\n")
+    with open("answers") as sys.stdin, contextlib.redirect_stdout(io.StringIO()) as said:
+        durable(chain(a=ask, b=ask).compile()).invoke({"log": []})
+        return said.getvalue(), input()
+
+
 def main(_agents):
     os.environ |= {"PYDANTIC_AI_NO_BANNER": "1", "EFFECTS": os.devnull}
     _warm_up()
@@ -136,3 +189,5 @@ def main(_agents):
     assert not wrong, wrong
     for framework in "nodes", "tools":
         check(seeded(framework), in_flight=1, every=2)
+    for agent in shared_state, shared_result, dialogue:
+        check(agent, in_flight=1)

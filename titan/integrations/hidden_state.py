@@ -37,6 +37,7 @@ class Digest(NamedTuple):
 
     top: object
     content: bytes | None
+    name: str = ""  # if it stands for something else than its object
 
 
 def fingerprint(value: Any) -> object:

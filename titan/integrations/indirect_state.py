@@ -6,7 +6,9 @@ import asyncio
 import dis
 import functools
 import inspect
+import io
 import random
+import re
 import socket
 import subprocess
 import sys
@@ -20,6 +22,10 @@ from titan.integrations.object_changes import States, is_library
 
 _CACHED: Final[type] = type(functools.cache(id))
 _UNCOMPARED: Final = ("hidden", Digest(None, None))
+_SETS: Final = re.compile(
+    r"set(?:_\w+|locale|err)?|use|rc(?:Params)?|configure|register\w*|[gs]etcontext|manual_seed"
+)
+_WITHOUT_SETTINGS: Final = ("sys", "asyncio", "atexit", "logging")
 _UNCHANGING: Final = ("str", "int", "float", "bool", "bytes")
 _GLOBAL_GENERATOR: Final = vars(random)["_inst"]
 
@@ -51,7 +57,30 @@ def _of_cache(cached: Any) -> States:
     return [("reached", reached), *([] if is_unchanging else [_UNCOMPARED])]
 
 
-def modules_of(function: FunctionType) -> dict[str, ModuleType]:
+def states_of_function(function: FunctionType) -> States:
+    """Beside its variables."""
+    is_captured = isinstance(sys.stdout, io.StringIO) and "print" in function.__code__.co_names
+    yield "reached", {**_modules_of(function), "stdout": sys.stdout if is_captured else None}
+    for name, way in _settings_in(function.__code__):
+        module = function.__globals__.get(name)
+        package = module.__name__ if type(module) is ModuleType else "sys"
+        if package not in _WITHOUT_SETTINGS and is_library(package):
+            yield "hidden", Digest(None, None, name=way)
+
+
+@functools.lru_cache(maxsize=1024)
+def _settings_in(code: CodeType) -> list[tuple[str, str]]:
+    """The globals through which it may configure a library, each with the dotted name that does so."""
+    found, way = [], list[str]()
+    for one in dis.get_instructions(code):
+        is_member = way and one.opname in ("LOAD_ATTR", "LOAD_METHOD", "STORE_ATTR")
+        way = [*way, one.argval] if is_member else [one.argval] * (one.opname == "LOAD_GLOBAL")
+        if is_member and (one.opname == "STORE_ATTR" or _SETS.fullmatch(one.argval)):
+            found.append((way[0], ".".join(way)))
+    return found
+
+
+def _modules_of(function: FunctionType) -> dict[str, ModuleType]:
     """Those that it imports, if they are loaded, and its own if it uses `globals()`."""
     used = function.__code__.co_names
     names = [*_imports_in(function.__code__, function.__globals__.get("__package__"))]

@@ -120,7 +120,11 @@ def _top_of(value: Any) -> object:
 def warn_of_uncompared(view: View) -> None:
     """A retry skips code that had access to these objects. Most code only reads them."""
     found = (one for one in view.nodes.values() if isinstance(one.state, Digest))
-    names = {view.short_name(one.owner): None for one in found if one.state.content is None}
+    names = {
+        one.state.name or view.short_name(one.owner): None
+        for one in found
+        if one.state.content is None
+    }
     if names:
         warn_once(
             f"cannot tell whether replayed tools or nodes had changed {', '.join(islice(names, 5))}; "

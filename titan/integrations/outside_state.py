@@ -23,7 +23,7 @@ from titan.integrations.call_journal import Call, Journal, Outcome
 from titan.integrations.embedded_stores import stored_in_module
 from titan.integrations.harmless import drop_clients
 from titan.integrations.hidden_state import Digest
-from titan.integrations.indirect_state import modules_of, states_of_holder
+from titan.integrations.indirect_state import states_of_function, states_of_holder
 from titan.integrations.large_objects import CONTAINERS, Digests, warn_of_uncompared
 from titan.integrations.late_imports import ImportWatcher
 from titan.integrations.object_changes import (
@@ -150,8 +150,8 @@ def view_of_code(
         if (found := special(value)) is not None or (found := states_of_holder(value)) is not None:
             return found
         if isinstance(value, type | FunctionType) and is_own(value.__module__, packages):
-            modules = modules_of(value) if isinstance(value, FunctionType) else {}
-            return [*states_of(value, packages), ("code", _code_of(value)), ("reached", modules)]
+            more = states_of_function(value) if isinstance(value, FunctionType) else ()
+            return [*states_of(value, packages), ("code", _code_of(value)), *more]
         if value is os.environ:
             return [("dict", dict(value))]
         if isinstance(value, ModuleType):
@@ -193,7 +193,7 @@ class _CodeView(View):
         path = self.paths[id(owner)]
         above = (self.objects[path[:end]] for end in range(len(path) + 1))
         if node.kind in (*_PLAIN, "content") and any(
-            (id(it), "hidden") in later.nodes for it in above
+            (id(it), "hidden") in later.nodes for it in above if not callable(it)
         ):
             now = dict(states_of(owner, ())).get(node.kind)
             return None if now is None else node._replace(state=now)

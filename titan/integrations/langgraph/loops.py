@@ -41,7 +41,7 @@ from titan.integrations.langgraph.counters import COUNTS, counts_of, lost_channe
 from titan.integrations.langgraph.exact_values import ErrorText
 from titan.integrations.langgraph.input_digests import digest_of
 from titan.integrations.langgraph.process_state import Lineage, ProcessState
-from titan.integrations.langgraph.saver import CALL_MARK
+from titan.integrations.langgraph.saver import CALL_MARK, TitanSaver
 from titan.integrations.langgraph.stream_journal import Chunk, GraphItems, StreamJournal
 from titan.integrations.langgraph.task_calls import (
     CALL_NOTE,
@@ -59,7 +59,7 @@ _CALLER: Final = "titan_caller"  # there too: the task that has called the subgr
 _INPUT: Final = "titan_input"  # a digest of that of a subgraph, after "+" if it ran beside another
 _EMITTER: Final = contextvars.ContextVar[tuple[GraphItems, str] | None]("in a hook", default=None)
 _PUSHED: Final = contextvars.ContextVar[tuple[TaskCalls, str] | None]("until chained", default=None)
-_ON_CHECKPOINT: Final = contextvars.ContextVar[Callable[[], object]](
+_ON_CHECKPOINT: Final = contextvars.ContextVar[Callable[[str], object]](
     "before its write", default=bool
 )
 _calls: WeakValueDictionary[str, Loops] = WeakValueDictionary()  # by token
@@ -89,7 +89,7 @@ def install() -> None:
 
     def create_checkpoint(*args: Any, **how: Any) -> Any:
         made = create(*args, **how)
-        _ON_CHECKPOINT.get()()
+        _ON_CHECKPOINT.get()(made["id"])
         return made
 
     vars(_loop).update(create_checkpoint=create_checkpoint)
@@ -166,6 +166,11 @@ class _Child(NamedTuple):
                 self.store_note(ORDER)
 
 
+def _channels(loop: Any) -> dict[str, Any]:
+    """In the same order in every attempt."""
+    return dict(sorted(loop.channels.items()))
+
+
 def _has_outcome(error: BaseException | None) -> bool:
     return isinstance(error, Exception | None) and not isinstance(error, GraphBubbleUp)
 
@@ -203,6 +208,8 @@ class Loops:
             self._lineages[loop] = {"": (*above, place.get("checkpoint_ns", ""))}
         self._begin_as_child(loop)
         self._skip_supersteps(loop)
+        if (id_ := loop.checkpoint["id"]) in self._resumed:
+            self._relink(loop, id_, _channels(loop), given=self._given_to(loop))
         if loop.checkpointer is None:  # LangGraph would wait for a checkpoint that it never writes
             is_async = isinstance(loop, AsyncPregelLoop)
             loop._put_checkpoint_fut = asyncio.Future() if is_async else concurrent.futures.Future()
@@ -243,10 +250,11 @@ class Loops:
         )
         self._process.catch_up(for_reader=not loop.is_nested)
 
-    def _skip_tasks(self, tasks: Iterable[Any], *, has_caller: bool) -> None:
+    def _skip_tasks(self, loop: Any, tasks: Iterable[Any], *, has_caller: bool) -> None:
         """Without a caller, the reader of the stream gets the earlier items first."""
         for task in [one for one in tasks if one.writes]:
             self._process.skip_task(self._lineage(task.id), task.input)
+            self._relink(loop, task.id, task.writes, given=task.input)
         self._process.catch_up(for_reader=not has_caller)
 
     def _start_or_resume(self, loop: Any) -> None:
@@ -378,13 +386,31 @@ class Loops:
     def _put_checkpoint(self, run: Callable[[], None], loop: Any, *_: Any) -> None:
         if COUNTS in loop.checkpoint_config.get("metadata", ()):
             _mark(loop, {COUNTS: counts_of(loop.channels)})
-        # The checkpoint's ID is drawn from the global generator, which the program may have seeded.
-        author = (*self._lineages[loop][""], loop.step, "checkpoint")
-        token = _ON_CHECKPOINT.set(functools.partial(self._process.note_generators, author))
+        token = _ON_CHECKPOINT.set(functools.partial(self._note_checkpoint, loop))
         try:
             run()
         finally:
             _ON_CHECKPOINT.reset(token)
+
+    def _note_checkpoint(self, loop: Any, id_: str) -> None:
+        """Its ID is drawn from the global generator, which the program may have seeded."""
+        self._process.note_generators((*self._lineages[loop][""], loop.step, "checkpoint"))
+        self._note_links(loop, id_, _channels(loop), given=self._given_to(loop))
+
+    def _given_to(self, loop: Any) -> object:
+        return loop.input if loop.is_nested else self._process.input
+
+    def _note_links(self, loop: Any, id_: str, root: object, *, given: object) -> None:
+        if isinstance(saver := loop.checkpointer, TitanSaver) and (
+            links := self._process.links_in(root, given=given)
+        ):
+            saver.links[id_] = self._token, links
+
+    def _relink(self, loop: Any, id_: str, root: object, *, given: object) -> None:
+        """What an earlier call has stored is a copy in an undisturbed run too."""
+        token, links = getattr(loop.checkpointer, "links", {}).pop(id_, ("", b""))
+        if token == self._token:
+            self._process.relink(root, links, given=given)
 
     def _tick(self, run: Callable[[], bool], loop: Any) -> bool:
         if loop in self._as_child and (error := self._as_child[loop].error) is not None:
@@ -392,7 +418,7 @@ class Loops:
         if self._process.drain_reason is not None:
             loop.control._drain_reason = self._process.drain_reason
         goes_on = self._prepare(run, loop)
-        self._skip_tasks(loop.tasks.values(), has_caller=loop.is_nested)
+        self._skip_tasks(loop, loop.tasks.values(), has_caller=loop.is_nested)
         return goes_on
 
     def _prepare(self, run: Callable[[], bool], loop: Any) -> bool:
@@ -423,7 +449,7 @@ class Loops:
         self._process.note_call()
         if pushed := self._push(run, loop, caller, wanted, call):
             self._lineages[loop][pushed.id] = (*self._lineage(caller.id), pushed.id)
-            self._skip_tasks([pushed], has_caller=True)
+            self._skip_tasks(loop, [pushed], has_caller=True)
         return pushed
 
     def _push(self, run: Any, loop: Any, caller: Any, wanted: int, call: Any) -> Any:
@@ -478,7 +504,9 @@ class Loops:
         if self._process.failure is not None:
             return None
         if cached:  # perhaps by an earlier attempt of this very task
-            self._skip_tasks([known], has_caller=True)
+            self._skip_tasks(loop, [known], has_caller=True)
+        else:
+            self._note_links(loop, task, [*writes], given=known.input)
         with self._emitting(loop, task) as items:
             if not cached:
                 _cache_now(loop.cache, known, writes)

@@ -25,7 +25,7 @@ from langgraph.pregel import Pregel
 
 from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.harmless import drop_clients, is_cache
-from titan.integrations.langgraph import graph_objects
+from titan.integrations.langgraph import graph_objects, shared_parts
 from titan.integrations.langgraph.graph_objects import GraphObjects, item_at, item_digest
 from titan.integrations.langgraph.input_digests import digest_of
 from titan.integrations.langgraph.shared_objects import is_among, places_beside, places_in
@@ -129,6 +129,7 @@ class ProcessState:
         self._notes, self._noting = AttemptNotes("graph memory", token), threading.Lock()
         self._store_items: Callable[[], object] = bool
         self._seen, self._seen_before, self._refuse = seen, 0, refuse
+        self.input = given
         self._given = view_of_code(given)  # the caller's own objects
         self._has_reader = has_reader  # whose code runs while a node does
         self.failure: Exception | None = None  # a refusal of the call, which a node may catch
@@ -216,6 +217,19 @@ class ProcessState:
     def note_generators(self, author: Lineage) -> None:
         """LangGraph itself has drawn random numbers."""
         current()._written_files(on_change=functools.partial(self._add_file, author)).note_draw()
+
+    def links_in(self, root: object, *, given: object) -> bytes:
+        """See `shared_parts.py`."""
+        return shared_parts.links_in(root, given=given, variables=self._view)
+
+    def relink(self, root: object, links: bytes, *, given: object) -> None:
+        """The variables get the changes of skipped authors first."""
+
+        def variables() -> View:
+            self.catch_up()
+            return self._view
+
+        shared_parts.relink(root, links, given=given, variables=variables)
 
     def note_call(self) -> None:
         """A `@task` is being called. What has changed so far is not its work."""

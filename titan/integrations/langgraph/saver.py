@@ -53,6 +53,7 @@ _RESUME: Final = WRITES_IDX_MAP["__resume__"]
 _PAGE_ROWS: Final = 100
 _EXACT: Final = b"titan-exact"  # the kind of a serialized value that has a pickle beside it
 _Value = tuple[bool, Ref]  # whether it is a list that is stored element by element
+_Links = tuple[str, bytes] | None  # see `shared_parts.py`; after the token of their call
 
 
 class _Row(msgspec.Struct, frozen=True):
@@ -62,12 +63,14 @@ class _Row(msgspec.Struct, frozen=True):
     checkpoint: _Value  # without its channels' values
     metadata: _Value
     channels: dict[str, _Value]
+    links: _Links = None
 
 
 class _Write(msgspec.Struct, frozen=True):
     order: tuple[str, str, int]  # the task's path and id, and the write's index
     channel: str
     value: _Value
+    links: _Links = None  # of all writes of its task
 
 
 class TitanSaver(BaseCheckpointSaver[int]):
@@ -93,6 +96,8 @@ class TitanSaver(BaseCheckpointSaver[int]):
         )
         # The chunks of the checkpoint that was last read or written, with its id, by thread.
         self._recent: dict[tuple[str, str], tuple[str, dict[bytes, bytes]]] = {}
+        # By the id of a checkpoint or task: until it is written, or from a retry's read until its use.
+        self.links: dict[str, tuple[str, bytes]] = {}
         self._lock = threading.Condition()
         self._writing: builtins.list[
             tuple[str, str, str | None]
@@ -177,6 +182,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
             checkpoint=self._dump({**checkpoint, "channel_values": {}}, chunks),
             metadata=self._dump(get_checkpoint_metadata(config, metadata), chunks),
             channels={name: self._dump(value, chunks) for name, value in values.items()},
+            links=self.links.pop(checkpoint["id"], None),
         )
         chunks.store()
         with self._lock:  # LangGraph does not wait for the writes that lead to a checkpoint
@@ -220,7 +226,10 @@ class TitanSaver(BaseCheckpointSaver[int]):
         for index, (channel, value) in enumerate(writes):
             special = WRITES_IDX_MAP.get(channel, 0)
             write = _Write(
-                (task_path, task_id, special or index), channel, self._dump(value, chunks)
+                (task_path, task_id, special or index),
+                channel,
+                self._dump(value, chunks),
+                None if special else self.links.pop(task_id, None),
             )
             groups[special] = [write] if special else [*groups.get(0, ()), write]
         if _INTERRUPT in groups:  # a crash must not part a question from the answers before it
@@ -360,6 +369,9 @@ class TitanSaver(BaseCheckpointSaver[int]):
         checkpoint = self._load(row.checkpoint, chunks)
         values = {name: self._load(value, chunks) for name, value in row.channels.items()}
         writes = self._writes(self._key(thread, "w", row.namespace, row.id), chunks)
+        if os.environ.get("TITAN_ATTEMPT_NUMBER", "1") != "1":
+            links = (row.id, row.links), *((one.order[1], one.links) for one in writes)
+            self.links.update((id_, one) for id_, one in links if one)
         return CheckpointTuple(
             config=_config(thread, row.namespace, row.id),
             checkpoint=checkpoint | {"channel_values": values},

@@ -99,7 +99,7 @@ class StepEffects:
             return b""
         if len(data := pickle.dumps(made)) <= FAILED_STEP_EFFECTS_BYTES_MAX:
             return data
-        latest = {(one.place, one.path): one for one in made.files}
+        latest = {(one.place, one.path or at): one for at, one in enumerate(made.files)}
         if len(latest) > FAILED_STEP_FILES_MAX:
             return pickle.dumps(
                 made._replace(files=(), store=f"{len(latest)} files in a failed step")

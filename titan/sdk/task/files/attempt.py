@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final, TypeVar
 
 from titan.sdk.task.context import attempt_id
-from titan.sdk.task.files import threads
+from titan.sdk.task.files import standard_input, threads
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.files.generators import Generators
 from titan.sdk.task.files.journal import EVENTS, Guard, Journal, refuse
@@ -27,7 +27,7 @@ from titan.spec.file_names import readable
 T = TypeVar("T")
 
 _PLACE: Final = "place "  # in the history, before the path of a folder; the value is its label
-_CHDIR, _RANDOM, _PLOT = "<chdir>", "<random>", "<plot>"  # in place of a label
+_CHDIR, _RANDOM, _PLOT, _STDIN = "<chdir>", "<random>", "<plot>", "<stdin>"  # in place of a label
 _CURRENT: Final[dict[int, _Attempt]] = {}  # by process; one entry
 
 
@@ -53,6 +53,7 @@ class WrittenFiles:
         call, attempt, before = self._call, _current(), _working_directory()
         states = attempt.generators.states(is_tool=self._is_tool) if attempt else {}
         drawn = _drawn()
+        standard_input.report_reads(_note_read)
         with contextlib.ExitStack() as stack:
             for journal in attempt.journals.values() if attempt else ():
                 journal.begin(call)
@@ -87,12 +88,19 @@ class WrittenFiles:
                 continue
             for change in found if place == _RANDOM else ():
                 attempt.generators.advance(change.path, change.content)
+            if place == _STDIN:
+                standard_input.pass_over(sum(one.offset or 0 for one in found))
             if place == _PLOT:
                 attempt.lacks_figure = True
             if place in attempt.journals:
                 attempt.journals[place].repeat(found, inside=self._call.above, move=attempt.move)
             for change in found:
                 (self._call.above or OUTSIDE).add(change)
+
+
+def _note_read(count: int) -> None:
+    if (call := threads.call_here()) is not None:
+        call.add(FileChange("", "", offset=count, place=_STDIN))
 
 
 def _drawn() -> int:
