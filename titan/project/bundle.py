@@ -44,6 +44,7 @@ from titan.limits import (
 )
 from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
 from titan.project.bundle_split import Parts, is_worth_fast_packing, is_worth_splitting
+from titan.project.files_above import warn_of_files_above
 from titan.project.git_index import refuse_lfs_pointers
 from titan.project.git_pointers import self_contained
 from titan.project.git_repository import repository_files
@@ -160,6 +161,8 @@ def bundle_project(
         log.warning("uploading all of %s: keep each project in its own folder", root)
     ignored: list[str] = []
     entries = _project_entries(root, watch=watch, ignored=ignored)
+    if is_first:
+        warn_of_files_above(root, (one.name for one in entries if one.size))
     repository = repository_files(root)
     beside = {**repository, **beside}
     found = [entry for entry in entries if entry.name not in beside]

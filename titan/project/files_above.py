@@ -1,0 +1,67 @@
+"""The files above a project that its code names. A job that searches for them finds none, and succeeds."""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import heapq
+import os
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Final
+
+from titan.spec.file_names import readable
+from titan.user_log import warn_once
+
+_SOURCES: Final = (".py", ".sh", ".R", ".js", ".ts", ".ipynb", "akefile", "pipeline.yaml")
+_SOURCES_MAX: Final = 200  # those nearest to the root
+_SOURCE_BYTES_MAX: Final = 64 * 1024
+_SIGNS: Final = (b"../", b'".."', b"'..'", b".parent", b"dirname(")
+_COMMENT: Final = r"(?m)^[ \t]*(?:#|//).*"
+_JOINT: Final = r"""(?<=\.\.)["']\)? *[,/] *f?["']"""  # as in join("..", "data")
+_RELATIVE: Final = r"(?<![.\w])((?:\.\./){1,9})([\w*][\w.*-]*)"
+_OF_FILE: Final = (
+    r"(__file__|cwd\()[)\w.(]{0,24}?((?:\.parent\b){1,9}|\.parents\[\d\])"
+    r"|((?:dirname\((?:os\.)?(?:path\.)?){2,9})(?:\w+\()?__file__"
+)
+_JOINED: Final = r"""(?:/|,|joinpath\(|glob\() *f?["']([\w*][\w.*-]*)["'/]"""
+
+
+def named_above(root: Path, names: Iterable[str]) -> list[Path]:
+    """The existing paths outside `root` that its files `names` seem to read."""
+    top, found = Path(os.path.abspath(root)), set[Path]()  # noqa: PTH100 - it may be a link
+    sources = ((one.count("/"), one) for one in names if one.endswith(_SOURCES))
+    for _, name in heapq.nsmallest(_SOURCES_MAX, sources):
+        with contextlib.suppress(OSError), open(f"{top}/{name}", "rb", buffering=0) as file:
+            data = file.read(_SOURCE_BYTES_MAX)
+            if any(one in data for one in _SIGNS):
+                found.update(_named(data.decode(errors="replace"), top / name, top=top))
+    return sorted(it for it in found if not (it.is_relative_to(top) or top.is_relative_to(it)))
+
+
+def _named(text: str, file: Path, *, top: Path) -> Iterator[Path]:
+    text = re.sub(_JOINT, "/", re.sub(_COMMENT, "", text))
+    for up, name in set(re.findall(_RELATIVE, text)):
+        yield from _first(file.parent / up, name) or _first(top / up, name)
+    for start, way, nested in set(re.findall(_OF_FILE, text)):
+        count = int(way[-2]) + 1 if way.endswith("]") else way.count(".") + nested.count("(")
+        above = (top if start == "cwd(" else file).parents[count - 1 : count]
+        for folder in (one for one in above if not one.is_relative_to(top)):
+            for name in set(re.findall(_JOINED, text)):
+                yield from _first(folder, name)
+
+
+def _first(folder: Path, pattern: str) -> list[Path]:
+    path = f"{glob.escape(os.path.normpath(folder))}/{pattern}"
+    found = next(glob.iglob(path), "") if pattern.strip("*.") else ""  # noqa: PTH207
+    return [Path(found)] if found else []
+
+
+def warn_of_files_above(root: Path, names: Iterable[str]) -> None:
+    """Once for each."""
+    if found := [readable(os.path.relpath(one, root)) for one in named_above(root, names)[:3]]:
+        warn_once(
+            f"the project's code names {', '.join(found)}, but only {root} is uploaded; "
+            "if jobs need that, start from a folder that holds both"
+        )
