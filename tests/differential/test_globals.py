@@ -655,3 +655,33 @@ async def test_what_an_import_draws_by_chance_travels_or_is_named(shared, tmp_pa
     (tmp_path / "main.py").write_text(HEAD + script)
     found, said = await python(shared, tmp_path, "main.py")
     assert (found, re.findall(r"data\.([A-Z]+)", said)) == (True, ["OUT"])
+
+
+IDENTITIES = """
+import argparse, weakref
+from urllib.parse import uses_netloc, uses_relative
+import numpy as np
+
+class Node:
+    every = weakref.WeakSet()
+
+MISSING, SERIES, COLUMN = [None, np.nan], [1, np.nan], np.arange(4, dtype=">u2")[::2]
+Node.every.add(kept := Node())
+SIZES = {id(kept): 1}
+for schemes in (uses_netloc, uses_relative):
+    schemes.append("s3")
+
+def read():
+    np.nan in MISSING, SERIES, SIZES.get(id(Node)), argparse.ArgumentParser().parse_known_args()
+    return COLUMN.tobytes().hex()
+
+print(json.dumps(task(read).submit().result()))
+"""
+
+
+async def test_globals_whose_copies_behave_differently_are_named(shared, tmp_path):
+    (tmp_path / "main.py").write_text(HEAD + IDENTITIES)
+    found, said = await python(shared, tmp_path, "main.py", "--fast")
+    assert found == "00000002"
+    assert re.findall(r"copy of (\w+), which", said) == ["MISSING", "Node", "SIZES"]
+    assert ("sys.argv" in said, "uses_netloc" in said) == (True, True)

@@ -79,6 +79,8 @@ def _correction_of(classes: tuple[Any, ...]) -> Callable[[Any], Any] | None:
         return _of_argparse if hasattr(kind, "_get_kwargs") else None
     if (kind.__module__, kind.__name__) == _VALIDATED:
         return _of_validated
+    if (kind.__module__, kind.__name__) == ("numpy", "ndarray"):
+        return _with_byte_order
     if modules == {"pandas.core.generic"}:
         return _of_table
     if libraries.is_standard(kind.__module__):
@@ -220,6 +222,14 @@ def _of_array(value: Any) -> Any:
         return None
     array = sys.modules["numpy"].ndarray
     return _then((array.view, (value.view(array), type(value))), _setting(value, vars(value)))
+
+
+def _with_byte_order(array: Any) -> Any:
+    """NumPy keeps it only for the arrays that it pickles as one buffer."""
+    kind = array.dtype
+    if kind.isnative or kind.names or (array.flags.forc and kind.kind not in "mM"):
+        return None
+    return operator.methodcaller("astype", kind), (array.astype(kind.newbyteorder("=")),)
 
 
 def _of_struct(value: Any) -> Any:

@@ -264,9 +264,14 @@ def _libraries(tree: ast.Module) -> dict[str, str]:
     found = {name: full for name, full in named if not is_users_module(full.partition(".")[0])}
     for node in nodes:
         match node:
-            case ast.Assign(
-                targets=[ast.Name(id=name)],
-                value=ast.Name() | ast.Attribute() | ast.Call() as value,
+            case (
+                ast.Assign(
+                    targets=[ast.Name(id=name)],
+                    value=ast.Name() | ast.Attribute() | ast.Call() as value,
+                )
+                | ast.For(
+                    target=ast.Name(id=name), iter=ast.Tuple([value, *_]) | ast.List([value, *_])
+                )
             ):
                 if stored[name] == 1 and (full := _dotted(value, found)):
                     found[name] = full

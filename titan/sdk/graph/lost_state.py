@@ -23,6 +23,7 @@ from titan.calls import copied_state, inherited
 from titan.calls.by_value import globals_named_by, looked_up_by
 from titan.sdk.graph import changed_globals, library_settings, script_paths
 from titan.sdk.graph.changed_globals import say
+from titan.sdk.graph.identity_data import differing_copies
 from titan.sdk.graph.imports import ENV_AT_IMPORT, SCRIPTS
 from titan.sdk.graph.projects import is_users_module
 from titan.sdk.graph.sources import (
@@ -352,6 +353,8 @@ def _warn_of_copies(function: FunctionType) -> None:
                 f"each call gets a copy of {name}, whose __getstate__ leaves out {dropped!r}; "
                 "keep it in a module"
             )
+    for name, held in differing_copies(scope, reads, tree):
+        say(f"calls get a copy of {name}, which holds {held}; make it in a module or in the call")
     if _looks_into_script(tree, reads):
         say(
             f"in calls, the script's module is empty, so {function.__name__} finds none of its "
@@ -425,7 +428,7 @@ def _warn_of_seed() -> None:
 
 
 def _warn_of_process(reads: set[str]) -> None:
-    if sys.argv[1:] and {"sys", "argv"} <= reads:
+    if sys.argv[1:] and ({"sys", "argv"} <= reads or reads & {*_PARSERS} - {"argv"}):
         say("calls do not get your command line in sys.argv; pass the values as arguments")
 
 
@@ -473,7 +476,7 @@ def _warn_of_subclasses(left_out: Iterable[ModuleType], reads: set[str]) -> None
             ):
                 say(
                     f"in calls, __subclasses__() does not find {module.__name__}.{name}; "
-                    "import its module in the function"
+                    "define it in a module that the function imports"
                 )
 
 
