@@ -16,7 +16,14 @@ import click
 
 from titan.cli import output
 from titan.cli.submit.init_declared import Command, declared, text_of
-from titan.cli.submit.init_git import send_repository
+from titan.cli.submit.init_environment import (
+    TEST_NAMES,
+    environment_field,
+    own_lists,
+    scalar,
+    with_pytest,
+)
+from titan.cli.submit.init_git import above_test_data, send_repository
 from titan.cli.submit.init_tests import Job, Plan, django_runner, is_plain_pytest
 from titan.cli.text import Styled
 from titan.errors import InvalidSpec, UserError
@@ -85,7 +92,7 @@ def init(*, folder: Path) -> None:
     if folder.is_dir() and (top := _top_of(folder.resolve())) != folder.resolve():
         member = f"{folder.resolve().relative_to(top)}/"
         file, folder = f"pipeline-{Path(member).name}.yaml", Path(os.path.relpath(top))
-        output.say(f"{member} needs packages beside it, so its pipeline is above them", err=True)
+        output.say(f"{member} needs files beside it, so its pipeline is above them", err=True)
     detected = pipeline_for(folder, member=member, file=file) if folder.is_dir() else None
     files = _FILES if detected is None else {file: detected.text}
     if there := [name for name in files if (folder / name).exists()]:
@@ -119,14 +126,6 @@ _MEMBER_TESTS: Final = {
 }
 _RUNS_MEMBERS: Final = re.compile(r"workspaces|-ws\b| -r\b|--recursive|turbo|lerna|\bnx ")
 _NODE_TEST: Final = re.compile(r'"test" *: *"(?!.*no test specified)((?:[^"\\]|\\.)*)')
-_TEST_NAMES: Final = ("test", "tests", "testing", "dev")
-_TEST_FILES: Final = (
-    "*requirements*.txt",
-    "requirements/*.txt",
-    "test*/requirements.txt",
-    "env/*test*.txt",
-)
-_FOR_TESTS: Final = re.compile(r"(?:^|[/_-])test(?:s|ing)?(?:.requirements)?\.txt$")
 _PYTEST_SETTINGS: Final = (  # a file, and what in it says where the tests are
     ("pytest.ini", r"\[pytest\]"),
     *(
@@ -151,8 +150,6 @@ _IMPORT_ALL: Final = (  # a package's `__init__.py` need not import its modules
     " for m in pkgutil.walk_packages(getattr(load(top), '__path__', []), top + '.')"
     " if not m.name.endswith('__main__')]"
 )
-_PLAIN_REQUIREMENT: Final = re.compile(r"\w[\w.-]*(\[[\w,-]+\])? *([<>=!~]=?[\w.*<>=!~, ]+)?")
-_TOX_DEPS: Final = re.compile(r"(?m)^\[testenv\]\n(?:(?!\[).*\n)*?deps *=(.*(?:\n[ \t].*)*)")
 _NODE_NEEDS: Final = ("dependencies", "devDependencies")
 _MAKEFILES: Final = ("GNUmakefile", "makefile", "Makefile")
 _RULE: Final = re.compile(r"^(\w[^:=#\n]*)::?(?![:=])", re.MULTILINE)
@@ -184,12 +181,13 @@ class _Part(NamedTuple):
 
 
 def _top_of(folder: Path) -> Path:
-    """The folder that holds this project, and the user's other packages that it and its tests need."""
+    """The folder that holds this project, and the user's packages and data that it and its tests need."""
     if (declaration := _declaration(folder)) is None:
         return folder
-    wanted = EnvironmentSpec(extras=_TEST_NAMES, groups=_TEST_NAMES)
+    wanted = EnvironmentSpec(extras=TEST_NAMES, groups=TEST_NAMES)
     top, siblings = needed_above(folder, declaration, wanted=wanted)
-    return top if siblings and not is_no_project(top) else folder
+    tops = (top if siblings else folder, above_test_data(folder))
+    return min((one for one in tops if not is_no_project(one)), default=folder)
 
 
 def pipeline_for(folder: Path, *, member: str = "", file: str = FILE) -> Detected | None:
@@ -244,7 +242,7 @@ def pipeline_for(folder: Path, *, member: str = "", file: str = FILE) -> Detecte
         if part.comment == _REPLACE:
             output.say(f"warning: job {job} has no tests to run, so replace its command", err=True)
         command = f"cd {_argument(part.below)} && {part.command}" if part.below else part.command
-        fields = (*part.fields, f"command: {_scalar(command)}{part.comment}")
+        fields = (*part.fields, f"command: {scalar(command)}{part.comment}")
         lines += [f"  - id: {job}", *(f"    {line}" for line in fields)]
     if untested := _other_projects(names, parts, below=member):
         output.say(f"warning: no job tests {output.some(untested)}; add your own", err=True)
@@ -302,7 +300,7 @@ def _required(declaration: Declaration | None) -> str:
     """A text that names the packages that every environment of the project has."""
     if declaration is None:
         return ""
-    lists = [declaration.files.get(one, b"") for one in _own_lists(declaration)]
+    lists = [declaration.files.get(one, b"") for one in own_lists(declaration)]
     tables = (table(declaration.pyproject, *one) for one in (["project"], ["tool", "poetry"]))
     return f"{b' '.join(lists).split()} {[one.get('dependencies') for one in tables]}"
 
@@ -311,7 +309,7 @@ def _with_steps(top: Path, part: _Part, steps: list[str]) -> _Part:
     if (command := " && ".join(steps)) == part.command:
         return part
     if "pytest" not in part.command and (declaration := _declaration(top / part.below, top=top)):
-        part = part._replace(fields=_with_pytest(top / part.below, declaration, below=part.below))
+        part = part._replace(fields=with_pytest(top / part.below, declaration, below=part.below))
     return part._replace(id="test", command=command, comment="")
 
 
@@ -452,7 +450,7 @@ def _python(
         declaration = dataclasses.replace(declaration, local={})
     label, environment = (
         declaration.label.removeprefix(below),
-        [_environment(declaration, below=below)],
+        [environment_field(declaration, below=below)],
     )
     if "manage.py" in sources and not is_configured and "pytest" not in str(declaration.files):
         return _Part(label, "test", environment, "python manage.py test")
@@ -461,13 +459,13 @@ def _python(
         and "pytest" not in str(declaration.files)
         and (runner := django_runner(folder))
     ):
-        fields = _with_pytest(folder, declaration, below=below, has_runner=True)
+        fields = with_pytest(folder, declaration, below=below, has_runner=True)
         return _Part(label, "test", fields, shlex.join(["python", runner]))
     if tests is not None:
         # Only `python -m` lets the tests import a project that is not installed.
         words = ["pytest"] if declaration.is_package else ["python", "-m", "pytest"]
         words += [] if tests or is_configured else _with_unittests(folder, sources)
-        fields = _with_pytest(folder, declaration, below=below)
+        fields = with_pytest(folder, declaration, below=below)
         return _Part(label, "test", fields, shlex.join([*words, *tests]))
     if has_dbt:
         return None
@@ -476,7 +474,7 @@ def _python(
     own = (one for one in sources if not _NO_PROJECT.search(one))
     if inline := sorted(one for one in own if _INLINE_TEST.search(text_of(folder / one))):
         words = ["pytest"] if declaration.is_package else ["python", "-m", "pytest"]
-        fields = _with_pytest(folder, declaration, below=below)
+        fields = with_pytest(folder, declaration, below=below)
         return _Part(label, "test", fields, shlex.join([*words, *inline]))
     return _Part(label, "main", environment, _check(sources, declaration), _REPLACE)
 
@@ -548,21 +546,11 @@ def _defines_test(source: str) -> bool:
     return any(one.name.startswith("test") for one in functions)
 
 
-def _environment(declaration: Declaration, *selection: str, below: str) -> str:
-    """The field that installs the project, and at a workspace's root also its members."""
-    is_workspace = table(declaration.pyproject, "tool", "uv", "workspace")
-    if declaration.kind != "poetry" and is_workspace and declaration.local:
-        selection = (*selection, "all_packages: true")
-    source = json.dumps(below[:-1]) if below else "auto"
-    fields = ", ".join((f"from: {source}", *selection) if below else selection)
-    return f"environment: {{{fields}}}" if selection else f"environment: {source}"
-
-
 def _dbt(folder: Path, declaration: Declaration | None, *, below: str) -> _Part | None:
     if not (folder / "dbt_project.yml").is_file():
         return None
     profile = re.search(r"\btype: *[\"']?(\w+)", text_of(folder / "profiles.yml"))
-    job = [] if declaration is None else [_environment(declaration, below=below)]
+    job = [] if declaration is None else [environment_field(declaration, below=below)]
     if declaration is None or "dbt-" not in str(declaration.files):
         adapter = f"[dbt-{profile[1]}]" if profile else "[dbt-core]  # add your adapter"
         job.append(f"requirements: {adapter}")
@@ -580,7 +568,7 @@ def _undeclared(folder: Path, names: list[str], *, without: tuple[str, ...]) -> 
         words = ["python", "-m", "pytest", *(_IGNORE + one for one in without)]
         words += _with_unittests(folder, names)
         return _Part(tests, "test", ["requirements: [pytest]"], shlex.join(words), kind="python")
-    for name in () if target else _TEST_NAMES[:2]:
+    for name in () if target else TEST_NAMES[:2]:
         if inner := _test_target(folder / name):
             command = f"{'make && ' if makefile else ''}make -C {name} {inner}"
             return _Part(f"a Makefile in {name}/", inner, [], command)
@@ -611,84 +599,6 @@ def _test_target(folder: Path) -> str:
     return above[1] if above else found
 
 
-def _scalar(text: str) -> str:
-    """The text as YAML reads it back."""
-    return text if re.fullmatch(r"\w[\w ./&'=-]*", text) else json.dumps(text)
-
-
-def _with_pytest(
-    folder: Path, declaration: Declaration, *, below: str, has_runner: bool = False
-) -> list[str]:
-    """The fields that install the project together with what its tests need."""
-    pyproject, auto = declaration.pyproject, _environment(declaration, below=below)
-    if declaration.kind not in ("requirements", "conda"):
-        tool = table(pyproject, "tool", "poetry") if declaration.kind == "poetry" else {}
-        poetry = table(tool, "group")
-        if "pytest" in table(tool, "dev-dependencies"):
-            return [auto]
-        choices = {
-            "groups": {**table(pyproject, "dependency-groups"), **poetry},
-            "extras": table(pyproject, "project", "optional-dependencies"),
-        }
-        for key, known in choices.items():
-            for name in _TEST_NAMES:
-                if "pytest" in str(known.get(name, "")):
-                    is_default = (key, name) == ("groups", "dev")
-                    # With the default groups: without them, tests may be skipped.
-                    chosen = _environment(declaration, f"{key}: [{name}]", below=below)
-                    return [auto if is_default else chosen]
-        for key, known in choices.items():  # it leaves pytest itself to the user
-            if name := next((one for one in _TEST_NAMES[:3] if one in known), ""):
-                auto = _environment(declaration, f"{key}: [{name}]", below=below)
-    if any(b"pytest" in declaration.files.get(name, b"") for name in _own_lists(declaration)):
-        return [auto]
-    for file in (one for pattern in _TEST_FILES for one in sorted(folder.glob(pattern))):
-        data = file.read_bytes()
-        if re.search(rb"^pytest", data, re.MULTILINE) or (
-            has_runner and _FOR_TESTS.search(str(file.relative_to(folder)))
-        ):
-            name = json.dumps(below + str(file.relative_to(folder)))
-            if re.search(rb"^(?:-[rce]|\.)", data, re.MULTILINE):
-                if not declaration.is_package or _installs_project(file):
-                    return [f"environment: {name}"]
-                install = f"python -m pip install -r {shlex.quote(json.loads(name))}"
-                return [auto, f"setup: {_scalar(install)}"]
-            return [auto, f"requirements: {name}"]
-    listed = ", ".join(one if one.isalnum() else json.dumps(one) for one in _test_packages(folder))
-    return [auto, f"requirements: [{listed}]"]
-
-
-def _installs_project(requirements: Path) -> bool:
-    """Whether the file, or one that it includes, names a local folder."""
-    files = [requirements]
-    for file in files:
-        text = text_of(file)
-        if re.search(r"(?m)^(?:-e +)?(?:\.|file:)", text):
-            return True
-        included = (file.parent / one for one in re.findall(r"(?m)^-r *(\S+)", text))
-        files += {one.resolve() for one in included} - {*files}
-    return False
-
-
-def _test_packages(folder: Path) -> list[str]:
-    """pytest, and what tox or `tests_require` adds to it in every environment."""
-    tox = _TOX_DEPS.search(text_of(folder / "tox.ini"))
-    setup = re.search(r"tests_require *= *\[([^][]*)\]", text_of(folder / "setup.py"))
-    lines = (
-        tox[1].splitlines()
-        if tox
-        else re.findall(r"[\"']([^\"']+)[\"']", setup[1] if setup else "")
-    )
-    found = [one for one in map(str.strip, lines) if _PLAIN_REQUIREMENT.fullmatch(one)]
-    return found if any(re.match(r"pytest(?![\w-])", one) for one in found) else ["pytest", *found]
-
-
-def _own_lists(declaration: Declaration) -> list[str]:
-    """The files whose every package is installed."""
-    is_list = declaration.kind in ("requirements", "conda", "pylock")
-    return [declaration.file if is_list else declaration.pins]
-
-
 def _node(folder: Path, *, below: str) -> _Part | None:
     if not (folder / "package.json").is_file():
         return None
@@ -701,9 +611,9 @@ def _node(folder: Path, *, below: str) -> _Part | None:
     scripts = table(package, "scripts")
     real = [name for name, text in scripts.items() if _NO_NODE_TEST not in str(text)]
     script = next((name for name in ("test", "test:unit", "build") if name in real), "")
-    key = ", ".join(_scalar(below + one) for one in dict.fromkeys(("package.json", lock)))
+    key = ", ".join(scalar(below + one) for one in dict.fromkeys(("package.json", lock)))
     install = f"cd {_argument(below)} && {install}" if below else install
-    setup = ["setup:", f"  run: {_scalar(install)}", f"  key: [{key}]"]  # as Prettier writes it
+    setup = ["setup:", f"  run: {scalar(install)}", f"  key: [{key}]"]  # as Prettier writes it
     is_workspace = package.get("workspaces") or (folder / "pnpm-workspace.yaml").is_file()
     if script == "build" and is_workspace and program in _MEMBER_TESTS:
         command = f"{program} run build && {_MEMBER_TESTS[program]}"

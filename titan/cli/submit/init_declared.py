@@ -10,6 +10,7 @@ import re
 import shlex
 import tomllib
 from collections.abc import Callable, Iterator, Mapping
+from itertools import product
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -18,6 +19,11 @@ import yaml
 from titan.project.environment import table
 
 UNREADABLE: Final = (ValueError, SyntaxError, RecursionError, configparser.Error, yaml.YAMLError)
+NO_CHECK: Final = re.compile(r"(?<![a-z])bench|benchmark|codspeed|--(?:collect-only|version|help)")
+OUTSIDE: Final = re.compile(r"integration|e2e|(?<![a-z])(?:live|prod\b)|smoke|deploy|downstream")
+_STARTS_TESTS: Final = re.compile(
+    r"(?:pytest|unittest|(?:make|just|task|poe|pdm) tests?)(?: |$)|tests?$"
+)
 _TEST_TASK: Final = re.compile(r"(?:.*/)?(?:run|unit)?[-_]?tests?(?:\.sh)?|testenv|env_run_base")
 _RUNNER: Final = re.compile(
     r"(?:pytest|unittest|doctest|nosetests|nose2|trial|behave|stestr"
@@ -45,6 +51,14 @@ _USUAL_STEP: Final = re.compile(r"install|env|sync|lint|clean|test|check|format|
 _ARGUMENTS: Final = re.compile(  # what the caller may add, with its default
     r'\{(?:pos)?args(?::([^{}]*))?\}|"?\$\{?[@*]\}?"?|\{\{ *(?:\.CLI_ARGS|args|ARGS) *\}\}'
 )
+_NOX_CALLS: Final = {  # `:` marks an installation, which is no test command
+    "run": "",
+    "chdir": "cd",
+    "cd": "cd",
+    "install": "pip install",
+    "run_install": ":",
+    "run_always": ":",
+}
 _TOX_NAMES: Final = (
     (r"(?m)^cd (?:\.tox|'\{env_?tmp_?dir\}')$", ""),  # only to import the installed copy
     (r"\{env_?python\}", "python"),
@@ -68,6 +82,7 @@ class _Task(NamedTuple):
     name: str
     script: str
     needs_more: bool = False
+    after: tuple[str, ...] = ()  # the tasks that run first
 
 
 def text_of(file: Path) -> str:
@@ -104,6 +119,37 @@ def declared(top: Path, *, below: str = "") -> list[Command]:
     return found
 
 
+def steps_of_tests(top: Path, *, below: str) -> Iterator[list[list[str]]]:
+    """For each task that tests this folder, all the commands that it runs there."""
+    for home, (patterns, read) in product(sorted({"", below}), _READERS.items()):
+        for path in sorted(one for glob in patterns.split() for one in (top / home).glob(glob)):
+            with contextlib.suppress(*UNREADABLE):
+                tasks = [*read(text_of(path))]
+                for task in tasks:
+                    scripts = [
+                        *(one.script for one in tasks if one.name in task.after),
+                        task.script,
+                    ]
+                    steps = [*_steps_in(below, "\n".join(scripts), home=home)]
+                    lines = (" ".join(_unwrapped(one)[0]) for one in steps)
+                    tests = (
+                        f"{path.name} {task.name} {one}"
+                        for one in lines
+                        if _STARTS_TESTS.match(one)
+                    )
+                    if any(not (NO_CHECK.search(one) or OUTSIDE.search(one)) for one in tests):
+                        yield steps
+
+
+def _steps_in(below: str, script: str, *, home: str) -> Iterator[list[str]]:
+    folder = home
+    for words in _statements(script):
+        if words[0] == "cd":
+            folder = posixpath.join(folder, words[1]) if words[1:] else home
+        elif posixpath.normpath(folder) == posixpath.normpath(below):
+            yield words
+
+
 def _commands(task: _Task, state: Command) -> Iterator[Command]:
     home, needs_more = state.folder, task.needs_more
     for whole in _statements(task.script):
@@ -125,6 +171,8 @@ def _commands(task: _Task, state: Command) -> Iterator[Command]:
 def _statements(script: str) -> Iterator[list[str]]:
     """The simple commands whose failure counts."""
     script = _ARGUMENTS.sub(lambda one: one[1] or "", script.replace("\\\n", " "))
+    script = re.sub(r"(?<=uv run )\{\{ *if .*?\}\}", "", script)  # just's choice of uv's options
+    script = re.sub(r"\{\{ *if .*?\}\}", "{{...}}", script)
     script = re.sub(r"\{\{.*?\}\}", lambda one: one[0].replace(" ", ""), script)
     for line in script.splitlines():
         if re.search(r"^\s*@?-|\|\| *(?:true|:|echo)", line):
@@ -180,14 +228,15 @@ def _script(value: object) -> str:
 def _line(words: list[Any]) -> str:
     """A command that is given as a list, with the defaults of tox's placeholders."""
     return " ".join(
-        _line(_list(one.get("default", [] if one.get("replace") == "posargs" else "{unknown}")))
+        _line(as_list(one.get("default", [] if one.get("replace") == "posargs" else "{unknown}")))
         if isinstance(one, dict)
         else shlex.quote(str(one))
         for one in words
     )
 
 
-def _list(value: object) -> list[Any]:
+def as_list(value: object) -> list[Any]:
+    """For a setting that is one value or several."""
     return value if isinstance(value, list) else [value]
 
 
@@ -222,7 +271,9 @@ def _recipes(text: str) -> Iterator[_Task]:
         for key, value in (*reversed(values.items()), *values.items()):
             for form in ("$(%s)", "${%s}", "{{%s}}", "{{ %s }}"):
                 script = script.replace(form % key, value)
-        yield _Task(name, script, not all(map(_USUAL_STEP.search, needs.split())))
+        yield _Task(
+            name, script, not all(map(_USUAL_STEP.search, needs.split())), tuple(needs.split())
+        )
 
 
 def _tox(name: str, settings: Mapping[str, Any], script: str) -> Iterator[_Task]:
@@ -247,7 +298,7 @@ def _tox_toml(tox: Mapping[str, Any]) -> Iterator[_Task]:
     yield from _tox_ini(str(tox.get("legacy_tox_ini", "")))
     every = {"env_run_base": tox.get("env_run_base"), **table(tox, "env")}
     for name in every:
-        lines = (_line(_list(one)) for one in _list(table(every, name).get("commands", [])))
+        lines = (_line(as_list(one)) for one in as_list(table(every, name).get("commands", [])))
         yield from _tox(name, table(every, name), "\n".join(lines))
 
 
@@ -277,14 +328,16 @@ def _nox(text: str) -> Iterator[_Task]:
         calls = (one for one in ast.walk(session) if isinstance(one, ast.Call))
         lines, has_variables = [], False
         for call in sorted(calls, key=lambda one: one.lineno):
-            if isinstance(call.func, ast.Attribute) and call.func.attr in ("run", "chdir", "cd"):
+            if isinstance(call.func, ast.Attribute) and call.func.attr in _NOX_CALLS:
                 words = [
                     one.value if isinstance(one, ast.Constant) else f"{{{ast.unparse(one)}}}"
                     for one in call.args
                     if not ast.unparse(one).endswith("posargs")
                 ]
-                lines.append(_line(words if call.func.attr == "run" else ["cd", *words]))
-                has_variables |= any(one.arg == "env" for one in call.keywords)
+                lines.append(_line([*_NOX_CALLS[call.func.attr].split(), *words]))
+                has_variables |= call.func.attr == "run" and any(
+                    one.arg == "env" for one in call.keywords
+                )
         yield _Task(session.name, "\n".join(lines), has_variables)
 
 
@@ -297,7 +350,7 @@ def _github(text: str) -> Iterator[_Task]:
     workflow = _yaml(text)
     for name in table(workflow, "jobs"):
         job = table(workflow, "jobs", name)
-        steps = [one for one in _list(job.get("steps")) if isinstance(one, dict)]
+        steps = [one for one in as_list(job.get("steps")) if isinstance(one, dict)]
         defaults = {**table(workflow, "defaults", "run"), **table(job, "defaults", "run")}
         tasks = [_task(name, defaults | one) for one in steps]
         task = _task(f"job {name}", {**job, "run": [one.script for one in tasks]})

@@ -1,21 +1,25 @@
-"""For `titan init`: sending the repository with a project whose tests need it."""
+"""For `titan init`: what the tests of a project need from its repository."""
 
 from __future__ import annotations
 
 import contextlib
+import os
 import re
+import subprocess
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
 from titan.cli import output
 from titan.limits import BUNDLE_FILES_MAX
+from titan.project.files_above import named_above
 from titan.project.git_repository import QUESTION, RULE, is_sent
 from titan.project.ignore import walk
 from titan.project.script_texts import with_scripts
 
 _TEST: Final = re.compile(r"(?:^|[/_.])(?:(?:conf)?tests?|spec)(?:[/_.].*)?\.(?:py|sh|[cm]?[jt]s)$")
 _TOOL: Final = re.compile(r"pre-commit run|remark-(?:validate-links|preset-wooorm)")  # they run Git
+_GIT_TIMEOUT_S: Final = 30
 _LOGIN: Final = re.compile(rb"(?i)https?://[^/\s]*@|extraheader|pass|token")
 
 
@@ -35,6 +39,23 @@ def send_repository(folder: Path, *, pipeline: str) -> None:
         f"the tests use Git, so added {RULE} to {file}: runs upload the repository with its history",
         err=True,
     )
+
+
+def above_test_data(folder: Path) -> Path:
+    """The folder that holds this one, and the tracked files that its tests name."""
+    names = (name for name, _ in islice(walk(folder, missing=[]), BUNDLE_FILES_MAX))
+    named = named_above(folder, filter(_TEST.search, names))
+    return Path(os.path.commonpath([folder, *(one for one in named if _is_tracked(one, folder))]))
+
+
+def _is_tracked(path: Path, folder: Path) -> bool:
+    words = ["git", "--literal-pathspecs", "ls-files", "--", str(path)]
+    with contextlib.suppress(OSError, subprocess.SubprocessError):
+        done = subprocess.run(
+            words, cwd=folder, capture_output=True, timeout=_GIT_TIMEOUT_S, check=True
+        )
+        return bool(done.stdout)
+    return False
 
 
 def _uses_git(folder: Path, pipeline: str) -> bool:

@@ -16,7 +16,15 @@ from fnmatch import fnmatch
 from pathlib import Path, PurePosixPath
 from typing import Final, NamedTuple
 
-from titan.cli.submit.init_declared import UNREADABLE, Command, declared, sections, text_of
+from titan.cli.submit.init_declared import (
+    NO_CHECK,
+    OUTSIDE,
+    UNREADABLE,
+    Command,
+    declared,
+    sections,
+    text_of,
+)
 from titan.project.environment import table
 
 _DROPPED_FLAG: Final = re.compile(
@@ -32,10 +40,9 @@ _KEPT_OPTION: Final = re.compile(
     r"-[kmo]|--(?:ignore(?:-glob)?|deselect|doctest-glob|import-mode|settings)"
 )
 _DISCOVERY: Final = {"--start-directory": "-s", "--pattern": "-p", "--top-level-directory": "-t"}
-_NO_CHECK: Final = re.compile(r"(?<![a-z])bench|benchmark|codspeed|--(?:collect-only|version|help)")
-_OUTSIDE: Final = re.compile(r"integration|e2e|(?<![a-z])(?:live|prod\b)|smoke|deploy|downstream")
 _NOT_OWN: Final = re.compile(r"(?:^|/)(?:build|dist|node_modules|venv)/")
 _LOADS: Final = re.compile(r"(?m)^(?:def load_tests\(|load_tests *=)")
+_SUITE: Final = re.compile(r"(?m)^def test_suite\(\).*\n(?:(?:[ \t].*)?\n)*?(?: {4}|\t)return \w")
 _CASE: Final = re.compile(r"(?ms)^class \w+\([^)]*Test.*def test")
 _IMPORT: Final = re.compile(r"(?m)^(?:import (?=[\w.]+ *(?:$|[,#]|as ))|from (?=\S+ import))(\w+)")
 # A script may start linters or installers, or use what Python 3.13 removed.
@@ -66,7 +73,7 @@ def _call(words: list[str]) -> _Call:
     call, rest = _Call([], [], []), [one for one in words[1:] if one]
     while rest:
         word = rest.pop(0)
-        name, equals, value = word.partition("=")
+        name, equals, value = re.sub("^-pno:", "-p=no:", word).partition("=")
         name = _DISCOVERY.get(name, name)
         discovers = words[0] == "unittest" and name in _DISCOVERY.values()
         if not word.startswith("-"):
@@ -77,7 +84,7 @@ def _call(words: list[str]) -> _Call:
             is_kept = discovers or _KEPT_OPTION.fullmatch(name)
             if not equals and rest and not rest[0].startswith("-"):
                 value = rest.pop(0)
-            if is_kept:
+            if is_kept or (name == "-p" and value.startswith("no:")):
                 call.options.append((name, value))
             elif not _DROPPED_OPTION.fullmatch(name):
                 call.unknown.append(word)
@@ -120,6 +127,17 @@ class Job(NamedTuple):
     requirements: str  # names the packages that it has
 
 
+def _disable_plugins(job: Job, commands: list[Command]) -> None:
+    """Those that all of the project's pytest commands disable: some tests may need the others."""
+    own = (one for one in commands if one.words[0] == "pytest" and not OUTSIDE.search(one.task))
+    lists = [{*_call(one.words).values("-p")} for one in own]
+    for name in sorted(set.intersection(*lists)) if lists else ():
+        for at, step in enumerate(job.steps):
+            is_new = re.fullmatch(r"no:[\w.-]+", name) and name not in step.split()
+            if is_new and step.startswith(job.pytest):
+                job.steps[at] += f" -p {name}"
+
+
 class Plan:
     """Extends the steps of jobs. `jobs`: by their folders, which are "" or end in "/"."""
 
@@ -132,10 +150,13 @@ class Plan:
 
     def take_over(self, commands: list[Command]) -> list[Command]:
         """Returns the commands that may test more, but cannot be run."""
-        commands = [one for one in commands if not _NO_CHECK.search(str([one.task, one.words]))]
+        commands = [one for one in commands if not NO_CHECK.search(str([one.task, one.words]))]
         commands += [one for below in self._jobs for one in self._only_by_unittest(below)]
         for command in commands:
             self._add(command)
+        for below, job in self._jobs.items():
+            _disable_plugins(job, [one for one in commands if Path(one.folder) == Path(below)])
+            job.steps.extend(self._suites(below))
         return [one for one in commands if self._is_open(one) or self._reach(one) - self._reached]
 
     def _add(self, command: Command) -> None:
@@ -163,7 +184,7 @@ class Plan:
     def _can_run(self, command: Command, below: str, files: set[str]) -> bool:
         if command.needs_more or self._is_open(command):
             return False
-        if command.task and _OUTSIDE.search(f"{command.task} {command.words}"):
+        if command.task and OUTSIDE.search(f"{command.task} {command.words}"):
             return False
         if any(self._owner(one) != below for one in files):
             return False
@@ -264,6 +285,17 @@ class Plan:
                 if path.name != "__init__.py":
                     words = [str(path)] if root == "." else [*words, "-p", path.name]
                 yield Command(name, "", plain.folder, ["unittest", *words], "django" in text)
+
+    def _suites(self, below: str) -> Iterator[str]:
+        """The step for the doctests that `test_suite()` returns, which pytest discards."""
+        names = []
+        for name in sorted(one for way, one in self._reached if way == "test"):
+            text, path = self._text(name), name.removeprefix(below).removeprefix("src/")
+            is_missed = "doctest" in text and _SUITE.search(text) and not _LOADS.search(text)
+            if is_missed and self._owner(name) == below:
+                names.append(f"{path.removesuffix('.py').replace('/', '.')}.test_suite")
+        if names:
+            yield f"python -m unittest {shlex.join(names)}"
 
     def _settings(self, command: Command) -> dict[str, list[str]]:
         for name, section in _SETTINGS:

@@ -1,0 +1,122 @@
+"""For `titan init`: the fields that install a project and what its tests need."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from pathlib import Path
+from typing import Final
+
+from titan.cli.submit.init_declared import text_of
+from titan.cli.submit.init_selection import Name, defined, hatch_packages, selected
+from titan.project.environment import Declaration, named_in, table
+
+TEST_NAMES: Final = ("test", "tests", "testing", "dev")
+_TEST_FILES: Final = (
+    "*requirements*.txt",
+    "requirements/*.txt",
+    "test*/requirements.txt",
+    "env/*test*.txt",
+)
+_FOR_TESTS: Final = re.compile(r"(?:^|[/_-])test(?:s|ing)?(?:.requirements)?\.txt$")
+_PLAIN_REQUIREMENT: Final = re.compile(r"\w[\w.-]*(\[[\w,-]+\])? *([<>=!~]=?[\w.*<>=!~, ]+)?")
+_TOX_DEPS: Final = re.compile(r"(?m)^\[testenv\]\n(?:(?!\[).*\n)*?deps *=(.*(?:\n[ \t].*)*)")
+
+
+def environment_field(declaration: Declaration, *selection: str, below: str) -> str:
+    """The field that installs the project, and at a workspace's root also its members."""
+    is_workspace = table(declaration.pyproject, "tool", "uv", "workspace")
+    if declaration.kind != "poetry" and is_workspace and declaration.local:
+        selection = (*selection, "all_packages: true")
+    source = json.dumps(below[:-1]) if below else "auto"
+    fields = ", ".join((f"from: {source}", *selection) if below else selection)
+    return f"environment: {{{fields}}}" if selection else f"environment: {source}"
+
+
+def scalar(text: str) -> str:
+    """The text as YAML reads it back."""
+    return text if re.fullmatch(r"\w[\w ./&'=-]*", text) else json.dumps(text)
+
+
+def with_pytest(
+    folder: Path, declaration: Declaration, *, below: str, has_runner: bool = False
+) -> list[str]:
+    """The fields that install the project together with what its tests need."""
+    known = defined(declaration)
+    usual, has_pytest = _usual(declaration, known)
+    names = selected(folder, declaration, below=below, usual=usual)
+    lists = {
+        key: [scalar(one) for kind, one in names if kind == key] for key in ("extras", "groups")
+    }
+    selection = (f"{key}: [{', '.join(one)}]" for key, one in lists.items() if one)
+    auto = environment_field(declaration, *selection, below=below)
+    has_pytest |= any("'pytest" in str(known[one]) for one in names)
+    has_pytest |= any(
+        b"pytest" in declaration.files.get(one, b"") for one in own_lists(declaration)
+    )
+    more = [one for one in hatch_packages(folder) if not re.search("[{@]", one)]
+    if has_pytest:
+        return [auto, *_requirements(more)]
+    for file in (one for pattern in _TEST_FILES for one in sorted(folder.glob(pattern))):
+        data = file.read_bytes()
+        if re.search(rb"^pytest", data, re.MULTILINE) or (
+            has_runner and _FOR_TESTS.search(str(file.relative_to(folder)))
+        ):
+            name = json.dumps(below + str(file.relative_to(folder)))
+            if re.search(rb"^(?:-[rce]|\.)", data, re.MULTILINE):
+                if not declaration.is_package or _installs_project(file):
+                    return [f"environment: {name}"]
+                install = f"python -m pip install -r {shlex.quote(json.loads(name))}"
+                return [auto, f"setup: {scalar(install)}"]
+            return [auto, f"requirements: {name}"]
+    packages = [one for one in _test_packages(folder) if named_in(one) not in map(named_in, more)]
+    return [auto, *_requirements(packages + more)]
+
+
+def _requirements(packages: list[str]) -> list[str]:
+    listed = ", ".join(one if one.isalnum() else json.dumps(one) for one in packages)
+    return [f"requirements: [{listed}]"] if packages else []
+
+
+def _usual(declaration: Declaration, known: dict[Name, object]) -> tuple[list[Name], bool]:
+    """The group or extra that is named like one for tests, and whether pytest comes with it."""
+    old = table(declaration.pyproject, "tool", "poetry", "dev-dependencies")
+    if declaration.kind == "poetry" and "pytest" in old:
+        return [], True
+    for name in ((key, one) for key in ("groups", "extras") for one in TEST_NAMES):
+        if "pytest" in str(known.get(name)):
+            return [] if name == ("groups", "dev") else [name], True
+    names = ((key, one) for key in ("extras", "groups") for one in TEST_NAMES[:3])
+    return [one for one in names if one in known][:1], False
+
+
+def _installs_project(requirements: Path) -> bool:
+    """Whether the file, or one that it includes, names a local folder."""
+    files = [requirements]
+    for file in files:
+        text = text_of(file)
+        if re.search(r"(?m)^(?:-e +)?(?:\.|file:)", text):
+            return True
+        included = (file.parent / one for one in re.findall(r"(?m)^-r *(\S+)", text))
+        files += {one.resolve() for one in included} - {*files}
+    return False
+
+
+def _test_packages(folder: Path) -> list[str]:
+    """pytest, and what tox or `tests_require` adds to it in every environment."""
+    tox = _TOX_DEPS.search(text_of(folder / "tox.ini"))
+    setup = re.search(r"tests_require *= *\[([^][]*)\]", text_of(folder / "setup.py"))
+    lines = (
+        tox[1].splitlines()
+        if tox
+        else re.findall(r"[\"']([^\"']+)[\"']", setup[1] if setup else "")
+    )
+    found = [one for one in map(str.strip, lines) if _PLAIN_REQUIREMENT.fullmatch(one)]
+    return found if any(re.match(r"pytest(?![\w-])", one) for one in found) else ["pytest", *found]
+
+
+def own_lists(declaration: Declaration) -> list[str]:
+    """The files whose every package is installed."""
+    is_list = declaration.kind in ("requirements", "conda", "pylock")
+    return [declaration.file if is_list else declaration.pins]
