@@ -124,6 +124,7 @@ def test_a_mode_that_is_not_kept_is_named(tmp_path, caplog, own, other, named):
         ('join(HERE, "..", "..", "data")', True),
         ('TOP = Path(__file__).resolve().parents[2]\nTOP / "data"', True),
         ('Path(__file__).parent.parent.parent / "data/a.csv"', True),
+        ('A = Path(__file__).parent\nB = Path(A).parent.parent\nC = Path(B) / "data"', True),
         ('Path.cwd().parent / "data"', True),
         ('join(dirname(os.path.dirname(dirname(abspath(__file__)))), "data")', True),
         ('Path(__file__).parent.parent / "data"', False),

@@ -21,10 +21,7 @@ _SIGNS: Final = (b"../", b'".."', b"'..'", b".parent", b"dirname(")
 _COMMENT: Final = r"(?m)^[ \t]*(?:#|//).*"
 _JOINT: Final = r"""(?<=\.\.)["']\)? *[,/] *f?["']"""  # as in join("..", "data")
 _RELATIVE: Final = r"(?<![.\w])((?:\.\./){1,9})([\w*][\w.*-]*)"
-_OF_FILE: Final = (
-    r"(__file__|cwd\()[)\w.(]{0,24}?((?:\.parent\b){1,9}|\.parents\[\d\])"
-    r"|((?:dirname\((?:os\.)?(?:path\.)?){2,9})(?:\w+\()?__file__"
-)
+_UP: Final = r"\.parent\b|dirname\(|\.parents\[(\d)\]"
 _JOINED: Final = r"""(?:/|,|joinpath\(|glob\() *f?["']([\w*][\w.*-]*)["'/]"""
 
 
@@ -44,12 +41,23 @@ def _named(text: str, file: Path, *, top: Path) -> Iterator[Path]:
     text = re.sub(_JOINT, "/", re.sub(_COMMENT, "", text))
     for up, name in set(re.findall(_RELATIVE, text)):
         yield from _first(file.parent / up, name) or _first(top / up, name)
-    for start, way, nested in set(re.findall(_OF_FILE, text)):
-        count = int(way[-2]) + 1 if way.endswith("]") else way.count(".") + nested.count("(")
-        above = (top if start == "cwd(" else file).parents[count - 1 : count]
-        for folder in (one for one in above if not one.is_relative_to(top)):
-            for name in set(re.findall(_JOINED, text)):
-                yield from _first(folder, name)
+    for folder in {one for one in _folders(text, file, top=top) if not one.is_relative_to(top)}:
+        for name in set(re.findall(_JOINED, text)):
+            yield from _first(folder, name)
+
+
+def _folders(text: str, file: Path, *, top: Path) -> Iterator[Path]:
+    """Those that it reaches from its own path or the working directory, also through variables."""
+    known = {"__file__": file, "cwd": top, "getcwd": top}
+    for line in text.splitlines() if "__file__" in text or "cwd(" in text else ():
+        if "__file__" not in line and ".parent" not in line and "dirname(" not in line:
+            continue
+        target, _, value = line.rpartition(" = ")
+        if start := next(filter(None, map(known.get, re.findall(r"\w+", value))), None):
+            count = sum(int(one or 0) + 1 for one in re.findall(_UP, value))
+            yield (folder := Path(os.path.normpath(start / ("../" * count))))
+            if not re.search("[\"'/]", value):
+                known[target.partition(":")[0].strip()] = folder
 
 
 def _first(folder: Path, pattern: str) -> list[Path]:
