@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import io
@@ -9,6 +10,8 @@ import os
 import random
 import sqlite3
 import sys
+from collections import Counter
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypedDict
 
@@ -16,11 +19,21 @@ import numpy as np
 import requests
 from langgraph.func import entrypoint, task
 from langgraph.graph import StateGraph
+from pydantic_ai import Agent, RunContext
+from pydantic_ai.capabilities import AbstractCapability, durable_operation
+from pydantic_ai.messages import (
+    CustomEvent,
+    InstructionCapabilityPart,
+    OperatorSource,
+    OperatorText,
+)
+from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from tests.frameworks.killed_langgraph import chain
 from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
 from tests.frameworks.kills import attempt, check, die, effect, is_retry
 from titan.integrations.langgraph import durable
+from titan.integrations.pydantic_ai import TitanDurability
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.sdk import current
 
@@ -179,15 +192,63 @@ def dialogue(_case):
         return said.getvalue(), input()
 
 
-def main(_agents):
+@dataclass(kw_only=True)
+class Note(InstructionCapabilityPart, namespace="test"):
+    pass
+
+
+@dataclass(kw_only=True)
+class Added(CustomEvent):
+    count: int
+
+
+@dataclass
+class Billing(AbstractCapability):
+    async def before_run(self, ctx):
+        text = OperatorText(await self.bill(ctx))
+        ctx.enqueue(Note(content=text, source=OperatorSource(), metadata={"pid": os.getpid()}))
+
+    @durable_operation("bill")
+    async def bill(self, _ctx):
+        return effect("bill") or "paid"
+
+
+def with_capability(_case):
+    """It has an operation and adds a part. A tool emits events, and keeps state by the run's IDs."""
+    carts = Counter()
+
+    async def add(ctx: RunContext):
+        effect("add")
+        carts[key := (ctx.run_id, ctx.conversation_id)] += 1
+        await ctx.emit(Added(count=carts[key]))
+
+    async def model(messages, _info):
+        yield (
+            {0: DeltaToolCall("add", "{}")}
+            if sum(it.kind == "response" for it in messages) < 2
+            else "ok"
+        )
+
+    async def run():
+        added = [Billing(id="billing"), TitanDurability()]
+        agent = Agent(FunctionModel(stream_function=model), tools=[add], capabilities=added)
+        async with agent.run_stream_events("") as events:
+            return [one.count async for one in events if isinstance(one, Added)]
+
+    return asyncio.run(run())
+
+
+def main(agents):
     os.environ |= {"PYDANTIC_AI_NO_BANNER": "1", "EFFECTS": os.devnull}
     _warm_up()
     type(current())._is_strict = lambda _: True
+    if agents == "sweeps":
+        for agent in shared_state, shared_result, with_capability:
+            check(agent, in_flight=1, every=2)
+        for agent in seeded("nodes"), seeded("tools"), dialogue:
+            check(agent, in_flight=1, every=4)
+        return
     right = {f"{by}-{name}": one[-1] for name, one in cases().items() for by in ("nodes", "tools")}
     found = {case: [attempt(twice, case, number) for number in (1, 2)] for case in right}
     wrong = {case: one for case, one in found.items() if one != ["killed", right[case]]}
     assert not wrong, wrong
-    for framework in "nodes", "tools":
-        check(seeded(framework), in_flight=1, every=2)
-    for agent in shared_state, shared_result, dialogue:
-        check(agent, in_flight=1)

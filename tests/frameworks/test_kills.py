@@ -14,7 +14,8 @@ from titan.sdk import TitanJob
 
 CASES = [("pydantic_ai", "basic"), ("langgraph", "basic"), ("langgraph", "wide")]
 CASES += [("pydantic_ai", "memory"), ("langgraph", "memory"), ("pydantic_ai", "usage")]
-CASES += [("langgraph", "tokens"), ("graph_memory", "all"), ("writers", "all"), ("memory", "all")]
+CASES += [("langgraph", "tokens"), ("graph_memory", "all"), ("writers", "all")]
+CASES += [("memory", "objects"), ("memory", "sweeps")]
 if LONG:
     CASES += [
         ("pydantic_ai", "more"),

@@ -53,6 +53,7 @@ class Outcome:
     loss = ""  # see `Call`
     outside: Outcome | None = None  # its changes to other variables than `deps`
     files: tuple[Any, ...] = ()
+    events: bytes | None = b""  # that it has emitted; None if they cannot be emitted again
 
     def __init__(self, result: object) -> None:
         self.result = result

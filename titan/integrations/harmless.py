@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from titan.integrations.hidden_state import CLIENTS, fingerprint, is_database
 from titan.integrations.object_changes import KEYED, View, is_library
+from titan.limits import OUTSIDE_OBJECTS_MAX
 
 _STORES: Final = ("STORE_GLOBAL", "STORE_DEREF", "STORE_ATTR")
 _MADE_ON_USE: Final = (
@@ -52,7 +53,7 @@ def _is_always_set(view: View, name: object) -> bool:
     )
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=OUTSIDE_OBJECTS_MAX)
 def _set_unread(code: CodeType) -> set[str]:
     found, read = set[str](), set[str]()
     instructions = list(dis.get_instructions(code))

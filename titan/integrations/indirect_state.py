@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from titan.integrations.hidden_state import Digest
 from titan.integrations.object_changes import States, is_library
+from titan.limits import OUTSIDE_OBJECTS_MAX
 
 _CACHED: Final[type] = type(functools.cache(id))
 _UNCOMPARED: Final = ("hidden", Digest(None, None))
@@ -68,7 +69,7 @@ def states_of_function(function: FunctionType) -> States:
             yield "hidden", Digest(None, None, name=way)
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=OUTSIDE_OBJECTS_MAX)
 def _settings_in(code: CodeType) -> list[tuple[str, str]]:
     """The globals through which it may configure a library, each with the dotted name that does so."""
     found, way = [], list[str]()
@@ -91,7 +92,7 @@ def _modules_of(function: FunctionType) -> dict[str, ModuleType]:
     return {one: sys.modules[one] for one in names if one in sys.modules}
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=OUTSIDE_OBJECTS_MAX)
 def _imports_in(code: CodeType, package: str | None) -> tuple[str, ...]:
     """Each name is also taken as relative to every package above the code."""
     parts = package.split(".") if package else []

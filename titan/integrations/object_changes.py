@@ -30,6 +30,7 @@ from typing import Any, Final, NamedTuple, cast
 import cloudpickle
 
 from titan.integrations.hidden_state import fingerprint, has_changed, is_database, pickle_digest
+from titan.limits import OUTSIDE_OBJECTS_MAX
 from titan.open_objects import open_state
 
 Path = tuple[Any, ...]  # of (kind, key) pairs
@@ -239,7 +240,7 @@ def variables_of(function: types.FunctionType) -> dict[str, Any]:
     return found
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=OUTSIDE_OBJECTS_MAX)
 def _globals_in(code: types.CodeType) -> tuple[str, ...]:
     own = (one.argval for one in dis.get_instructions(code) if one.opname.endswith("_GLOBAL"))
     inner = (one for one in code.co_consts if isinstance(one, types.CodeType))

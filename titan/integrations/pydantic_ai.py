@@ -14,15 +14,20 @@ import contextvars
 import functools
 import hashlib
 import json
+import pickle
 import sys
 import uuid
+import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from types import GeneratorType
 from typing import Any, Final
 
 from pydantic_ai import RunContext
+from pydantic_ai._run_context import get_current_run_context
+from pydantic_ai._uuid import uuid7
 from pydantic_ai.capabilities import AbstractCapability
+from pydantic_ai.durable_exec import _capability_operation
 from pydantic_ai.exceptions import (
     ApprovalRequired,
     CallDeferred,
@@ -31,7 +36,7 @@ from pydantic_ai.exceptions import (
     ToolRetryError,
 )
 from pydantic_ai.messages import ModelMessage, ModelMessagesTypeAdapter, ModelResponse, ToolCallPart
-from pydantic_ai.models import Model, ModelRequestParameters, StreamedResponse
+from pydantic_ai.models import Model, ModelRequestContext, ModelRequestParameters, StreamedResponse
 from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_ai.output import OutputContext
 from pydantic_ai.settings import ModelSettings
@@ -41,19 +46,21 @@ from pydantic_ai.usage import RunUsage
 
 from titan.errors import Conflict, UserError
 from titan.integrations.attempt_notes import AttemptNotes
-from titan.integrations.call_journal import Call, Journal, Outcome, current_call
+from titan.integrations.call_journal import Call, Journal, Outcome, current_call, refusal
 from titan.integrations.model_streams import LeftStream, Listener, Streamed, is_partial, replayed
 from titan.integrations.object_changes import View
-from titan.integrations.outside_state import OutsideState
+from titan.integrations.outside_state import OutsideState, note_loss
 from titan.integrations.tool_steps import Tool, ToolStep
 from titan.integrations.usage_shares import durable_run, measured
 from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk import current, step
 
-_VOLATILE: Final = ("timestamp", "id")  # of a request's parts
+_VOLATILE: Final = ("timestamp", "id", "record_id")  # of a request's parts
 # The conversation goes on after these, so they are results.
 _ANSWERS: Final = (ModelRetry, ToolRetryError, ToolFailedError, ApprovalRequired, CallDeferred)
 _WORKS: Final = contextvars.ContextVar[tuple["_Work", ...]]("the calls around", default=())
+_BEGUN: Final[dict[str, str]] = {}  # the IDs of runs by their `run_id`, until `for_run`
+_RUNS: Final = weakref.WeakValueDictionary[str | None, "_Run"]()  # by `run_id`
 
 
 @dataclass
@@ -67,6 +74,24 @@ class TitanDurability(AbstractCapability[Any]):
 
     _run: _Run | None = None  # None outside a job
 
+    async def _get_default_run_id_for_inputs(self, get_inputs: Any) -> str | None:
+        """The same in every attempt: tools and capabilities keep their state under it."""
+        try:
+            current()
+            name, given = get_inputs.func.__self__.name, get_inputs()
+        except (UserError, AttributeError):
+            return None
+        run = await step(name or "agent", _new_run, given["prompt"], given["deps"])
+        run_id = str(uuid.UUID(run[::-1]))
+        if any(one.run_id == run_id for one in given["messages"]):  # the program has stored them
+            run_id = str(uuid7())
+        _BEGUN[run_id] = run
+        return run_id
+
+    def get_default_conversation_id(self, run_id: str) -> str | None:
+        """The same in every attempt, like `run_id`."""
+        return str(uuid.UUID(int=uuid.UUID(run_id).int ^ 1)) if run_id in _BEGUN else None
+
     async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
         """Identifies the agent run by its prompt and dependencies, before tools can change them."""
         try:
@@ -75,8 +100,11 @@ class TitanDurability(AbstractCapability[Any]):
             return self
         name = ctx.agent.name if ctx.agent else None
         # Concurrent runs may differ only in `deps`, and must not get each other's results.
-        run = await step(name or "agent", _new_run, ctx.prompt, ctx.deps)
-        return replace(self, _run=_Run(run, ctx))
+        id_ = _BEGUN.pop(ctx.run_id or "", "")
+        id_ = id_ or await step(name or "agent", _new_run, ctx.prompt, ctx.deps)
+        _install()
+        run = _RUNS[ctx.run_id] = _Run(id_, ctx)
+        return replace(self, _run=run)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
         """Watches `deps` during the run, and keeps an error that the task goes on from."""
@@ -111,13 +139,21 @@ class TitanDurability(AbstractCapability[Any]):
         """Makes the tool call a step. One that fails the run is repeated in the next attempt."""
         if self._run is None:
             return await handler(args)
-        key = self._run.id, _digest(ctx.messages), call.tool_call_id, call.args_as_json_str()
+        key = self._run.id, self._run.place_of(ctx), call.tool_call_id, call.args_as_json_str()
         work = _Work(self._run, ctx, f"tool {call.tool_name}", key, tool=call.tool_name)
         tools = (ctx.tool_manager and ctx.tool_manager.tools) or {}
         for name, one in tools.items():  # toolsets can be given to a run, or change during it
             self._run.outside.include(f"tool {name}", one.toolset)
 
+        is_own, place = (
+            current_call() is self._run.caller,
+            (self._run.path, ctx.run_step, work.name, *key[2:]),
+        )
+
         async def execute(**_shown: Any) -> Any:  # recorded steps refer to it by name
+            if is_own:
+                path = hashlib.sha256(current()._labelled(repr(place)).encode()).hexdigest()[:32]
+                current()._step_follows(path, inputs="messages")
             return await work.run(lambda: handler(args))
 
         return await work.once(execute, **args)
@@ -133,7 +169,7 @@ class TitanDurability(AbstractCapability[Any]):
         if not output_context.has_function and not getattr(ctx.agent, "_output_validators", True):
             return await handler(output)
         asked = output_context.tool_call
-        key = self._run.id, _digest(ctx.messages), asked and asked.tool_call_id
+        key = self._run.id, self._run.place_of(ctx), asked and asked.tool_call_id
         name = f"output {output_context.function_name or ''}".strip()
         work = _Work(self._run, ctx, name, key, tool=None)
 
@@ -141,6 +177,42 @@ class TitanDurability(AbstractCapability[Any]):
             return await work.run(lambda: handler(output))
 
         return await work.once(process, output)
+
+
+@functools.cache
+def _install() -> None:
+    """pydantic-ai offers emitted events and `@durable_operation` only to its own engines."""
+    publish, operate = RunContext._publish_event, _capability_operation._call_durable_operation
+
+    async def publish_event(ctx: RunContext[Any], event: Any) -> None:
+        for work in _WORKS.get():
+            if work.call and work.ctx._event_stream_buffer is ctx._event_stream_buffer:
+                work.events.append(event)
+        await publish(ctx, event)
+
+    async def call_operation(marker: Any, owner: Any, args: Any, kwargs: Any) -> Any:
+        usual, given = (
+            functools.partial(operate, marker, owner, args, kwargs),
+            [*args, *kwargs.values()],
+        )
+        ctx = next((one for one in given if isinstance(one, RunContext)), get_current_run_context())
+        run = _RUNS.get(ctx.run_id) if ctx else None
+        # A tool's record covers it, and a hook that changes or wraps a request has to run again.
+        is_hook = any(callable(one) or isinstance(one, ModelRequestContext) for one in given)
+        if ctx is None or run is None or current_call() is not run.caller or is_hook:
+            return await usual()
+        scalars = [one for one in given if isinstance(one, str | int)]
+        key = run.id, owner.id, ctx.run_step, ctx.tool_call_id, scalars
+        work = _Work(run, ctx, f"operation {marker.name}", (*key, marker.name), tool=None)
+        run.outside.include(f"capability {owner.id}", owner)
+
+        async def operation() -> Any:
+            return await work.run(usual)
+
+        return await work.once(operation)
+
+    setattr(RunContext, "_publish_event", publish_event)  # noqa: B010
+    vars(_capability_operation).update(_call_durable_operation=call_operation)
 
 
 class _LateUsage:
@@ -253,6 +325,12 @@ class _Run:
         with self.journal.opened(), self.outside.opened(), durable_run():
             yield
 
+    def place_of(self, ctx: RunContext[Any]) -> str:
+        """In the conversation. The parts of capabilities hold IDs that the model is not sent."""
+        kinds = (part.part_kind for one in ctx.messages for part in one.parts)
+        has_records = any(one.startswith(("capability", "instruction-")) for one in kinds)
+        return f"{self.path} {ctx.run_step}" if has_records else _digest(ctx.messages)
+
     def raise_kept_error(self) -> None:
         """The replay of a failed run ends where its records do."""
         if self.error is not None:
@@ -286,6 +364,7 @@ class _Work:
     key: tuple[Any, ...]
     tool: str | None
     _journal: Journal = field(init=False)
+    events: list[Any] = field(default_factory=list)
     _has_run: bool = False
     _result: Any = None
     _error: BaseException | None = None
@@ -384,6 +463,7 @@ class _Work:
             outcome.has_raised, outcome.cause = True, current()._dump_cause(self._error)
         outcome.usage, outcome.outside = share.own, outside.outcome(beside)
         outcome.files = tuple(files.changes)
+        outcome.events = self._dump_events(has_changes=bool(call.changes or outcome.outside))
         if has_failed and self._error is not None:
             if self.tool:
                 self.agent_run.failures.note(self._id, outcome)
@@ -392,9 +472,34 @@ class _Work:
             outcome.has_cancelled, outcome.is_interrupted = True, self._is_interrupted
             return outcome
         is_one_call = share.is_exact and share.own == RunUsage(tool_calls=1) and not self._error
-        is_plain &= outcome.outside is None and not outcome.files
+        is_plain &= outcome.outside is None and not (outcome.files or self.events)
         is_stream = isinstance(self._result, Iterator) and not call.changes
         return self._result if self.tool and is_one_call and (is_plain or is_stream) else outcome
+
+    def _dump_events(self, *, has_changes: bool) -> bytes | None:
+        """What a listener has changed meanwhile is recorded with the call, and must not happen twice."""
+        events, root = self.events, self.ctx.root_capability
+        unread = set(map(id, self.ctx._event_stream_buffer or ()))
+        read = [one for one in events if id(one) not in unread]
+        is_heard = any(root and root.listens_to(one) and not _is_immediate(one) for one in read)
+        if has_changes and (
+            is_heard or (read and getattr(self.ctx.agent, "event_stream_handler", None))
+        ):
+            return None
+        with contextlib.suppress(Exception):  # each class refuses in its own way
+            data = pickle.dumps(events) if events else b""
+            return None if data and current()._holds_secret(data) else data
+        return None
+
+    def _emit_again(self, data: bytes | None) -> None:
+        if data is None:
+            note_loss(self.name, refusal(self.name, "its events cannot be emitted again"))
+        for event in current()._moved(pickle.loads(data)) if data else ():  # noqa: S301 - its own
+            self.ctx._emit_event(event)
+            if _is_immediate(event):
+                heard: Any = asyncio.Event()
+                self.ctx._pending_immediate_dispatches[id(event)] = [heard]
+                heard.set()
 
     def _replay(self, recorded: object) -> None:
         if self.agent_run.late_usage.was_noted:
@@ -410,12 +515,18 @@ class _Work:
             self.ctx.usage.incr(RunUsage(tool_calls=int(bool(self.tool))))
             return
         current()._written_files().repeat(recorded.files)
+        self._emit_again(recorded.events)
         self.ctx.usage.incr(recorded.usage)
         self._has_cancelled, self._is_interrupted = recorded.has_cancelled, recorded.is_interrupted
         if recorded.has_raised:
             self._error = current()._with_cause(self._result, recorded.cause)
             if isinstance(self._error, ToolRetryError) and self.tool and self.ctx.tool_manager:
                 self.ctx.tool_manager.failed_tools.add(self.tool)  # it counts toward `retries`
+
+
+def _is_immediate(event: object) -> bool:
+    """Whether its listeners run inside the call that emits it."""
+    return getattr(event, "event_dispatch", "") == "immediate"
 
 
 def _read_in(context: contextvars.Context, items: Iterator[Any]) -> Iterator[Any]:
@@ -425,7 +536,7 @@ def _read_in(context: contextvars.Context, items: Iterator[Any]) -> Iterator[Any
 
 
 async def _new_run(prompt: object, deps: object) -> str:  # noqa: ARG001 - they identify the step
-    return uuid.uuid4().hex
+    return uuid7().hex[::-1]  # its beginning must be random
 
 
 class _Unfinished(Exception):
