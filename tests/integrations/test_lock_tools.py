@@ -124,3 +124,11 @@ async def test_a_poetry_project_may_have_spaces_in_its_name(shared, tmp_path):
         command = "python -c 'import app' && cat pyproject.toml"
         code, out, err = await on(shared, write(tmp_path / "project", files), command=command)
         assert (code, out) == (0, f"{number}\n{text}"), err
+
+
+async def test_a_package_that_only_setup_cfg_describes_gets_its_pins(shared, tmp_path, url):
+    settings = "[metadata]\nname=demo\nversion=1\n[options]\ninstall_requires=sample-lib==1.0"
+    files = {"pyproject.toml": '[build-system]\nrequires = ["setuptools"]', "setup.cfg": settings}
+    project = write(tmp_path / "project", files | {"here": ""})
+    code, out, err = await on(shared, project, "--env", f"UV_INDEX={url}/main")
+    assert (code, "sample_lib-1.0.dist-info" in out.split()) == (0, True), err

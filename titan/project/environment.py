@@ -321,6 +321,8 @@ class ProjectFiles:
         order = (*_LOCKS, *own, REQUIREMENTS) if is_pip else (*_LOCKS, *_CONDA, *own)
         if including := [one for one in _CONDA if self._includes(_join(folder, one), pins)]:
             order = (*_LOCKS, *including)
+        configured = ["setup.cfg"] if self._has_only_setup_cfg(folder) else []
+        order = (*order, *configured)
         if self._has_stub_lock(folder):
             order = tuple(name for name in order if name != "uv.lock")
         # PDM may run a project's or package's code on the worker.
@@ -334,7 +336,8 @@ class ProjectFiles:
                     is_sandboxed=is_sandboxed,
                 )
                 others = (
-                    _join(folder, one) for one in (*_LOCKS, *_UNSUPPORTED, *_CONDA, REQUIREMENTS)
+                    _join(folder, one)
+                    for one in (*_LOCKS, *_UNSUPPORTED, *_CONDA, REQUIREMENTS, *configured)
                 )
                 # Build back ends may read requirements files, but Poetry's does not.
                 used = {found.file} if found.kind == "poetry" else found.files
@@ -349,6 +352,12 @@ class ProjectFiles:
             f"environment: {where} declares no dependencies",
             hint=f"Titan looks for {', '.join(DECLARING_FILES[:-1])} and a script's inline metadata",
         )
+
+    def _has_only_setup_cfg(self, folder: str) -> bool:
+        """Whether that alone has the package's metadata."""
+        pyproject, file = self.pyproject(folder), _join(folder, "setup.cfg")
+        is_built = "build-system" in pyproject and not self._is_package(folder, pyproject)
+        return is_built and self.has(file) and b"[options" in self.read(file)
 
     def _pdm_writes_pylock(self, folder: str) -> bool:
         return self.has(settings := _join(folder, "pdm.toml")) and b"pylock" in self.read(settings)
@@ -390,6 +399,7 @@ class ProjectFiles:
         if file == _join(folder, "pylock.toml") and not is_sandboxed:
             kind = "pdm" if self._pdm_writes_pylock(folder) else kind
         is_package = kind != "requirements" and self._is_package(folder, pyproject)
+        is_package |= file.endswith("setup.cfg") and self._has_only_setup_cfg(folder)
         if kind == "requirements" or pins:
             self._add_requirements(pins or file, cwd=folder)
         elif kind == "conda":
