@@ -658,7 +658,8 @@ async def test_what_an_import_draws_by_chance_travels_or_is_named(shared, tmp_pa
 
 
 IDENTITIES = """
-import argparse, weakref
+import argparse, weakref, msgpack, fast
+sys.modules["slow"] = fast
 from urllib.parse import uses_netloc, uses_relative
 import numpy as np
 
@@ -672,6 +673,7 @@ for schemes in (uses_netloc, uses_relative):
     schemes.append("s3")
 
 def read():
+    import slow
     np.nan in MISSING, SERIES, SIZES.get(id(Node)), argparse.ArgumentParser().parse_known_args()
     return COLUMN.tobytes().hex()
 
@@ -681,7 +683,10 @@ print(json.dumps(task(read).submit().result()))
 
 async def test_globals_whose_copies_behave_differently_are_named(shared, tmp_path):
     (tmp_path / "main.py").write_text(HEAD + IDENTITIES)
+    for name in "fast.py", "slow.py":
+        (tmp_path / name).touch()
     found, said = await python(shared, tmp_path, "main.py", "--fast")
     assert found == "00000002"
     assert re.findall(r"copy of (\w+), which", said) == ["MISSING", "Node", "SIZES"]
     assert ("sys.argv" in said, "uses_netloc" in said) == (True, True)
+    assert re.findall(r"(?:module as|not import) (\w+)", said) == ["slow", "msgpack"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import decimal
 import math
 import sys
 import weakref
@@ -35,6 +36,11 @@ def _why(value: Any, reads: set[str], *, is_searched: bool) -> str:
     kind = type(value)
     if issubclass(kind, _WEAK) and len(value):
         return "weak references"
+    if (kind.__module__, kind.__name__) == (
+        "matplotlib",
+        "RcParams",
+    ) or value is decimal.getcontext():
+        return "settings that the library itself does not use there"
     if kind is int and abs(value) > _LARGE and not reads.isdisjoint(("id", "hash")):
         return "what may be an id() or hash() of this process"
     if kind in (dict, set, frozenset) or (is_searched and kind in (list, tuple)):

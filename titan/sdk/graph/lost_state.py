@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.calls import copied_state, inherited
 from titan.calls.by_value import globals_named_by, looked_up_by
-from titan.sdk.graph import changed_globals, library_settings, script_paths
+from titan.sdk.graph import changed_globals, library_settings, script_imports, script_paths
 from titan.sdk.graph.changed_globals import say
 from titan.sdk.graph.identity_data import differing_copies
 from titan.sdk.graph.imports import ENV_AT_IMPORT, SCRIPTS
@@ -355,6 +355,11 @@ def _warn_of_copies(function: FunctionType) -> None:
             )
     for name, held in differing_copies(scope, reads, tree):
         say(f"calls get a copy of {name}, which holds {held}; make it in a module or in the call")
+    for name in script_imports.found_elsewhere(scope, reads):
+        say(f"workers may import another module as {name}; keep it in a folder on sys.path")
+    for name in script_imports.for_their_effect(tree) if is_in_script() else ():
+        if name not in reads:
+            say(f"calls do not import {name}; if it registers a plug-in, import it in the function")
     if _looks_into_script(tree, reads):
         say(
             f"in calls, the script's module is empty, so {function.__name__} finds none of its "
