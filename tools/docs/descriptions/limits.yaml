@@ -63,6 +63,7 @@ Runs:
   STEPS_BYTES_PER_JOB_MAX: Inline step results per job
   STEP_FILES_BYTES_MAX: Files that a step records at once
   JOB_STEP_FILES_BYTES_MAX: Files that all steps of an attempt record
+  FAILED_STEP_FILES_MAX: Files that a failed step can leave; with more, a retry that replays it fails
   FAILED_STEP_EFFECTS_BYTES_MAX: Recorded changes of a step that has failed
   STEP_TEXT_BYTES_MAX: Step name, key and function
   WAITS_MAX: Simultaneous waits reported per task
@@ -231,6 +232,7 @@ Workers, pools and services:
   GRAPH_CHANGE_AUTHORS_MAX: Concurrent LangGraph nodes whose changes to variables a retry restores
   OUTSIDE_OBJECTS_MAX: Objects outside an agent's `deps` that are watched for changes
   OUTSIDE_ITEMS_MAX: Items of a container outside `deps` whose changes a replay makes again
+  OUTSIDE_DIGESTED_BYTES_MAX: Large data of an agent that is compared by digest; a retry warns of the rest
   OUTSIDE_CHANGE_BYTES_MAX: Size of a tool's recorded changes outside `deps`
   REPLAYED_ORDER_WAIT_S: Time that a replay waits for the recorded order while nothing else moves
   WAITING_KINDS_MAX: Tasks that a worker remembers to have waited, so that it forks their processes
