@@ -22,7 +22,7 @@ from unittest import mock
 import anyio
 import numpy as np
 import uvloop
-from langgraph.channels import EphemeralValue
+from langgraph.channels import AnyValue, EphemeralValue, Topic
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.pregel._runner import PregelRunner
 from langgraph.types import RetryPolicy
@@ -587,20 +587,23 @@ def fallen_back(case):
     return asyncio.run(graph.ainvoke([])) if "async" in case else graph.invoke([])
 
 
-def faded(_case):
+def faded(case):
     """No node writes after `answer`, so an undisturbed call returns its value."""
-    state = TypedDict("State", {"a": Annotated[str, EphemeralValue]})  # noqa: UP013
+    case = case.removeprefix("faded-")
+    channel = {"topic": Topic(str), "any": AnyValue}.get(case, EphemeralValue)
+    state = TypedDict("State", {"a": Annotated[str, channel]})  # noqa: UP013
     nodes = [
-        ("answer", lambda _: {"a": "b"}),
+        ("answer", lambda _: {} if case == "none" else {"a": "b"}),
         ("idle", lambda _: {}),
+        ("still idle", lambda _: {}),
         ("end", lambda _: killed({})),
     ]
     graph = StateGraph(state).add_sequence(nodes).set_entry_point("answer")
-    return durable(graph.compile()).invoke({})
+    return [durable(graph.compile()).invoke({})]
 
 
 RIGHT = {
-    faded: {"output": REFUSED},
+    faded: {"output": [{"a": "b"}], "any": [{"a": "b"}], "topic": [{"a": ["b"]}], "none": [None]},
     fallen_back: {"plain": [2], "async": [2]},
     exhausted: {"tool": 2, "output": 2, "error": 1},
     travelled: {"plain": [], "stateful": REFUSED, "inside": REFUSED},

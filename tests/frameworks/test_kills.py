@@ -339,7 +339,7 @@ from titan.integrations.pydantic_ai import TitanDurability
 from titan.sdk import current, step
 
 def node(state, config):
-    return [config["configurable"]["thread_id"], *state, current().number]
+    return [config["configurable"]["thread_id"], *state, str(label), current().number]
 
 def reserve(): pass
 def confirm(): pass
@@ -351,11 +351,11 @@ async def ask():
 
 def converse(thread, user):
     graph = durable(StateGraph(list).add_node(node).set_entry_point("node").compile())
-    assert graph.invoke([user], {"configurable": {"thread_id": thread}}) == [thread, user, 1]
+    assert graph.invoke([user], {"configurable": {"thread_id": thread}}) == [thread, user, str(label), 1]
     confirm()
     step("deliver", lambda: deliver())
 
-unused = uuid4()
+unused, label = uuid4(), uuid4()
 [converse(str(draw()), uuid4().hex[:8]) for draw in (uuid4, uuid4, uuid7)]
 asyncio.run(ask())
 if step("unused", key=0)(lambda: unused) == unused:

@@ -30,7 +30,7 @@ from langgraph._internal._constants import (
     PULL,
 )
 from langgraph.cache.memory import InMemoryCache
-from langgraph.channels import EphemeralValue, UntrackedValue
+from langgraph.channels import UntrackedValue
 from langgraph.config import get_config
 from langgraph.errors import GraphBubbleUp, GraphInterrupt
 from langgraph.pregel import _loop, _runner
@@ -40,7 +40,7 @@ from langgraph.pregel.protocol import StreamProtocol
 from langgraph.types import Send
 
 from titan.integrations.attempt_notes import AttemptNotes
-from titan.integrations.langgraph import graph_objects, node_tries
+from titan.integrations.langgraph import graph_objects, last_output, node_tries, random_ids
 from titan.integrations.langgraph.counters import COUNTS, counts_of, lost_channel, restore_counts
 from titan.integrations.langgraph.exact_values import ErrorText
 from titan.integrations.langgraph.input_digests import digest_of
@@ -233,7 +233,7 @@ class Loops:
         self._skip_supersteps(loop)
         if (id_ := loop.checkpoint["id"]) in self._resumed:
             self._relink(loop, id_, _channels(loop), given=self._given_to(loop))
-            self._check_output(loop)
+            run = functools.partial(last_output.emit_again, run, loop, refuse=self._fail)
             run = functools.partial(self._keep_breakpoints, run, loop)
         if loop.checkpointer is None:  # LangGraph would wait for a checkpoint that it never writes
             is_async = isinstance(loop, AsyncPregelLoop)
@@ -261,14 +261,9 @@ class Loops:
                 items.end_superstep(step)
             return result
 
-    def _check_output(self, loop: Any) -> None:
-        """A call returns the last values that it has emitted, which a later superstep may clear."""
-        keys = [loop.output_keys] if isinstance(loop.output_keys, str) else loop.output_keys
-        name = next((one for one in keys if isinstance(loop.specs.get(one), EphemeralValue)), "")
-        is_stale = {*keys}.isdisjoint(loop.checkpoint.get("updated_channels") or ())
-        if name and is_stale and loop.checkpoint_metadata.get("source") == "loop":
-            self._process.failure = self._refuse(f"its result may lack the EphemeralValue {name!r}")
-            raise self._process.failure
+    def _fail(self, why: str) -> Exception:
+        self._process.failure = self._refuse(why)
+        return self._process.failure
 
     def _keep_breakpoints(self, resume: Callable[[], Any], loop: Any) -> Any:
         """Resuming marks its state as seen at a breakpoint."""
@@ -332,7 +327,7 @@ class Loops:
             saved = {}
         self._begun.add((namespace, caller))
         loop.stop -= loop.step - first
-        _mark(loop, {FIRST_STEP: first})
+        _mark(loop, {FIRST_STEP: first, last_output.MARK: saved.get(last_output.MARK, "")})
         if caller:
             _mark(loop, {_CALLER: caller, _INPUT: self._input_of(loop, saved.get(_INPUT))})
         if loop._has_untracked_channels and not lost_channel(loop.specs):
@@ -431,7 +426,8 @@ class Loops:
         handlers = {id_: task for id_, task in loop.tasks.items() if id_ not in before}
         loop._reapply_writes_to_succeeded_nodes(handlers)
 
-    def _put_checkpoint(self, run: Callable[[], None], loop: Any, *_: Any) -> None:
+    def _put_checkpoint(self, run: Callable[[], None], loop: Any, metadata: Any) -> None:
+        _mark(loop, {last_output.MARK: last_output.next_mark(loop, source=metadata.get("source"))})
         if COUNTS in loop.checkpoint_config.get("metadata", ()):
             _mark(loop, {COUNTS: counts_of(loop.channels)})
         if loop.interrupt_after:
@@ -566,6 +562,7 @@ class Loops:
         known = getattr(loop, "tasks", {}).get(task)
         if known is None:  # of a command
             return run()
+        random_ids.record([*writes])
         self._end_task(loop, task, writes)
         if self._process.failure is not None:
             return None

@@ -65,7 +65,7 @@ def _drawn(new: bytes, caller: FrameType | None) -> bytes:
 
 
 def record(given: object) -> None:
-    """Before the first step of a call that is given this."""
+    """Before this is stored, as a call's input or a node's update."""
     for draws in _draws_of(os.environ.get("TITAN_ATTEMPT")):
         used: dict[str, bytes] = {}
         for beginning in _BEGINNING.findall(text_of(given)) if draws.unused else ():
