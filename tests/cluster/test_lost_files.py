@@ -179,3 +179,16 @@ async def test_a_command_that_was_retried_says_so(shared, tmp_path):
     line = ("run", "--retries", "1", "--", "echo a; test $TITAN_ATTEMPT_NUMBER = 2")
     code, _, err = await titan(*line, env={"TITAN_MASTERS": shared.addresses[0]}, cwd=tmp_path)
     assert (code, "2 attempts" in err) == (0, True)
+
+
+@pytest.mark.parametrize(("inside", "is_named"), [(".git", True), ("__pycache__", False)])
+def test_what_a_moved_folder_leaves_behind_is_named(shared, tmp_path, caplog, inside, is_named):
+    (tmp_path / "old" / inside).mkdir(parents=True)
+    (tmp_path / "old/rows").touch()
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, project=tmp_path) as executor,
+    ):
+        executor.submit(os.rename, "old", "new").result()
+    assert executor.download_files() == [tmp_path / "new/rows"]
+    assert (inside in caplog.text) == is_named

@@ -66,6 +66,7 @@ _WRITES: Final = re.compile(r"(?:save\w*|write\w*|dump|\.to_\w+|copy\w*|move|url
 _HIDES_FAILURE: Final = re.compile(r"except|imwrite|VideoWriter")  # OpenCV does not raise
 _COPIES: Final = re.compile(
     r"make_archive|ZipFile|tarfile|copytree|shutil\.move|os\.(?:rename|walk)"
+    r"|from (?:shutil|os) import .*\b(?:move|rename|walk)\b"
 )
 _LITTER: Final = re.compile(
     r"__pycache__|_cache/|\.(?:DS_Store|egg-info|venv|titan|ipynb_|py[co]$)"

@@ -210,6 +210,8 @@ class CallFiles:
                 f"which would delete {readable(to_name(name))}; the call did not get that",
                 hint="move it, download into another folder, or pass overwrite=True",
             )
+        if left_behind := await asyncio.to_thread(next, _left_behind(to, final), None):
+            _report_left_behind(*left_behind, final=final)
         if blocked:
             await asyncio.to_thread(_save_copies, to, [name for _, name in blocked])
         if is_project and (unsent := [path for path, was_sent in unseen if not was_sent]):
@@ -363,6 +365,21 @@ def _in_the_way(folder: Path, final: dict[str, _Version]) -> Iterator[tuple[str,
                     to_text(os.path.relpath(f"{parent}/{one}", folder)) for one in files + links
                 )
                 yield from ((path, name) for name in names if name not in final)
+
+
+def _left_behind(folder: Path, final: dict[str, _Version]) -> Iterator[tuple[str, str]]:
+    """Folders that a call has moved or deleted, each with a local entry that it did not get."""
+    for path in (path for path, one in final.items() if one.kind == "deleted"):
+        if (local := folder / to_name(path)).is_dir() and not local.is_symlink():
+            names = sorted(one.name for one in local.iterdir() if one.name != "__pycache__")
+            yield from ((path, one) for one in names if f"{path}/{to_text(one)}" not in final)
+
+
+def _report_left_behind(path: str, name: str, *, final: dict[str, _Version]) -> None:
+    _log.warning(
+        "titan: call %s moved or deleted the folder %s, but what it did not get stays there, such as %s",
+        *(final[path].call.job, readable(to_name(path)), readable(name)),
+    )
 
 
 def _is_special(local: Path) -> bool:
