@@ -90,8 +90,10 @@ async def test_without_a_lock_the_projects_own_tool_chooses_the_index(shared, tm
     assert (code, out) == (0, "sample_lib-2.0.dist-info\n"), err
 
 
-async def test_pdm_installs_the_members_of_a_project_without_a_name(shared, tmp_path):
-    root = '[project]\nrequires-python = ">=3.11"\n[tool.pdm.dev-dependencies]\n'
+@pytest.mark.parametrize("name", ["", 'name = ""\n'])
+async def test_pdm_installs_the_members_of_a_project_without_a_name(shared, tmp_path, name):
+    root = '[build-system]\nrequires = ["pdm-backend"]\nbuild-backend = "pdm.backend"\n'
+    root += f'[project]\n{name}requires-python = ">=3.11"\n[tool.pdm.dev-dependencies]\n'
     root += 'dev = ["-e core @ file:///${PROJECT_ROOT}/core"]'
     core = '[project]\nname = "core"\nversion = "1"\n[build-system]\nrequires = ["pdm-backend"]'
     core += '\nbuild-backend = "pdm.backend"'

@@ -566,6 +566,11 @@ class ProjectFiles:
         said = table(pyproject, "tool", "uv").get("package", poetry.get("package-mode"))
         if said is not None:
             return bool(said)
+        is_nameless = "project" in pyproject and not table(pyproject, "project").get("name")
+        if is_nameless and (
+            "pdm" in table(pyproject, "tool") or self.has(_join(folder, "pdm.lock"))
+        ):
+            return False
         is_described = (
             "project" in pyproject or poetry or table(pyproject, "tool", "flit", "metadata")
         )

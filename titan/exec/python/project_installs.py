@@ -183,8 +183,8 @@ def _without_nameless_root(cwd: Path, folders: Mapping[str, bool]) -> Iterator[N
     file, aside = cwd / "pyproject.toml", cwd / ".titan-pyproject.toml"
     is_nameless = False
     if "." not in folders and not file.is_symlink() and file.is_file():
-        with contextlib.suppress(ValueError, TypeError, KeyError):
-            is_nameless = "name" not in tomllib.loads(file.read_text("utf-8-sig"))["project"]
+        with contextlib.suppress(ValueError, AttributeError, KeyError):
+            is_nameless = not tomllib.loads(file.read_text("utf-8-sig"))["project"].get("name")
     if not is_nameless:
         yield
         return
