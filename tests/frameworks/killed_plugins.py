@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import enum
 import functools
+import io
 import json
+import logging
 import queue
 import signal
 import subprocess
@@ -15,6 +18,8 @@ import threading
 import time
 import types
 import uuid
+import warnings
+from logging.handlers import BufferingHandler
 from pathlib import Path
 from typing import Annotated, TypedDict
 from unittest import mock
@@ -602,7 +607,33 @@ def faded(case):
     return [durable(graph.compile()).invoke({})]
 
 
+def collected(case):
+    text, rows, log = io.StringIO(), [], logging.getLogger("audit")
+
+    class Own(logging.Handler):
+        def emit(self, record):
+            rows.append(record.getMessage())
+
+    log.handlers = [logging.StreamHandler(text), Own(), kept := BufferingHandler(9)]
+
+    async def call():
+        log.error("a"), warnings.warn("a", stacklevel=1)
+
+    with warnings.catch_warnings(record=True) as caught:
+        killed(asyncio.run(call_in(case, call)))
+    return [text.getvalue(), rows, len(kept.buffer), [str(one.message) for one in caught]]
+
+
+def postponed(case):
+    async def call():
+        atexit.register(bool)
+
+    return "atexit" in str(warnings_of(lambda: asyncio.run(call_in(case, call))))
+
+
 RIGHT = {
+    collected: {one: ["a\n", ["a"], 1, ["a"]] for one in ("tool", "node")},
+    postponed: {"tool": True, "node": True},
     faded: {"output": [{"a": "b"}], "any": [{"a": "b"}], "topic": [{"a": ["b"]}], "none": [None]},
     fallen_back: {"plain": [2], "async": [2]},
     exhausted: {"tool": 2, "output": 2, "error": 1},

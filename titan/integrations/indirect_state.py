@@ -7,6 +7,7 @@ import dis
 import functools
 import inspect
 import io
+import logging.handlers
 import queue
 import random
 import re
@@ -14,6 +15,8 @@ import socket
 import subprocess
 import sys
 import threading
+import warnings
+from collections.abc import Iterator
 from contextvars import ContextVar
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
@@ -27,7 +30,10 @@ _UNCOMPARED: Final = ("hidden", Digest(None, None))
 _SETS: Final = re.compile(
     r"set(?:_\w+|locale|err)?|use|rc(?:Params)?|configure|register\w*|[gs]etcontext|manual_seed"
 )
-_WITHOUT_SETTINGS: Final = ("sys", "asyncio", "atexit", "logging")
+_WITHOUT_SETTINGS: Final = ("sys", "asyncio", "logging")
+_LOGS: Final = frozenset(
+    ("debug", "info", "warn", "warning", "error", "exception", "critical", "log")
+)
 _UNCHANGING: Final = ("str", "int", "float", "bool", "bytes")
 _GLOBAL_GENERATOR: Final = vars(random)["_inst"]
 
@@ -63,13 +69,35 @@ def _of_cache(cached: Any) -> States:
 
 def states_of_function(function: FunctionType) -> States:
     """Beside its variables."""
-    is_captured = isinstance(sys.stdout, io.StringIO) and "print" in function.__code__.co_names
-    yield "reached", {**_modules_of(function), "stdout": sys.stdout if is_captured else None}
+    yield "reached", {**_modules_of(function), **dict(_captures({*function.__code__.co_names}))}
     for name, way in _settings_in(function.__code__):
         module = function.__globals__.get(name)
         package = module.__name__ if type(module) is ModuleType else "sys"
         if package not in _WITHOUT_SETTINGS and is_library(package):
             yield "hidden", Digest(None, None, name=way)
+
+
+def _captures(used: set[str]) -> Iterator[tuple[str, object]]:
+    """The objects that collect in memory what code with these names prints, logs or warns."""
+    for name in ("stdout", "stderr"):
+        if isinstance(stream := getattr(sys, name), io.StringIO) and used & {"print", name}:
+            yield name, stream
+    if "warn" in used:
+        shown = getattr(vars(warnings).get("_showwarnmsg_impl"), "__self__", None)
+        yield "caught warnings", shown if isinstance(shown, list) else None
+    loggers = {"": logging.root, **logging.root.manager.loggerDict} if used & _LOGS else {}
+    for name, logger in loggers.items():
+        kept = (it for it in map(_kept_by, getattr(logger, "handlers", ())) if it is not None)
+        yield from ((f"log {name} {at}", one) for at, one in enumerate(kept))
+
+
+def _kept_by(handler: logging.Handler) -> object:
+    """None if it sends its records out of the process."""
+    if isinstance(handler, logging.StreamHandler):
+        return handler.stream if isinstance(handler.stream, io.StringIO) else None
+    if not is_library(type(handler).__module__):
+        return handler
+    return handler.buffer if isinstance(handler, logging.handlers.BufferingHandler) else None
 
 
 @functools.lru_cache(maxsize=OUTSIDE_OBJECTS_MAX)
