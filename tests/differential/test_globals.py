@@ -898,3 +898,16 @@ async def test_a_cached_call_with_a_file_outside_the_project_is_warned_of(shared
     (tmp_path / "main.py").write_text(HEAD + CACHED_PATH)
     found, said = await python(shared, tmp_path, "main.py")
     assert (found, said[:5], "cache" in said) == (True, "quiet", True)
+
+
+async def test_a_global_image_that_loses_its_frames_is_named(shared, tmp_path):
+    script = """
+from PIL import Image
+Image.new("L", (1, 1)).save("a.tif", append_images=[Image.new("L", (1, 1))], save_all=True)
+FILM, STILL = Image.open("a.tif"), Image.new("L", (1, 1))
+def read(): return hasattr(FILM, "n_frames"), STILL.size
+print(json.dumps(task(read).submit().result()))
+"""
+    (tmp_path / "main.py").write_text(HEAD + script)
+    _, said = await python(shared, tmp_path, "main.py")
+    assert re.findall("FILM|STILL", said) == ["FILM"]

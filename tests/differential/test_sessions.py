@@ -413,7 +413,7 @@ if __name__ == "__main__":
     with TitanExecutor(initializer=initialize, env={"GIVEN": "UTC"}) as pool:
         def ask():
             return pool.submit(work).result()
-        with pd.option_context("display.width", 9), yaml.scope():
+        with pd.option_context("display.width", 9), yaml.scope(), warnings.catch_warnings(record=True):
             print(json.dumps(ask()))
 """
 
@@ -435,6 +435,7 @@ async def test_settings_of_libraries_that_only_the_caller_makes_are_named(
         "yaml.seterr",
         "yaml.get_config",
         "yaml.scope",
+        "warnings.catch_warnings",
         "pandas.set_option",
         "unittest.mock.patch",
     }

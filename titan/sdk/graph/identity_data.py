@@ -13,6 +13,19 @@ from typing import Any, Final
 
 _OBJECTS_MAX: Final = 1000  # that are searched in each global
 _WEAK: Final = (weakref.WeakSet, weakref.WeakKeyDictionary, weakref.WeakValueDictionary)
+_OF_IMAGE_FILE: Final = frozenset(
+    (
+        "n_frames",
+        "is_animated",
+        "seek",
+        "tell",
+        "ImageSequence",
+        "save",
+        "getexif",
+        "tag_v2",
+        "text",
+    )
+)
 _LARGE: Final = 2**40  # an address or a hash is larger
 
 
@@ -49,6 +62,9 @@ def _why(value: Any, reads: set[str], *, is_searched: bool) -> str:
     if str(kind.__module__).partition(".")[0] == "pint" and hasattr(kind, "_REGISTRY"):
         is_usual = value._REGISTRY is sys.modules["pint"].get_application_registry().get()
         return "" if is_usual else "units of its own registry"
+    is_image = str(kind.__module__).startswith("PIL.")
+    if is_image and getattr(value, "format", None):
+        return "an image without its file's other frames and tags" * bool(reads & _OF_IMAGE_FILE)
     return ""
 
 

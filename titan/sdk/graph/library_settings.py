@@ -46,6 +46,7 @@ _OTHER_EFFECT: Final = re.compile(
 _SCOPE: Final = re.compile(
     r".*(config|context|options|_mode|_grad|_enabled)|work(dps|prec)|autocast|freeze_time"
 )
+_CATCHES_WARNINGS: Final = re.compile(r"catch_warnings\(.*(?:'error'|record=True)")
 _MUTATORS: Final = frozenset(("append", "extend", "insert", "remove", "pop", "clear", "setdefault"))
 _CALLS: Final = frozenset(("submit", "map", "Parallel", "compute", "run_in_executor"))
 _WRAPPERS: Final = frozenset(("delayed", "partial", "task"))
@@ -236,6 +237,8 @@ def _set_by(node: ast.AST, tree: ast.Module) -> Iterator[str]:
             yield from (one for one in names if _SCOPE.fullmatch(one.rpartition(".")[2]))
             yield from _patches((one.context_expr for one in items), libraries)
             yield from _guessed_scopes(items, libraries)
+            if any(_CATCHES_WARNINGS.search(ast.unparse(one)) for one in items):
+                yield "warnings.catch_warnings"
 
 
 def _guessed_scopes(items: Iterable[ast.withitem], libraries: Mapping[str, str]) -> Iterator[str]:
