@@ -21,6 +21,7 @@ QUESTIONS = (
     "describe --dirty --tags --long",
     "log --format=%H%cI",
     "symbolic-ref HEAD",
+    "show -s --format=%H%ct",
     "log --simplify-by-decoration --decorate-refs=refs/tags/ --format=%H%d",
 )
 
@@ -85,6 +86,17 @@ def test_back_ends_can_compare_commits(top, tmp_path, settings, question, is_mer
         git(top, "checkout", "-q", "-")
         git(top, "merge", "-q", "--no-ff", "-m", "merge", "side")
     assert git(uploaded(top, tmp_path / "job"), *question.split()) == git(top, *question.split())
+
+
+@pytest.mark.parametrize("folder", ["lib", "new"])
+def test_a_subfolders_last_commit_shows_its_own_changes(top, tmp_path, folder):
+    shutil.copytree(top / "lib", top / "new")
+    (top / "lib/code.py").write_text("last")
+    commit(top, tag="v2")
+    words = "show", "--name-status", "--no-renames", "--relative"
+    job = uploaded(top / folder, tmp_path / "job")
+    for copy in (job, uploaded(job, tmp_path / "nested")):
+        assert git(copy, *words) == git(top / folder, *words)
 
 
 def test_hashes_are_abbreviated_as_in_a_repository_with_many_objects(top, tmp_path):

@@ -170,23 +170,32 @@ def _history(
     parents = {words[0]: words[1:] for words in map(str.split, rows)}
     kept = [words for words in known if _target(words) in parents]
     refs = [f"{words[0]} {words[1]}" for words in kept]
-    tree = _ask(home, "rev-parse", f"{head}:{prefix}").strip()
     listing = ("rev-list", "--objects", "--no-object-names", "--filter=blob:none", "--no-walk")
     ends = [one for one, its in parents.items() if one in cut or not parents.keys() >= {*its}]
     # `git log --simplify-by-decoration`, which dunamai runs, reads the trees of the first commits.
     firsts = [*ends, *(one for one, its in parents.items() if not its)]
-    # `git show -s` compares with the parents. With a subfolder's tree, every file would seem changed.
-    is_partial = bool(prefix) or (home / ".git" / GIT_MARKER).exists()  # a job's may be of one
-    shown = [] if is_partial else [one for one in parents[head] if one in parents]
+    near_head = [head, *(one for one in parents[head] if one in parents)]  # for `git show -s`
+    shown = _trees_at(home, near_head, prefix=prefix)
     with_old_trees &= not (home / ".git" / EXPORTED).exists()
-    starts = _lines(parents if with_old_trees else [tree, *firsts, *shown])
+    starts = _lines(parents if with_old_trees else [*shown.values(), *firsts])
     trees = _ask(home, *listing, "--stdin", stdin=starts).split()
     names = _lines(dict.fromkeys((*parents, *(words[0] for words in kept), *trees)))
     objects = dict(objects_in(_git(home, "cat-file", "--batch", stdin=names)))
-    objects[head] = objects[head].with_tree(tree)
+    objects |= {one: objects[one].with_tree(tree) for one, tree in shown.items()}
     made, replacements = packed(objects, digits=digits)
     refs = [*replacements, *refs]
     return made | {"packed-refs": _lines(refs)} | ({"shallow": _lines(ends)} if ends else {})
+
+
+def _trees_at(home: Path, commits: Sequence[str], *, prefix: str) -> dict[str, str]:
+    """Of the folder in each commit. It must be in the first, and is empty where the others lack it."""
+    found = {commits[0]: _ask(home, "rev-parse", f"{commits[0]}:{prefix}").strip()}
+    for one in commits[1:]:
+        try:
+            found[one] = _ask(home, "rev-parse", f"{one}:{prefix}").strip()
+        except subprocess.CalledProcessError:
+            found[one] = _ask(home, "hash-object", "-t", "tree", "--stdin").strip()
+    return found
 
 
 def _target(tag: Sequence[str]) -> str:
