@@ -500,3 +500,18 @@ def test_a_computed_test_target_is_named_and_moved_settings_are_used(tmp_path, c
     files |= {"Makefile": "$(actions):\n\tpython scripts/make $@", "config/pytest.ini": "[pytest]"}
     (job,) = jobs_for(tmp_path, PACKAGE | files)
     assert (b"-c config/pytest.ini" in job.shell, "make test" in capsys.readouterr().err) == (1, 1)
+
+
+@pytest.mark.parametrize(("data", "program"), [("x = 1", b"python"), ("assert 1", b"pytest")])
+def test_the_data_modules_of_declared_scripts_are_not_collected(tmp_path, data, program):
+    code = "class A(unittest.TestCase):\n def test_a(s): 1\nunittest.main()"
+    files = {"tests/testa.py": code, "tests/testb.py": code, "tests/bad.py": data}
+    files["Makefile"] = "test:\n\tpython tests/testa.py\n\tpython tests/testb.py\n"
+    (job,) = jobs_for(tmp_path, files | {"setup.py": ""})
+    assert (job.shell.split()[0], b"testb" in job.shell) == (program, True)
+
+
+def test_the_packages_of_tox_prevail_over_an_unused_list(tmp_path):
+    files = {"tox.ini": "[testenv]\ndeps = pytest\ncommands = pytest"}
+    (job,) = jobs_for(tmp_path, PACKAGE | files | {"requirements-dev.txt": "pytest\nblack==1"})
+    assert [*job.requirements] == ["pytest"]

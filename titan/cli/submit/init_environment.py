@@ -116,6 +116,8 @@ def with_pytest(
             if re.search("(?m)^pytest", text_of(folder / one))
             or (has_runner and _FOR_TESTS.search(one))
         ]
+        if "pytest" in (named_in(one)[0] for one in _of_tox(folder)):  # nothing tests unused lists
+            files = [one for one in files if _pip_installs(one, steps) or "dev" not in one]
         lists[:0] = sorted(files, key=lambda one: not _pip_installs(one, steps))[:1]
         if not files:
             more[:0] = [x for x in _test_packages(folder) if named_in(x) not in map(named_in, more)]

@@ -296,6 +296,8 @@ class Plan:
         reach = self._of_step(below, job.steps[0]) if job.steps[0].startswith(job.pytest) else ()
         files = {name for _, name in reach}
         code = [one for one in self._names if not one.endswith((".md", ".rst"))]
+        if any(self._use_scripts(below, one.commands, guessed=files) for one in setups):
+            return []
         if not files or mentions_pytest(self._top, below=below, names=code):
             return []
         for command in (one for one in own if _below(one) == below):
@@ -324,6 +326,25 @@ class Plan:
                 self._reached |= self._reach(command)
                 return [Command(one, "", ".", ["unittest", one]) for one in rest]
         return []
+
+    def _use_scripts(self, below: str, commands: list[Command], *, guessed: set[str]) -> bool:
+        """Those of one task, if the other guessed files have no tests: they are the scripts' data."""
+        scripts = {below + one.words[0]: one for one in commands if _below(one) == below}
+        data = map(self._text, guessed - scripts.keys())
+        if not set() < scripts.keys() < guessed or any(map(_SURE_TEST.search, data)):
+            return False
+        if commands[0].needs_more or any(_is_named(it, ["test_*", "*_test.py"]) for it in guessed):
+            return False
+        for name, one in scripts.items():
+            text = self._text(name)
+            if one.prefix or not ("unittest.main()" in text and has_only_cases(text)):
+                return False
+        job = self._jobs[below]
+        job.steps[:1] = (_step(one, job) for one in scripts.values())
+        for one in scripts.values():
+            self._origins[below, _step(one, job)] = one
+            self._reached |= self._reach(one)
+        return True
 
     def _ignore(self, below: str, commands: list[Command]) -> None:
         """The files that the project keeps from pytest, or has for Python 2, may not even import."""
