@@ -381,6 +381,7 @@ def work(_: int):
     return "during" in os.environ["CASE"] and os.kill(os.getpid(), 9)
 
 if current().number == 1:  # later, the program's own records show it as taken
+    sys.argv.append("claimed")
     if "graph" in os.environ["CASE"]:
         durable(entrypoint()(work)).invoke(1)
     else:

@@ -596,7 +596,8 @@ class History:
 
 def _open_prefix() -> str:
     """A command can run several scripts, and each continues only its own calls."""
-    words = [] if "TITAN_CALL_FOLDER" in os.environ else [it.rpartition("/")[2] for it in sys.argv]
+    given = [] if "TITAN_CALL_FOLDER" in os.environ else sys.orig_argv[1:]
+    words = [one.rpartition("/")[2] for one in given]
     return f"{_OPEN}{hashlib.sha256(ascii(words).encode()).hexdigest()[:6]} "
 
 
