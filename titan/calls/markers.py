@@ -16,6 +16,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
+from titan import syntax_trees
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.calls.libraries import is_in_package
 
@@ -69,7 +70,7 @@ def _made_once(file: str) -> list[str]:
     """The globals that the source sets only by `NAME = Class()`, and never gives an attribute."""
     tree = ast.Module([], [])
     with contextlib.suppress(OSError, SyntaxError, ValueError):
-        tree = ast.parse(Path(file).read_bytes())
+        tree = syntax_trees.parse(Path(file).read_bytes())
     stored = (one for one in ast.walk(tree) if isinstance(getattr(one, "ctx", None), ast.Store))
     stores = Counter(getattr(getattr(one, "value", one), "id", "") for one in stored)
     pairs: list[tuple[ast.expr, ast.expr | None]] = []

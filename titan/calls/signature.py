@@ -23,6 +23,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
+from titan import syntax_trees
 from titan.calls.parameters import hints_of
 from titan.errors import InvalidSpec
 from titan.limits import DESCRIPTION_CHARS_MAX
@@ -275,7 +276,7 @@ def _falls_back_to_clock(function: Callable[..., Any], name: str) -> bool:
         return False
     parts: list[ast.expr] = []
     with suppress(OSError, TypeError, SyntaxError):
-        for node in ast.walk(ast.parse(textwrap.dedent(inspect.getsource(function)))):
+        for node in ast.walk(syntax_trees.parse(textwrap.dedent(inspect.getsource(function)))):
             match node:
                 case ast.BoolOp(ast.Or(), [ast.Name(used), *_]) if used == name:
                     parts.append(node)
@@ -289,7 +290,7 @@ def _falls_back_to_clock(function: Callable[..., Any], name: str) -> bool:
 
 def _default_of(function: Callable[..., Any], name: str) -> list[ast.expr]:
     with suppress(OSError, TypeError, SyntaxError):
-        node = ast.parse(textwrap.dedent(inspect.getsource(function))).body[0]
+        node = syntax_trees.parse(textwrap.dedent(inspect.getsource(function))).body[0]
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             given = node.args
             names = reversed([*given.posonlyargs, *given.args, *given.kwonlyargs])
@@ -304,7 +305,9 @@ def _values_of(function: Callable[..., Any], name: str) -> list[ast.expr]:
     """What the function's module assigns to a global. One that is imported counts by its name."""
     found: list[ast.expr] = []
     with suppress(OSError, TypeError, SyntaxError):
-        for node in ast.parse(inspect.getsource(inspect.getmodule(function) or function)).body:
+        for node in syntax_trees.parse(
+            inspect.getsource(inspect.getmodule(function) or function)
+        ).body:
             if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
                 targets = node.targets if isinstance(node, ast.Assign) else [node.target]
                 if any(getattr(it, "id", "") == name for one in targets for it in ast.walk(one)):

@@ -21,6 +21,7 @@ from pydantic_ai.capabilities import AbstractCapability, Hooks, ProcessEventStre
 from pydantic_ai.capabilities.abstract import leaf_capabilities
 from pydantic_ai.durable_exec._capability_operation import dispatches_as_durable_operation
 
+from titan import syntax_trees
 from titan.integrations.object_changes import is_library, variables_of
 from titan.limits import OUTSIDE_OBJECTS_MAX
 from titan.singletons import singleton
@@ -94,7 +95,7 @@ def only_reads(hook: Any) -> bool:
     if not isinstance(function, FunctionType):
         return False
     try:
-        tree: Any = ast.parse(textwrap.dedent(inspect.getsource(function.__code__)))
+        tree: Any = syntax_trees.parse(textwrap.dedent(inspect.getsource(function.__code__)))
     except (OSError, SyntaxError):
         return False
     lambdas = [one for one in ast.walk(tree) if isinstance(one, ast.Lambda)]

@@ -13,6 +13,7 @@ from types import CodeType, FrameType, FunctionType
 from typing import Final
 
 import titan
+from titan import syntax_trees
 from titan.integrations.object_changes import is_library
 from titan.sdk import current
 from titan.user_log import warn_once
@@ -69,7 +70,7 @@ def _effects_in(frame: FrameType) -> Iterator[str]:
 def _calls_in(code: CodeType) -> list[tuple[str, bool]]:
     """Without those of inner functions. A call that is a statement is made for its effect."""
     try:
-        scope: ast.AST = ast.parse("".join(linecache.getlines(code.co_filename)))
+        scope: ast.AST = syntax_trees.parse("".join(linecache.getlines(code.co_filename)))
     except SyntaxError:
         return []
     if code.co_name != "<module>":

@@ -16,6 +16,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
+from titan import syntax_trees
 from titan.calls.by_value import IMPORTING
 from titan.errors import UserError
 
@@ -65,7 +66,7 @@ def _submitting(script: Path) -> FrameType | None:
 
 def is_done_on_import(source: str, line: int) -> bool:
     """Whether whoever imports the source is certain to run the statement in that line."""
-    body = ast.parse(source).body
+    body = syntax_trees.parse(source).body
     while True:
         here = [one for one in body if one.lineno <= line <= (one.end_lineno or one.lineno)]
         if not here:

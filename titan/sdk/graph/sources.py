@@ -13,6 +13,7 @@ from pathlib import Path
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final, NamedTuple
 
+from titan import syntax_trees
 from titan.sdk.graph import imports
 from titan.sdk.graph.projects import is_users_file, is_users_module
 
@@ -62,7 +63,7 @@ def cells_so_far() -> list[str]:
 @functools.lru_cache(maxsize=FILES_MAX)
 def _parsed(file: str, _changed_ns: int) -> ast.Module | None:
     with contextlib.suppress(OSError, SyntaxError, ValueError):
-        return ast.parse(Path(file).read_bytes())
+        return syntax_trees.parse(Path(file).read_bytes())
     return None
 
 
@@ -78,7 +79,7 @@ def of_cells(count: int) -> ast.Module:
 @functools.lru_cache(maxsize=_CELLS_MAX)
 def _statements(cell: str) -> list[ast.stmt]:
     with contextlib.suppress(SyntaxError, ValueError):
-        return ast.parse(cell).body
+        return syntax_trees.parse(cell).body
     return []
 
 

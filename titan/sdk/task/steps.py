@@ -48,6 +48,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from titan import syntax_trees
 from titan.api.budgets import Spend
 from titan.api.effects import CommitEffects, Effect
 from titan.api.jobs import GetJobSpec
@@ -714,7 +715,7 @@ def _source_mark(code: CodeType) -> str:
     if code.co_name == "<lambda>" or is_installed(Path(code.co_filename).resolve()):
         return ""
     try:
-        source = ast.unparse(ast.parse(textwrap.dedent(inspect.getsource(code))))
+        source = ast.unparse(syntax_trees.parse(textwrap.dedent(inspect.getsource(code))))
     except (OSError, SyntaxError):
         return ""
     return "@" + digest(source.encode()).hex()[:8]
