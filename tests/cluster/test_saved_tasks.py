@@ -353,3 +353,36 @@ async def test_a_program_that_hides_a_saved_pipeline_says_so(client, tmp_path):
     for words, is_warned in ((["true"], True), (["-d", "true"], True), (["--", "true"], False)):
         code, _, said = await titan("run", *words, cwd=tmp_path)
         assert (code, "titan pipelines run true" in said) == (0, is_warned), said
+
+
+READERS = """
+from titan.sdk import task
+@task(cache="1h")
+def given(path: str): return open(path).read()
+@task(cache="1h")
+def fixed(): return open({!r}).read()
+"""
+
+
+async def test_a_cached_task_reads_an_outside_file_again_or_warns(client, tmp_path):
+    (project := tmp_path / "p").mkdir()
+    (project / "flows.py").write_text(READERS.format(str(file := tmp_path / "in.txt")))
+    for text in "ab":
+        file.write_text(text)
+        assert (await titan("run", "flows.py:given", "--param", f"path={file}", cwd=project))[
+            0
+        ] == 0
+    assert {await client.get_output("given", one.id) for one in await client.runs.list()} == {*"ab"}
+    assert str(file) in (await titan("deploy", "flows.py:fixed", cwd=project))[2]
+
+
+async def test_a_rewritten_file_that_triggers_a_cached_job_is_read_again(client, tmp_path):
+    (project := tmp_path / "p").mkdir()
+    trigger = {"files": f"{tmp_path}/*.txt", "every": "1s", "with": {"n": "${{ event.name }}"}}
+    job = {"id": "a", "cache": "1h", "command": f"cat {tmp_path}/in.txt > $TITAN_OUTPUT"}
+    document = {"name": "p", "parameters": {"n": ""}, "triggers": {"t": trigger}, "jobs": [job]}
+    (project / "p.yaml").write_text(json.dumps(document))
+    assert (await titan("deploy", "p.yaml", cwd=project))[0] == 0
+    for count, text in enumerate(("a", "bb"), 1):
+        (tmp_path / "in.txt").write_text(text)
+        assert [*(await outputs(client, "a", count)).values()] == [text]

@@ -24,7 +24,7 @@ from titan.fsm.inputs.identity import (
     input_identity,
 )
 from titan.fsm.inputs.results import digest
-from titan.fsm.inputs.scans import fits_result, ignores_position
+from titan.fsm.inputs.scans import fits_result, ignores_parameters, ignores_position
 from titan.fsm.inputs.sources import ancestors, has_rerun_ancestor
 from titan.fsm.jobs import lifecycle
 from titan.fsm.jobs.filling import filled_spec
@@ -43,10 +43,12 @@ from titan.spec.manifest import Manifest
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
+from titan.spec.triggers import FILES
 from titan.spec.version_gates import Since
 from titan.wire.attempt_details import CALL_FILES_LOST, CALL_FILES_ON_WORKER
 
 _encode: Final = msgspec.msgpack.Encoder(order="deterministic").encode
+_PATH_STARTS: Final = ("/", "~/", "file:")  # of a parameter, or of a string in its JSON
 _V5_FIELDS: Final = (
     *("file", "argv", "shell", "args", "env", "secrets", "call", "strict"),
     *("isolation", "image", "network", "python", "requirements", "requirements_file"),
@@ -63,6 +65,8 @@ def reuse(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
     if run.no_cache or job.id in run.reopened or is_exception(state, run, job):
         return False
     if state.version >= Since.FRESH_SMOKE_TESTS and _acts_on_deploy(run, job, spec):
+        return False
+    if state.version >= Since.OUTSIDE_PATHS and _is_given_outside_file(state, run, spec):
         return False
     if state.version < Since.INPUT_IDENTITY:
         keys = [_v5_key(state, run, job, spec)]
@@ -142,6 +146,20 @@ def _acts_on_deploy(run: Run, job: Job, spec: JobSpec) -> bool:
         bool(spec.uses or spec.volumes)
         or any(decode_spec(one).type == "service" for one in ancestors(run, job))
     )
+
+
+def _is_given_outside_file(state: State, run: Run, spec: JobSpec) -> bool:
+    """By a parameter: no key shows its contents. A file trigger repeats a path when those have changed."""
+    if not run.parameters or ignores_parameters(state, run, spec):
+        return False
+    top = read_only(state.runs).get(run.root, run)
+    trigger = state.triggers.get(qualified(top.namespace, top.trigger))
+    given = trigger.spec.parameters if trigger and trigger.spec.on == FILES else {}
+    if any(isinstance(one, str) and "event." in one for one in given.values()):
+        return True
+    texts = (one for one in run.parameters.values() if isinstance(one, str))
+    is_saved_task = spec.call is not None and spec.call.takes_parameters
+    return is_saved_task and any(f'"{it}' in f'"{one}' for one in texts for it in _PATH_STARTS)
 
 
 def _must_redo(turn: Turn, run: Run, job: Job, known: KnownResult, source: CachedResult) -> bool:

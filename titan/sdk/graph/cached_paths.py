@@ -31,14 +31,25 @@ def warn(name: str, function: object, contents: Contents) -> None:
     given = (one for one in chain(contents.paths, contents.words) if one not in contents.sources)
     paths = islice(filter(None, map(_absolute, given)), _PATHS_MAX)
     what = "an absolute path" if any(one != "/" and os.path.exists(one) for one in paths) else ""  # noqa: PTH110 - it never raises
-    if not what and type(function) is FunctionType and function not in _checked:
-        _checked.add(function)
-        what = next((f"the path {one}" for one in _read_by(function)), "")
     if what:
-        say(
-            f"the cache of {name} compares {what}, not the files there; if they "
-            "can change, also pass their hash or modification time"
-        )
+        _say(name, what)
+    else:
+        warn_of_code(name, function)
+
+
+def warn_of_code(name: str, function: object) -> None:
+    """For a call whose arguments name no path, or come later."""
+    if type(function) is FunctionType and function not in _checked:
+        _checked.add(function)
+        for path in islice(_read_by(function), 1):
+            _say(name, f"the path {path}")
+
+
+def _say(name: str, what: str) -> None:
+    say(
+        f"the cache of {name} compares {what}, not the files there; if they "
+        "can change, also pass their hash or modification time"
+    )
 
 
 def _absolute(text: str) -> str:

@@ -21,6 +21,7 @@ from titan.calls.signature import inputs_of, summary_of
 from titan.errors import InvalidSpec, TitanError, UserError
 from titan.project.layout import is_no_project
 from titan.sdk.futures.module_state import uses_written_globals
+from titan.sdk.graph import cached_paths
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.project_layout import environment_root, layout_of
 from titan.sdk.graph.projects import home_of
@@ -60,6 +61,8 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     graph.add(entry, (), {})
     (spec,) = graph.specs()
     assert spec.call is not None
+    if spec.cache_ms:
+        cached_paths.warn_of_code(task.job_name, function)
     graph._specs = [replace(spec, call=replace(spec.call, takes_parameters=True))]
     return graph, inputs
 
