@@ -515,3 +515,12 @@ def test_the_packages_of_tox_prevail_over_an_unused_list(tmp_path):
     files = {"tox.ini": "[testenv]\ndeps = pytest\ncommands = pytest"}
     (job,) = jobs_for(tmp_path, PACKAGE | files | {"requirements-dev.txt": "pytest\nblack==1"})
     assert [*job.requirements] == ["pytest"]
+
+
+def test_members_without_an_init_file_are_imported_too(tmp_path):
+    files = {"pyproject.toml": "[project]\nname = 'top'\n[tool.uv.workspace]\nmembers = ['?']"}
+    for member, code in ("a", "src/lib_a/__init__.py"), ("b", "lib_b/main.py"):
+        files[f"{member}/pyproject.toml"] = f"[project]\nname = 'lib-{member}'"
+        files[f"{member}/{code}"] = ""
+    (job,) = jobs_for(tmp_path, files)
+    assert job.shell.rpartition(b'"')[2].split() == [b"lib_a", b"lib_b"]

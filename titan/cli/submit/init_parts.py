@@ -73,6 +73,7 @@ NO_PROJECT: Final = re.compile(  # folders whose declarations are not of the use
     r"|node_modules|site-packages|dbt_packages|build|dist|[^/]*\{\{[^/]*)/"
 )
 _PACKAGE: Final = re.compile(r"(src/)?([A-Za-z_]\w*)/(?(1)(?:\w+/)*)__init__\.py")
+_OWN_NAME: Final = re.compile(rb"""(?m)^name *= *["']([A-Za-z][\w-]*)["']""")
 _NO_LIBRARY: Final = re.compile(r"/(?:alembic|bin|data|migrations|resources|scripts|static)/")
 _OF_UNITTEST: Final = re.compile(r"(?:^|/)tests?/(?:.*/)?test[^_/][^/]*\.py$|(?:^|/)tests\.py$")
 IMPORT_ALL: Final = (  # a package's `__init__.py` need not import its modules
@@ -282,7 +283,10 @@ def load_check(sources: list[str], declaration: Declaration) -> str:
         )
         rest = re.escape(module) + r"(?=\.py$)"
         if below or (declaration.is_package and not is_usual):
-            rest = r"\w+(?=/(?:\w+/)+__init__\.py)"
+            rest = r"(?!src/)\w+(?=/(?:\w+/)+__init__\.py)"
+        # A folder with the project's name is a package even without `__init__.py`.
+        if named := _OWN_NAME.search(declaration.files.get(f"{below}pyproject.toml", b"")):
+            rest += rf"|{named[1].decode().lower().replace('-', '_')}(?=/)"
         own = (re.match(rf"(src/)?({rest})", name) for name in inside)
         for one in filter(None, (*map(_PACKAGE.fullmatch, inside), *own)):
             if not NO_PROJECT.match(f"{one[2]}/"):
