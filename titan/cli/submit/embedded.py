@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import importlib
 import os
 import shutil
@@ -62,6 +63,6 @@ if (
     __name__ == "__main__"
 ):  # for the SDK: prints the address, and stops when its input goes on or ends
     with embedded(says=False) as masters:
-        output.print_data(",".join(masters) + "\n")
-        sys.stdout.flush()
+        with contextlib.suppress(BrokenPipeError):  # the program has ended meanwhile
+            os.write(1, f"{','.join(masters)}\n".encode())
         sys.stdin.readline()
