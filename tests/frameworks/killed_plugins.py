@@ -610,8 +610,9 @@ def faded(case):
 def collected(case):
     text, rows, log = io.StringIO(), [], logging.getLogger("audit")
 
-    class Own(logging.Handler):
+    class Own(logging.StreamHandler):
         def emit(self, record):
+            super().emit(record)
             rows.append(record.getMessage())
 
     log.handlers = [logging.StreamHandler(text), Own(), kept := BufferingHandler(9)]

@@ -93,10 +93,10 @@ def _captures(used: set[str]) -> Iterator[tuple[str, object]]:
 
 def _kept_by(handler: logging.Handler) -> object:
     """None if it sends its records out of the process."""
+    if not (is_library(type(handler).__module__) or isinstance(handler, logging.FileHandler)):
+        return handler
     if isinstance(handler, logging.StreamHandler):
         return handler.stream if isinstance(handler.stream, io.StringIO) else None
-    if not is_library(type(handler).__module__):
-        return handler
     return handler.buffer if isinstance(handler, logging.handlers.BufferingHandler) else None
 
 

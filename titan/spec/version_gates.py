@@ -183,9 +183,7 @@ class Since:
     CALL_PROGRAM: Final = 9  # the calls of different programs share no process
     CALL_CONSOLE: Final = 9  # calls log as their caller does, and mark their stderr
     CACHED_REMARKS: Final = 9  # a cache hit repeats the remark and the finding of its result
-    OUTSIDE_PATHS: Final = (
-        9  # a saved task with a path, and a triggering file's jobs, read no cache
-    )
+    OUTSIDE_PATHS: Final = 9  # a path from a parameter or a file trigger can bypass the cache
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -12,9 +12,8 @@ from langgraph.channels import AnyValue, EphemeralValue, Topic
 
 from titan.integrations.langgraph.saver import NO_TASK
 
-MARK: Final = (
-    "titan_output"  # in metadata: the ID of the checkpoint with those values; "" for itself
-)
+# In metadata: the ID of the checkpoint with those values; "" for itself.
+MARK: Final = "titan_output"
 _NOTHING: Final = "none"
 
 
