@@ -192,3 +192,15 @@ def test_what_a_moved_folder_leaves_behind_is_named(shared, tmp_path, caplog, in
         executor.submit(os.rename, "old", "new").result()
     assert executor.download_files() == [tmp_path / "new/rows"]
     assert (inside in caplog.text) == is_named
+
+
+def test_a_hard_link_that_arrives_as_a_copy_is_named(shared, tmp_path):
+    (tmp_path / "rows").write_text("a")
+    with (
+        TitanClient(shared.addresses) as client,
+        TitanExecutor(1, client=client, project=tmp_path) as executor,
+    ):
+        executor.submit(os.link, "rows", "twin").result()
+    with pytest.raises(NotFound, match="twin"):
+        executor.download_files()
+    assert (tmp_path / "twin").read_text() == "a"

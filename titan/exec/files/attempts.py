@@ -330,7 +330,7 @@ class AttemptFiles:
             return Ending()
         small, large = _what_to_keep(written.files)
         scratch, left = self._scratch / f"written-{order.attempt}", None
-        lost = "symlinks are not stored" if written.links else ""
+        lost = "links are not stored" if written.links else ""
         lost = "files outside the project's folder" if written.above else lost
         try:
             copies = await undisturbed(partial(copied, small, to=scratch, mapped=written.mapped))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import stat
 import time
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -154,6 +156,16 @@ class CallFolder:
             return self._above.entries.get(name.removeprefix(_ABOVE))
         return self.changes.entries.get(name)
 
+    def _hard_links(self, files: Iterable[Found]) -> list[str]:
+        """Those with another name in the folder. Each is stored as a file of its own."""
+        linked = {}
+        for one in files:
+            with contextlib.suppress(OSError):
+                if (status := one.source.lstat()).st_nlink > 1:
+                    linked[one.path] = status.st_ino
+        names = Counter(one.inode for one in (self.changes.entries.values() if linked else ()))
+        return [path for path, inode in linked.items() if names[inode] > 1]
+
     def _written(self, names: Iterable[str], *, above: Sequence[str] = ()) -> Written | None:
         outside = list(above)
         files, deleted, links, folders = [], [], [], set()
@@ -172,6 +184,7 @@ class CallFolder:
                 files.append(Found(path, source, one.mode & 0o777, one.size, False, one.mtime_ns))
             elif stat.S_ISLNK(one.mode):
                 links.append(path)
+        links += self._hard_links(files)
         folders -= {path.rpartition("/")[0] for path in (*folders, *(one.path for one in files))}
         if not (files or deleted or links or folders or outside):
             return None
