@@ -148,10 +148,15 @@ class Global:
                 "to share this one, pass it as an argument"
             )
             return
+        if not is_sure:  # the source tells only the name, which many classes may have
+            if (guess := (self.module.__name__, self.place[-1])) in _guessed:
+                return
+            _guessed.add(guess)
         verb = "has set" if is_sure else "may have changed"
         say(f"calls do not see that this process {verb} {self.label}; pass it as an argument")
 
 
+_guessed: Final[set[tuple[str, str]]] = set()  # by module and last name
 _skipped: Final[dict[Global, None]] = {}
 
 
@@ -295,7 +300,7 @@ class _Study:
         elif one.literal is MISSING and one.mark is None:
             one.is_unsure = is_touched
         elif one.literal is MISSING and is_late:
-            one.is_unsure = _is_touched(one, names, sources.touched(self._early_code()))
+            one.is_unsure = _is_touched(one, names, self._by_early_code)
         if name in self._by_caller.results and type(one.value) is _CACHED:
             one.is_unsure = True
         return one
@@ -341,6 +346,10 @@ class _Study:
     def _is_repeated(self, module: ModuleType) -> bool:
         name = module.__name__
         return self._is_main_imported if name in SCRIPTS else name in self._repeated
+
+    @functools.cached_property
+    def _by_early_code(self) -> sources.Touched:
+        return sources.touched(self._early_code())
 
     def _early_code(self) -> Iterator[ast.AST]:
         """What may have run before Titan was imported, and does not on workers."""
