@@ -155,6 +155,7 @@ _OF_OTHER_LANGUAGE: Final = re.compile(
 _UNDECLARED: Final = Declaration(
     kind="requirements", file="", folder=".", files={}, pyproject={}, is_package=False
 )
+_SCRIPT_LINES_MAX: Final = 10  # that comments quote
 _BY_MEMBER: Final = re.compile(r"\bcd .*uv sync|uv (?:sync|run) .*--package\b")
 
 
@@ -226,7 +227,8 @@ def pipeline_for(folder: Path, *, member: str = "", file: str = FILE) -> Detecte
     ]
     ids: set[str] = set()
     for part in parts:
-        base = "-".join(re.findall(r"[A-Za-z0-9_]+", f"{part.below[-40:]} {part.id}"))
+        tail = re.sub(r"^\w*(?=\W+\w)", "", part.below[-41:]) if part.below[40:] else part.below
+        base = "-".join(re.findall(r"[A-Za-z0-9_]+", f"{tail} {part.id}"))
         job = f"{base}-{len(ids)}" if base in ids else base
         ids.add(job)
         if part.comment == REPLACE:
@@ -379,11 +381,14 @@ def _name_left(commands: list[Command]) -> list[str]:
     if files := [*dict.fromkeys(one.file for one in commands)]:
         text = f"no job runs a test command of {output.some(files)}, which may test more"
         output.say(f"warning: {text}; see the comments in the pipeline", err=True)
-    return [
-        *dict.fromkeys(
-            without_secrets(f"# Not run, from {one.file}: {_shown(one)}") for one in commands
+    lines = []
+    for file in files:
+        shown = [*dict.fromkeys(_shown(one) for one in commands if one.file == file)]
+        shown = (
+            ["the whole script"] if file.endswith(".sh") and shown[_SCRIPT_LINES_MAX:] else shown
         )
-    ]
+        lines += [without_secrets(f"# Not run, from {file}: {one}") for one in shown]
+    return lines
 
 
 def _shown(command: Command) -> str:
