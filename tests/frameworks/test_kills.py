@@ -399,3 +399,26 @@ async def test_a_retry_cannot_pass_over_an_unfinished_agent(shared, case):
     run = await shared.client.submit_job(made)
     found = await run.wait() == "FAILED", bool(log := await run.logs("a"))
     assert found == ("during" in case and "released" not in case, "during" in case), log
+
+
+UNLISTED = """
+from langgraph.func import entrypoint
+from titan.integrations.langgraph import durable
+from titan.sdk import current, task
+
+def node(_):
+    assert current().number > 1
+
+@task(retries=1, retry_on=[ConnectionError])
+def a():
+    durable(entrypoint()(node)).invoke(1)
+"""
+
+
+async def test_a_rerun_gets_past_an_error_that_retry_on_does_not_list(shared, tmp_path):
+    (tmp_path / "a.py").write_text(UNLISTED)
+    (tmp_path / "p.yaml").write_text("jobs: [{id: a, function: 'a.py:a'}]")
+    run = await shared.client.submit_yaml(tmp_path / "p.yaml")
+    assert await run.wait() == "FAILED"
+    await titan("rerun", run.id, env=env_of(shared), cwd=tmp_path)
+    assert await run.wait() == "COMPLETED", await run.logs("a")

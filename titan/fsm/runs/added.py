@@ -124,10 +124,18 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         kept_failure=next((job.id for job in jobs if _is_replayed(run, job, task)), ""),
         cleanup="" if cleanup is None else cleanup.name,
         history={} if progress is None else dict(progress.history),
-        has_failed=has_raised(task),
+        has_failed=has_raised(task) or _was_not_retried(task),
         has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
         replaced_calls=_replaced_calls(run, task),
     )
+
+
+def _was_not_retried(task: Job) -> bool:
+    """Whether its last attempt has raised an error that `retry_on` does not list."""
+    if not (task.history and task.history[-1].cause == "call_failed"):
+        return False
+    call = decode_spec(task).call
+    return call is not None and bool(call.retry_on)
 
 
 def _replaced_calls(run: Run, task: Job) -> dict[JobId, tuple[JobId, ...]]:
