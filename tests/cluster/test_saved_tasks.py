@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
+import sys
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -386,3 +388,38 @@ async def test_a_rewritten_file_that_triggers_a_cached_job_is_read_again(client,
     for count, text in enumerate(("a", "bb"), 1):
         (tmp_path / "in.txt").write_text(text)
         assert [*(await outputs(client, "a", count)).values()] == [text]
+
+
+BUILT = """
+import datetime, sys
+from titan.sdk import TitanClient, pipeline, task
+ROWS = []
+@task
+def add(row): ROWS.append(datetime.datetime.now())
+@task
+def count(): return len(ROWS)
+@task
+def show(row): return str(datetime.datetime.now())
+if __name__ == "__main__":
+    day = datetime.date.today()
+    with pipeline("built") as graph:
+        show(1), {}
+    TitanClient().pipelines.set("built", graph)
+"""
+
+
+@pytest.mark.parametrize(
+    ("calls", "named"),
+    [
+        ("", []),
+        ("show(day)", ["today"]),
+        ("add(1), count()", ["ROWS"]),
+        ("show.map([1])", ["UserError"]),
+    ],
+)
+async def test_saving_a_graph_names_what_its_runs_would_lack(client, tmp_path, calls, named):
+    (tmp_path / "main.py").write_text(BUILT.format(calls))
+    child = await asyncio.create_subprocess_exec(sys.executable, "main.py", cwd=tmp_path, stderr=-1)
+    said = (await child.communicate())[1].decode()
+    assert [*{*re.findall(r"today|now\(|ROWS|UserError", said)}] == named, said
+    assert bool(await client.pipelines.list()) == ("map" not in calls)

@@ -45,7 +45,7 @@ _IN_JSON: Final = (list, tuple, set, frozenset, dict, Sequence, Mapping)
 _EMPTY: Final = inspect.Parameter.empty
 _SECTION: Final = re.compile(r"^(?:(?:Args|Arguments|Parameters):?$|:param )", re.MULTILINE)
 # In the name of a function whose result differs for each call.
-_CHANGES: Final = re.compile(
+VARYING_CALL: Final = re.compile(
     r"today|yesterday|(?<![a-z])(?:(?:utc)?now|uuid[147])(?![a-z])"
     r"|^(?:time\.)?(?:time(?:_ns)?|strftime|localtime|gmtime)$|^(?:random|secrets)\.",
     re.IGNORECASE,
@@ -262,7 +262,7 @@ def _changes_with_time(function: Callable[..., Any], name: str) -> bool:
     parts, seen = _default_of(function, name), set[str]()
     for part in parts:
         for node in ast.walk(part):
-            if isinstance(node, ast.Call) and _CHANGES.search(ast.unparse(node.func)):
+            if isinstance(node, ast.Call) and VARYING_CALL.search(ast.unparse(node.func)):
                 return True
             if isinstance(node, ast.Name) and node.id not in seen:
                 seen.add(node.id)
@@ -285,7 +285,7 @@ def _falls_back_to_clock(function: Callable[..., Any], name: str) -> bool:
                 case ast.Assign([ast.Name(used)], value) if used == name:
                     parts.append(value)
     calls = (one for part in parts for one in ast.walk(part) if isinstance(one, ast.Call))
-    return any(_CHANGES.search(ast.unparse(one.func)) for one in calls)
+    return any(VARYING_CALL.search(ast.unparse(one.func)) for one in calls)
 
 
 def _default_of(function: Callable[..., Any], name: str) -> list[ast.expr]:

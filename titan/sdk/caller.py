@@ -118,7 +118,9 @@ def values(given: Mapping[str, Parameter] | None, *, what: str) -> dict[str, Sca
     try:
         return scalars(given or {})
     except ValueError as why:
-        raise InvalidSpec(problems=(f"{what}: {why}",)) from None
+        is_nested = str(why).endswith(("a list", "a mapping"))
+        hint = "pass it as JSON text, from json.dumps" if is_nested else ""
+        raise InvalidSpec(problems=(f"{what}: {why}",), hint=hint) from None
 
 
 def description_of(given: str) -> str:

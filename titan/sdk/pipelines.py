@@ -267,10 +267,12 @@ class PipelinesApi(CallsApi):
 
 def _graph_of(given: Callable[..., Any] | Pipeline) -> tuple[Pipeline, dict[str, Input] | None]:
     """The graph to save, and for a task the parameters of its signature."""
+    from titan.sdk.graph import frozen_parts
     from titan.sdk.graph.entry import entry_graph
 
     graph, own = (given, None) if isinstance(given, Pipeline) else entry_graph(given)
     _check_guard(graph)
+    frozen_parts.check(graph)
     if graph.idempotency_key(None) is not None:
         raise UserError("an idempotency key names one run", hint="give it to client.pipelines.run")
     return graph, own

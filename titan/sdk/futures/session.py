@@ -20,6 +20,8 @@ from titan.sdk.futures import temporary_cluster, unread_maps
 from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen_failures
 from titan.sdk.futures.holders import Resolved
 from titan.sdk.graph import main_guard
+from titan.sdk.graph.pipeline import Pipeline
+from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.context import attempt_id, current_step
 from titan.spec.namespaces import VARIABLE
@@ -57,6 +59,8 @@ def submit(
     revise: Revise | None = None,
 ) -> JobFuture[Any]:
     """Add a call."""
+    if isinstance(graph := _graph.get(), Pipeline):
+        graph._submitted = graph._submitted or task.job_name
     for _ in range(CALL_RUNS_TRIED_MAX):
         run = _current()
         made = future(task, run.reader, cancel=run._thread.cancel_call)

@@ -54,6 +54,7 @@ from titan.sdk.graph.sources import (
     reach,
     reach_apart,
     touched,
+    tree_of,
     used_on_import,
     writers,
 )
@@ -431,6 +432,7 @@ def _warn_of_generators(function: FunctionType, *, is_by_value: bool) -> None:
     for module in modules:
         if not (is_copied and module.__name__ == "__main__"):
             _warn_of_shared(module, reads)
+            _warn_of_handover(module, reads)
     codes = (one for _, values in uses for one in values if type(one) is CodeType)
     seeded = {name for one in codes for name in copied_state.seeded_in(one)}
     for name in _generators(function.__globals__, reads, seeded) if is_copied else ():
@@ -450,6 +452,27 @@ def _warn_of_shared(module: ModuleType, reads: set[str]) -> None:
             say(
                 f"each process makes {module.__name__}.{name} anew, so calls do not share its memory, "
                 "lock or queue; return what they write"
+            )
+
+
+def _warn_of_handover(module: ModuleType, reads: set[str]) -> None:
+    """One task changes a global that another only reads. A caller's changes travel with its calls."""
+    if (tree := tree_of(str(own_file(module)))) is None:
+        return
+    kept = library_settings.set_up_in(tree)
+    written = {it: by for it, by in writers(tree).items() if it in reads and it not in kept}
+    tasks = [plain(one) for one in vars(module).copy().values() if is_task(one)] if written else []
+    reached = {one: _names_reached(one) for one in tasks if type(one) is FunctionType}
+    callers = {one for one, names in reached.items() if names & {"submit", "map"}}
+    reached |= {one: {*one.__code__.co_names} - {it.__name__ for it in reached} for one in callers}
+    for name, by in written.items():
+        changing = [it for it, names in reached.items() if by.keys() & {it.__name__, *names}]
+        writer = next((it for it in changing if it not in callers), None)
+        reader = next((it for it in reached if name in reached[it] and it not in changing), None)
+        if writer and reader and not isinstance(vars(module).get(name, sys), ModuleType):
+            say(
+                f"each process has its own {name}, so {reader.__name__} may not see what a call of "
+                f"{writer.__name__} has changed in it; return the change"
             )
 
 

@@ -6,6 +6,7 @@ import contextlib
 import functools
 import operator
 import os
+import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextvars import Token
 from types import TracebackType
@@ -137,6 +138,8 @@ class Pipeline:
         self._inherits = False  # its calls: see `Call.inherited`
         self._revise: Revise | None = None
         self._namer: Callable[[str], str] | None = None  # of a task's future: see `call_order.py`
+        self._blocks: dict[tuple[str, int], None] = {}  # the file and line of each `with`
+        self._submitted = ""  # a task that has run at once in one of them
         self._tokens: list[Token[Graph | None]] = []
         self._moments: Moments | None = None  # once the caller's code can run between calls
         self._layout: ProjectLayout | None = None
@@ -147,6 +150,8 @@ class Pipeline:
 
     def __enter__(self) -> Pipeline:
         self._follow_project()
+        caller = sys._getframe(1)
+        self._blocks[caller.f_code.co_filename, caller.f_lineno] = None
         self._tokens.append(_graph.set(self))
         return self
 
