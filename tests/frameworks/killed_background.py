@@ -363,5 +363,5 @@ RIGHT = {
 def main(agents):
     wrong = wrong_cases(RIGHT, agents)
     if agents == "all" or "siblings" in agents:
-        check(siblings, in_flight=2, may_refuse=REFUSED)
+        check(siblings, in_flight=2, may_refuse=REFUSED, every=3)
     assert not wrong

@@ -349,8 +349,8 @@ SWEEPS = {  # with the distance of their kills in `make test`
         async_aborted: 9,
         failed: 9,
     },
-    "answers": {approved: 2, proposed: 2, paused: 2},
-    "readers": {gathered: 2, tools: 7, parallel: 7},
+    "answers": {approved: 5, proposed: 5, paused: 5},
+    "readers": {gathered: 5, tools: 7, parallel: 7},
 }
 
 

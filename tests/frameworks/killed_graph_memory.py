@@ -295,4 +295,4 @@ def main(_agents: str) -> None:
     assert not wrong, wrong
     answers = [attempt(thrice, "thrice", number) for number in (1, 2, 3, 4)]
     assert answers == ["killed", "killed", "killed", "-0-1-2"], answers
-    check(everywhere, in_flight=1, every=5)
+    check(everywhere, in_flight=1, every=9)

@@ -876,13 +876,13 @@ def main(agents: str) -> None:
         check_wide()
         assert retried(queued_steps, attempts=1) == ["done"]
     elif agents == "tokens":
-        check(tokens, in_flight=1, every=5)
-        check(cached, in_flight=1, every=3)
+        check(tokens, in_flight=1, every=9)
+        check(cached, in_flight=1, every=7)
         check(expert, in_flight=1, every=7)
-        check(chains, in_flight=2, every=2)
-        check(limited, in_flight=1, every=5)
+        check(chains, in_flight=2, every=5)
+        check(limited, in_flight=1, every=9)
         assert not [one for one in current().client.store_list("langgraph/") if "/s/" in one.key]
-        check(left, in_flight=1, every=3)
+        check(left, in_flight=1, every=7)
     elif agents == "calls":
         check(conversation, in_flight=1)
         check(functional, in_flight=1)

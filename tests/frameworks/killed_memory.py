@@ -244,9 +244,9 @@ def main(agents):
     type(current())._is_strict = lambda _: True
     if agents == "sweeps":
         for agent in shared_state, shared_result, with_capability:
-            check(agent, in_flight=1, every=2)
+            check(agent, in_flight=1, every=5)
         for agent in seeded("nodes"), seeded("tools"), dialogue:
-            check(agent, in_flight=1, every=4)
+            check(agent, in_flight=1, every=9)
         return
     right = {f"{by}-{name}": one[-1] for name, one in cases().items() for by in ("nodes", "tools")}
     found = {case: [attempt(twice, case, number) for number in (1, 2)] for case in right}

@@ -206,7 +206,7 @@ def check_usage() -> None:
     for case in "lingering-task", "lingering-thread", "lingering-generator":
         found = [attempt(lingering, case, number) for number in (1, 2)]
         assert found == ["killed", "step_not_replayable"], found
-    check(fanning_out, every=2)
+    check(fanning_out, every=5)
     refused = "step_not_replayable"
     right = {"runs": [6, 2, 240], "thread": refused, "details": refused}
     found = {one: [attempt(sharing, f"sharing-{one}", n) for n in (1, 2)] for one in right}

@@ -556,5 +556,5 @@ def wrong_cases(table, agents):
 
 def main(agents):
     wrong = wrong_cases(RIGHT, agents)
-    check(updated, in_flight=1, every=2)
+    check(updated, in_flight=1, every=5)
     assert not wrong

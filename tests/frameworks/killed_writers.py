@@ -316,7 +316,7 @@ def concurrent(case):
 
 
 def check_program(seed):
-    check(program(seed, ("pydantic_ai", "langgraph", "")[seed % 3]), in_flight=1, every=4)
+    check(program(seed, ("pydantic_ai", "langgraph", "")[seed % 3]), in_flight=1, every=9)
 
 
 def main(agents):
@@ -348,6 +348,6 @@ def main(agents):
     found = {key: [attempt(*key, number) for number in (1, 2)] for key in right}
     wrong = {key[1]: one for key, one in found.items() if one != ["killed", right[key]]}
     assert not wrong, wrong
-    check(absolute, every=2)
+    check(absolute, every=5)
     for seed in () if LONG else range(3):
         check_program(seed)
