@@ -118,7 +118,8 @@ def values(given: Mapping[str, Parameter] | None, *, what: str) -> dict[str, Sca
     try:
         return scalars(given or {})
     except ValueError as why:
-        is_nested = str(why).endswith(("a list", "a mapping"))
+        parts: Iterable[object] = given.values() if isinstance(given, Mapping) else ()
+        is_nested = any(isinstance(one, list | tuple | Mapping) for one in parts)
         hint = "pass it as JSON text, from json.dumps" if is_nested else ""
         raise InvalidSpec(problems=(f"{what}: {why}",), hint=hint) from None
 
