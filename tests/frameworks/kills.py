@@ -15,7 +15,7 @@ import tempfile
 import threading
 import traceback
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -32,6 +32,7 @@ Agent = Callable[[str], Any]  # gets a name that is unique to the case, and retu
 
 # How each case's last attempt has ended. The cluster sees them all as one attempt, and cannot tell.
 _WAS_KILLED: dict[str, bool] = {}
+_WRITES: dict[str, int] = {}  # of each case's last attempt that was not killed
 
 
 def effect(text: str) -> None:
@@ -52,9 +53,9 @@ def is_retry() -> bool:
     return os.environ["TITAN_ATTEMPT_NUMBER"] != "1"
 
 
-def _die_at(point: int, *, is_before: bool) -> None:
+def _die_at(point: int, *, is_before: bool, count: Iterator[int]) -> None:
     """Writes take turns, so that the kill falls between two of them."""
-    write, count, turn = AsyncClient._write, itertools.count(1), threading.Lock()
+    write, turn = AsyncClient._write, threading.Lock()
 
     async def counted(self: Any, command: Any, **how: Any) -> Any:
         if "/d/" in getattr(command, "key", "") or isinstance(command, KvDelete):
@@ -105,27 +106,31 @@ def attempt(
     Path(os.environ["EFFECTS"]).touch()
     reading, writing = os.pipe()
     if (child := os.fork()) == 0:
+        count = itertools.count(1)
         try:
             os.environ["TITAN_ATTEMPT_NUMBER"] = str(number)
             _enter_new_folders()
             _forget_other_cases()
             if not _WAS_KILLED.get(case):
                 History.error_before_kill = lambda *_, **__: None
-            _die_at(point, is_before=is_before)
+            _die_at(point, is_before=is_before, count=count)
             answer = step(case, key=0)(lambda: json.loads(json.dumps(agent(case), default=repr)))
         except Conflict as error:
             answer = error.reason
             print(case, error, flush=True)  # noqa: T201
         except BaseException:
             answer = traceback.format_exc()
-        os.write(writing, json.dumps(answer).encode())
+        os.write(writing, json.dumps([answer, next(count) - 1]).encode())
         os._exit(0)
     os.close(writing)
     with open(reading) as file:
         said = file.read()
     _, status = os.waitpid(child, 0)
     _WAS_KILLED[case] = status == signal.SIGKILL
-    return "killed" if _WAS_KILLED[case] else json.loads(said)
+    if _WAS_KILLED[case]:
+        return "killed"
+    answer, _WRITES[case] = json.loads(said)
+    return answer
 
 
 def check(agent: Agent, *, in_flight: int = 0, may_refuse: str = "", every: int = 1) -> None:
@@ -138,6 +143,7 @@ def check(agent: Agent, *, in_flight: int = 0, may_refuse: str = "", every: int 
     right, effects = attempt(agent, name, 1), Counter(_effects())
     assert "Traceback" not in str(right), right
     assert effects
+    assert _WRITES[name] >= 3, name
     for is_before in (False, True) if LONG else (False,):
         for point in itertools.count(1, 1 if LONG else every):
             case = f"{name}-{'before' if is_before else 'after'}-{point}"
