@@ -97,6 +97,7 @@ def pytest_runtest_setup():
     named_paths._warned.clear()
     changed_globals._classes.clear()
     changed_globals._known.clear()
+    changed_globals._guessed.clear()
     warn_once.cache_clear()
 
 
