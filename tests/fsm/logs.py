@@ -1352,7 +1352,7 @@ def grow(
     *,
     steps: int = 0,
     upgrade_at: int | None = None,
-    first: int = 7,  # of the latest release
+    first: int = 7,  # of release 0.3.0
 ) -> list[Entry]:
     """The log that these numbers stand for; a scout machine shows each step what came before. It has
     the bound of `steps_at_most`. Before the step `upgrade_at` the cluster is of the version `first`; by
@@ -1482,7 +1482,7 @@ def long_log(
     steps: int,
     steps_each: int = 0,
     upgrade_at: int | None = None,
-    first: int = 7,  # of the latest release
+    first: int = 7,  # of release 0.3.0
 ) -> list[bytes]:
     """A long log that every process grows alike."""
     dice = Dice(seed)

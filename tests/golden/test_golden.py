@@ -22,7 +22,9 @@ from titan.master.state.replica import Replica
 
 BROKEN = f"""a log of a released version leads to another state: do the new only from a new version on, see
 titan/fsm/DESIGN.md (version {VERSION} itself, while it is not released: tests.golden.record --again)"""
-VERSIONS = sorted(path.parent.name for path in FOLDER.glob("v*/expected.json"))
+VERSIONS = sorted(
+    (path.parent.name for path in FOLDER.glob("v*/expected.json")), key=lambda name: int(name[1:])
+)
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -49,7 +49,8 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
             attrs["strict"] = True  # also for `shell: bash`, which is strict in GitHub Actions
         _report_ignored_failures(read, problems)
         is_client = attrs.get("uses") or services.intersection(attrs.get("depends_on", ()))
-        if is_client or _names_edition(attrs):  # a client's addresses are not on loopback
+        # The addresses of a service's client are not on loopback.
+        if edition >= editions.CONTRACT or is_client or _names_edition(attrs):
             attrs["edition"] = edition
         if _is_retried(attrs):
             if attrs.get("on_oom") and "retries" not in attrs:

@@ -15,7 +15,8 @@ from titan.spec.quoting.slots import CannotQuote, Word
 
 FIRST: Final = 1  # of a file that names none
 STRICT: Final = 2  # commands stop at a failure, and jobs are retried only on request
-EDITIONS: Final = (FIRST, STRICT)
+CONTRACT: Final = 3  # Titan infers nothing about a program; see docs/concepts/contract.md
+EDITIONS: Final = (FIRST, STRICT, CONTRACT)
 
 _EXPRESSION: Final = re.compile(r"\$\{\{.*?\}\}|\0", re.DOTALL)
 _ARITHMETIC: Final = re.compile(rb"\$\(\(|\$\[|\$\{[\w@*]+(?:\[[^]]*\])?:(?![-=+?])")
@@ -39,7 +40,7 @@ def read_edition(value: object) -> int:
     for edition in EDITIONS:
         if str(value) == str(edition):
             return edition
-    raise ValueError(f"must be {FIRST} or {STRICT}; a later edition needs a newer Titan")
+    raise ValueError(f"must be {FIRST}, {STRICT} or {CONTRACT}; a later edition needs a newer Titan")
 
 
 def has_pipe(script: bytes) -> bool:

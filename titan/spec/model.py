@@ -388,7 +388,7 @@ class JobSpec(
     # services of its namespace whose addresses it gets
     uses: Annotated[Since7[tuple[JobId, ...]], IsInput(ALL, old_workers=True)] = ()
     # of its file, where `strict` is not enough: see `titan/pipeline_file/edition.py`
-    edition: Annotated[Since8[int], IsInput(ALL)] = 1
+    edition: Annotated[Since8[int], newer_values({3: 10}), IsInput(ALL)] = 1
     description: Annotated[Since8[str], NoInput(ALL, old_workers=True)] = ""  # for people
     # services: False for one without a port, which has no address and is healthy while it runs
     listens: Annotated[Since8[bool], IsInput(ALL)] = True

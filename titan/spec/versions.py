@@ -27,9 +27,10 @@ Since6 = Annotated[_Type, msgspec.Meta(extra={"since": 6})]
 Since7 = Annotated[_Type, msgspec.Meta(extra={"since": 7})]
 Since8 = Annotated[_Type, msgspec.Meta(extra={"since": 8})]
 Since9 = Annotated[_Type, msgspec.Meta(extra={"since": 9})]
+Since10 = Annotated[_Type, msgspec.Meta(extra={"since": 10})]
 
 
-def newer_values(since: Mapping[str, int]) -> msgspec.Meta:
+def newer_values(since: Mapping[Any, int]) -> msgspec.Meta:
     """For `Annotated`: values of an older field that came later, each with its version."""
     return msgspec.Meta(extra={"values": dict(since)})
 
