@@ -181,6 +181,7 @@ nav:
           - reference/environment-variables.md
           - reference/metrics.md
           - reference/error-codes.md
+          - reference/warnings.md
           - reference/limits.md
       - Workflow rules:
           - reference/command-line.md
@@ -196,6 +197,7 @@ nav:
           - reference/coordination.md
           - reference/agents.md
           - reference/dashboard.md
+          - reference/older-editions.md
       - Cluster rules:
           - reference/installation.md
           - reference/cluster.md

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import os
 import sys
 from collections.abc import Callable
 from typing import Any, Final
@@ -32,9 +33,24 @@ class UserLog(logging.LoggerAdapter[logging.Logger]):
                 sys.stderr.write(f"{str(msg) % args if args else msg}\n")
 
 
+def warn(code: str, text: str, *, once: bool = True) -> None:
+    """Report an observed fact under a code of `titan.warning_codes`, unless the user has silenced it.
+
+    With `once`, a process does not repeat the same text.
+    """
+    if not is_silenced(code):
+        emit = warn_once if once else warn_once.__wrapped__
+        emit(f"{text} [{code}]")
+
+
+def is_silenced(code: str) -> bool:
+    """Tell whether `TITAN_SILENCE` lists this code, so that a costly check can be skipped."""
+    return code in os.environ.get("TITAN_SILENCE", "").replace(",", " ").split()
+
+
 @functools.lru_cache(maxsize=1024)
 def warn_once(text: str) -> None:
-    """Once for each text."""
+    """Emit a text once. Released code imports this name; new code calls `warn`."""
     UserLog(__name__).warning("titan: %s", text)
 
 

@@ -11,6 +11,7 @@ from titan.ids import JobId
 from titan.pipeline_file.entries import JobRead
 from titan.pipeline_file.tree import Node
 from titan.spec import editions
+from titan.spec.edition_rules import Rule
 from titan.spec.gates import unused_limits
 from titan.spec.model import JobSpec
 from titan.spec.problems import Place, Problems
@@ -40,7 +41,7 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
     """Write the edition's defaults into the jobs."""
     for read in reads:
         _fit_backoff_cap(read, edition, problems)
-    if edition < editions.STRICT:
+    if not Rule.STRICT_SHELL.applies(edition):
         return
     services = {read.attrs.get("id") for read in reads if read.attrs.get("type") == "service"}
     for read in reads:
@@ -71,7 +72,7 @@ def _fit_backoff_cap(read: JobRead, edition: int, problems: Problems) -> None:
     cap_ms = read.attrs.get("retry_backoff_cap_ms", _BACKOFF_CAP_MS)
     if first_ms <= cap_ms:
         return
-    if edition >= editions.STRICT and "retry_backoff_cap_ms" not in read.attrs:
+    if Rule.FITTED_BACKOFF_CAP.applies(edition) and "retry_backoff_cap_ms" not in read.attrs:
         read.attrs["retry_backoff_cap_ms"] = first_ms
         return
     problems.note(
@@ -104,7 +105,7 @@ def check_gate_fields(
     reads: Sequence[JobRead], edition: int, problems: Problems, *, defaults: Container[str]
 ) -> None:
     """Without a message there is no gate. The first edition accepts its other fields all the same."""
-    tell = problems.add if edition >= editions.STRICT else problems.note
+    tell = problems.add if Rule.REFUSE_UNUSED_SETTINGS.applies(edition) else problems.note
     for read in reads:
         for name, message in unused_limits(read.attrs):
             if place := read.places.get(name):  # else it is in the defaults

@@ -12,7 +12,8 @@ from typing import Final
 
 from titan.pipeline_file.entries import JobRead
 from titan.pipeline_file.tree import Node
-from titan.spec import editions, job_texts
+from titan.spec import job_texts
+from titan.spec.edition_rules import Rule
 from titan.spec.fields import JOB_FIELD, ROOT_FIELD
 from titan.spec.problems import Problems
 
@@ -63,7 +64,7 @@ def _in_titan(template: re.Match[str]) -> str:
 
 def check_literals(tree: Node, edition: int, problems: Problems) -> None:
     """Report each, once per place."""
-    refuse = problems.add if edition >= editions.STRICT else problems.note
+    refuse = problems.add if Rule.REFUSE_UNUSED_SETTINGS.applies(edition) else problems.note
     for label, node, is_evaluated in _texts(tree):
         for found in _JINJA.finditer(node.text):
             message = f"{found[0]} is not expanded; if it is Airflow's, write {_in_titan(found)}"
@@ -79,7 +80,7 @@ def check_literals(tree: Node, edition: int, problems: Problems) -> None:
 
 def check_matrix_names(reads: Iterable[JobRead], edition: int, problems: Problems) -> None:
     """In a fan-out, `matrix.x` is meant for Titan, although it is left to other programs elsewhere."""
-    tell = problems.add if edition >= editions.STRICT else problems.note
+    tell = problems.add if Rule.REFUSE_UNUSED_SETTINGS.applies(edition) else problems.note
     for read in reads:
         if read.attrs.keys() & {"foreach", "foreach_items", "foreach_of"}:
             for name, source in job_texts.left_alone(read.attrs):

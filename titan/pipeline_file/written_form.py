@@ -26,6 +26,7 @@ from titan.spec import (
 )
 from titan.spec.budgets import BudgetSpec
 from titan.spec.byte_sizes import written_mib
+from titan.spec.edition_rules import Rule
 from titan.spec.fields import JOB_FIELD, JOB_FIELDS
 from titan.spec.gates import UNUSED_LIMITS
 from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE
@@ -92,7 +93,7 @@ def pipeline_form(
     form["jobs"] = [
         job_form(_as_declared(job, after.get(job.id), put)) for job in jobs if job.id not in put
     ]
-    if any(job.edition >= editions.STRICT for job in jobs) and all(
+    if any(Rule.STRICT_SHELL.applies(job.edition) for job in jobs) and all(
         job.strict for job in jobs if job.shell
     ):
         form = {"edition": editions.STRICT, **form}

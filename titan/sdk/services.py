@@ -42,9 +42,9 @@ from titan.polling import Poll
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import RunsApi
-from titan.spec import editions
 from titan.spec.dates import Parameter
 from titan.spec.durations import Duration, seconds_of
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
 from titan.spec.version_gates import Since
@@ -362,7 +362,7 @@ class ServicesApi(RunsApi):
                 owner=owner(),
             )
         if plan is not None:
-            is_strict = plan.is_whole and loaded.edition >= editions.STRICT
+            is_strict = plan.is_whole and Rule.STRICT_DEPLOYS.applies(loaded.edition)
             command = replace(plan.applied_to(command), is_strict=is_strict)
         await self._write(command)
         if plan is None:
@@ -647,7 +647,7 @@ def _with_owners(
         if status is None or not (why := _why_foreign(status, loaded)):
             changes.append(change)
             continue
-        if status.is_deployed and loaded.edition >= editions.STRICT:
+        if status.is_deployed and Rule.OWNED_SERVICES.applies(loaded.edition):
             hint = (
                 "rename the service, or deploy to another namespace; to take it over,"
                 f" first run: titan services stop {change.name}"

@@ -27,7 +27,7 @@ from titan.config import PORT_MAX
 from titan.errors import UserError
 from titan.limits import NODES_MAX
 from titan.project.layout import is_no_project
-from titan.spec import editions
+from titan.spec.edition_rules import Rule
 from titan.spec.problems import nearest
 
 SCRIPTS: Final = (".py", ".sh")
@@ -309,7 +309,9 @@ def check_typed_defaults(ctx: click.Context, file: Path | str) -> None:
             continue
         why = f"--{name} is for a script; {file} is a pipeline"
         hint = f"set `{name}` on its jobs, or under `defaults`"
-        if isinstance(file, Path) and load_pipeline(file).edition >= editions.STRICT:
+        if isinstance(file, Path) and Rule.REFUSE_UNUSED_SETTINGS.applies(
+            load_pipeline(file).edition
+        ):
             raise UserError(why, hint=hint)
         output.say(f"warning: {why}, so it has no effect; {hint}", err=True)
 

@@ -18,7 +18,7 @@ from titan.files.fileset import Found
 from titan.files.given_files import GIVEN_INPUTS, noted_inputs
 from titan.limits import MIB
 from titan.project.script_texts import code_of_job
-from titan.spec import editions
+from titan.spec.edition_rules import Rule
 from titan.spec.file_names import to_name
 from titan.spec.model import JobSpec
 
@@ -46,7 +46,10 @@ def _suspects(
 ) -> tuple[list[str], dict[str, Found]]:
     """Those that count, and those that do if they begin with the project's version."""
     items = workspace.project.items if workspace.project else {}
-    inputs, is_strict = noted_inputs(workspace.root / GIVEN_INPUTS), spec.edition >= editions.STRICT
+    inputs, is_strict = (
+        noted_inputs(workspace.root / GIVEN_INPUTS),
+        Rule.APPEND_CONFLICTS.applies(spec.edition),
+    )
     grown = []
     for one in found:
         item = items.get(to_name(one.path))

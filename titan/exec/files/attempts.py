@@ -55,8 +55,8 @@ from titan.limits import (
     SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
-from titan.spec import editions
 from titan.spec.call_marks import FILE_CLOCK
+from titan.spec.edition_rules import Rule
 from titan.spec.file_names import named, to_name
 from titan.spec.globs import first_match
 from titan.spec.manifest import Manifest, is_listable
@@ -138,7 +138,7 @@ class AttemptFiles:
                 cache=self._cache,
                 optional=optional_artifacts(order.spec),
                 project=None if order.spec.bundle else workspace.mtimes,
-                is_strict=order.spec.edition >= editions.STRICT,
+                is_strict=Rule.REMOVAL_CONFLICTS.applies(order.spec.edition),
             )
             disputes = (one.dispute for one in chosen if one.dispute)
             if remark := next(disputes, "") or _remark_on_project(chosen):

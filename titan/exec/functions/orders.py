@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from titan.exec.functions.import_path import ONLY_DECLARED
 from titan.exec.functions.protocol import CallOrder
 from titan.ids import Digest
-from titan.spec import editions, environments, fast_paths, traceparent
+from titan.spec import environments, fast_paths, traceparent
 from titan.spec.call_marks import EACH_RUN, GROUP_VARIABLE, PROGRAM_VARIABLE
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
@@ -36,7 +37,9 @@ def is_bound_to_run(spec: JobSpec) -> bool:
 
 def has_only_declared(spec: JobSpec) -> bool:
     """Whether the job's own code cannot import what Titan borrows from the worker."""
-    return spec.edition >= editions.STRICT and bool(environments.wanted(spec.environment))
+    return Rule.DECLARED_IMPORTS.applies(spec.edition) and bool(
+        environments.wanted(spec.environment)
+    )
 
 
 def process_env(order: RunAttempt) -> dict[str, str]:

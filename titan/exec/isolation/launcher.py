@@ -34,7 +34,7 @@ from titan.exec.python.layouts import alias_of_source
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.workspace import seen_at
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
-from titan.spec import editions
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
 
@@ -335,7 +335,7 @@ class IsolationLauncher:
         is_inside = spec.isolation == "container" and engine and not engine.shares_network()
         if not (engine and is_inside and order.port and spec.network):
             return ()
-        is_open = order.found_host and spec.edition >= editions.STRICT
+        is_open = order.found_host and Rule.REMOTE_SERVICES.applies(spec.edition)
         return (engine.host, order.found_host) if is_open else (engine.host,)
 
     def _sandbox(self) -> Sandbox:
@@ -406,7 +406,7 @@ class IsolationLauncher:
         if exit_code:
             return ExitCause("out_of_memory", why)
         # A shell's `wait` and its pipelines hide the death of a child.
-        cause = "out_of_memory" if spec.edition >= editions.STRICT else ""
+        cause = "out_of_memory" if Rule.CHILD_OUT_OF_MEMORY.applies(spec.edition) else ""
         return ExitCause(cause, f"one of its processes was killed for lack of memory: {why}")
 
     def release(self, context: ProcessContext) -> None:

@@ -24,6 +24,7 @@ from titan.exec.attempt_errors import CannotStart, NoProgram, NotPrepared
 from titan.exec.launch.main_process import with_exec
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
 from titan.spec import editions, fast_paths
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 
 CALL_FILE_NAME: Final = (
@@ -99,7 +100,7 @@ def command_elsewhere(
     _check_work(spec)
     if spec.shell:
         text = _script(spec)
-        if spec.edition >= editions.STRICT:
+        if Rule.BASH_IN_IMAGES.applies(spec.edition):
             script = (_pipefail_for(spec.shell), text, b"titan", *spec.args)
             return [shell, b"-c", _BASH_IF_THERE, shell, *script]
         if spec.strict:
@@ -121,8 +122,8 @@ def _script(spec: JobSpec) -> bytes:
     """The job's command as a shell gets it."""
     script = with_exec(spec.shell) if spec.stop_scope == "main" else spec.shell
     is_patient = _INTO_TEE.search(script) and b"kill" not in script  # it may stop its own `tee`
-    is_strict = spec.edition >= editions.STRICT and editions.has_substitution(script)
-    if spec.edition >= editions.STRICT:
+    is_strict = Rule.STRICT_SHELL.applies(spec.edition) and editions.has_substitution(script)
+    if Rule.STRICT_SHELL.applies(spec.edition):
         script = editions.as_block(script)
     return _STOPS_INSIDE * is_strict + _PATIENT_TEE * bool(is_patient) + script
 

@@ -20,7 +20,7 @@ import psutil
 from titan.exec.isolation.context import ProcessContext
 from titan.exec.warden import procfs
 from titan.limits import MEMORY_RESERVE_BYTES, MEMORY_WATCH_S, MIB
-from titan.spec import editions
+from titan.spec.edition_rules import Rule
 
 _REST: Final = 5  # times as long as adding up took, which grows with the memory in use
 
@@ -77,7 +77,7 @@ def _limit_each(job: ProcessContext, held: Held) -> bool:
 
 
 def _may_be_over(job: ProcessContext, pids: Iterable[int]) -> bool:
-    if job.order.spec.edition < editions.STRICT or not job.limits.memory_mb:
+    if not Rule.WHOLE_JOB_MEMORY.applies(job.order.spec.edition) or not job.limits.memory_mb:
         return False
     return sum(map(procfs.resident_bytes, pids)) // MIB > job.limits.memory_mb
 

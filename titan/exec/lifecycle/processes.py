@@ -53,8 +53,9 @@ from titan.exec.warden.custody import Exit, now_ms
 from titan.exec.warden.helpers import last_of
 from titan.ids import AttemptId
 from titan.limits import LOG_INLINE_BYTES_MAX
-from titan.spec import editions, globs
+from titan.spec import globs
 from titan.spec.call_marks import RAISED
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.wire.attempt_details import BACKGROUND_KILLED, LEFT_FILES
 from titan.wire.log_streams import MARKS, without_marks
@@ -268,7 +269,7 @@ class ProcessExecutor:
             end = _with_git_failure(execution, end)
         if execution.mounts:
             end = _with_replaced_volumes(execution, end)
-        is_strict = order.spec.edition >= editions.STRICT
+        is_strict = Rule.NO_BACKGROUND_PROCESSES.applies(order.spec.edition)
         if is_strict and execution.may_have_cut_artifacts and execution.has_succeeded(end):
             end = replace(end, cause=_UNFINISHED, detail="`wait` for what it starts, or stop that")
         has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
@@ -328,7 +329,7 @@ def _with_git_failure(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     if failure is None:
         return end
     execution.of_git = failure.remark
-    is_strict = execution.order.spec.edition >= editions.STRICT
+    is_strict = Rule.GIT_CHECKS.applies(execution.order.spec.edition)
     if is_strict and failure.is_check and execution.has_succeeded(end):
         return replace(end, cause=git_failures.CAUSE)
     return end

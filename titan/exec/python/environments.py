@@ -38,7 +38,8 @@ from titan.limits import INSTALLERS_MAX, PROJECT_BUILDS_MAX
 from titan.project import requirements
 from titan.project.environment import Declaration, find_declaration
 from titan.project.script_texts import with_scripts
-from titan.spec import editions, environments
+from titan.spec import environments
+from titan.spec.edition_rules import Rule
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
@@ -304,7 +305,7 @@ class Environments:
             ),
         )
         python.remark = python.setup.remark
-        if python.remark and spec.edition >= editions.STRICT:
+        if python.remark and Rule.NO_BACKGROUND_PROCESSES.applies(spec.edition):
             raise CannotStart(python.remark, hint="or stop them before the setup ends")
 
     def activate(
@@ -422,7 +423,7 @@ async def _recipe_for(
             lines=lines,
             secrets=order.secrets.values(),
             own=list(own),
-            for_scripts=list(job_env) if spec.edition >= editions.STRICT else (),
+            for_scripts=list(job_env) if Rule.BUILD_SCRIPT_VARIABLES.applies(spec.edition) else (),
             may_use_pip=declaration is None and not is_version,
         )
         version = spec.python if is_version else ""

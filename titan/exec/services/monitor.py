@@ -25,8 +25,8 @@ from titan.exec.volumes import mounts
 from titan.exec.warden.custody import now_ms
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms
 from titan.ids import AttemptId
-from titan.spec import editions
 from titan.spec.durations import in_words
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HealthSpec
 from titan.wire.messages import RunAttempt, ServiceHealth
@@ -188,7 +188,7 @@ class ServiceMonitor:
             id=job.id,
             argv=health.argv,
             shell=health.shell,
-            strict=job.edition >= editions.STRICT,
+            strict=Rule.STRICT_SHELL.applies(job.edition),
             edition=job.edition,
         )
         try:

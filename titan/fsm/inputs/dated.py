@@ -17,6 +17,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.watched import read_only
 from titan.spec import date_uses
+from titan.spec.edition_rules import Rule
 from titan.spec.model import SCHEDULED_TIME
 from titan.spec.namespaces import qualified
 from titan.spec.unseen_code import may_run_unseen
@@ -54,7 +55,9 @@ def _may_repeat(state: State, run: Run, *, is_declared: bool) -> bool:
         return True  # a person has named the date
     if run.is_backfill or run.rerun_of:
         jobs = read_only(run.jobs).values()
-        return is_declared or any(decode_spec(job).edition >= 2 for job in islice(jobs, 1))
+        return is_declared or any(
+            Rule.REPEATED_DATES.applies(decode_spec(job).edition) for job in islice(jobs, 1)
+        )
     if run.trigger and not run.reopened:
         return follows_other_dates(state, run)
     return is_declared

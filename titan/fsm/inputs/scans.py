@@ -42,6 +42,7 @@ from titan.spec.cache import (
 )
 from titan.spec.code_paths import code_paths, named_paths
 from titan.spec.conditions import ITEM_INDEX
+from titan.spec.edition_rules import Rule
 from titan.spec.environments import wanted
 from titan.spec.expressions import Expression
 from titan.spec.model import SCHEDULED_TIME, JobSpec, Scalar
@@ -228,7 +229,7 @@ def ignores_position(state: State, run: Run, spec: JobSpec) -> bool:
         return False
     if not has_project:
         return not spec.file
-    is_new = spec.edition >= 2 or spec.more_expressions
+    is_new = Rule.MOVED_ITEMS.applies(spec.edition) or spec.more_expressions
     scan = _scan(state, run, spec)
     return (
         is_new
@@ -259,7 +260,7 @@ def _sees_time(state: State, run: Run, spec: JobSpec) -> bool:
 
 def _dates_unseen_code(run: Run, spec: JobSpec) -> bool:
     """Scheduled pipelines of edition 1 that use no date keep their cache hits."""
-    return bool(run.date) and (run.uses_dates or spec.edition >= 2)
+    return bool(run.date) and (run.uses_dates or Rule.DATED_CACHE_KEYS.applies(spec.edition))
 
 
 def _may_omit_time(run: Run, spec: JobSpec) -> bool:
@@ -306,7 +307,7 @@ def _request(state: State, run: Run, spec: JobSpec) -> ScanRequest | None:
         return ScanRequest(
             bundle, (*files, *_setup_key(spec)), code, bool(wanted(spec.environment))
         )
-    may_move = spec.cache_ms and spec.instance_of and spec.edition >= 2
+    may_move = spec.cache_ms and spec.instance_of and Rule.MOVED_ITEMS.applies(spec.edition)
     is_asked = (may_move and run.rules >= Since.MOVED_ITEMS) or _may_omit_time(run, spec)
     is_asked = is_asked or _may_omit_parameters(run, spec)
     return ScanRequest(bundle) if bundle and is_asked else None

@@ -13,7 +13,7 @@ from titan.fsm.services.views import service_for
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import UNHEALTHY, Service
 from titan.ids import JobId
-from titan.spec import editions
+from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
 from titan.spec.service import shared_variable, variable_of
@@ -49,7 +49,9 @@ def services_of(
         if not service.bound:
             continue
         # An address on loopback cannot be passed to jobs elsewhere, but released programs rely on it.
-        host = service.remote_host * (edition >= editions.STRICT) or _host_for(service, machine)
+        host = service.remote_host * (Rule.REMOTE_SERVICES.applies(edition)) or _host_for(
+            service, machine
+        )
         direct[variable_of(name)] = service.address_at(host or _nowhere(state, service))
         if replicas and route.is_stopped:
             warnings.append(_why_unreachable(state, replicas[0], name))

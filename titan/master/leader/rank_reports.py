@@ -28,7 +28,7 @@ from titan.fsm.state.model import Attempt
 from titan.ids import AttemptId, Digest
 from titan.limits import OUTPUTS_TIMEOUT_S, RANK_REPORT_HOLD_S, RANK_STOP_WAIT_S
 from titan.master.leader import rank_files
-from titan.spec import editions
+from titan.spec.edition_rules import Rule
 from titan.spec.globs import matches
 from titan.spec.manifest import Manifest
 from titan.spec.model import optional_artifacts
@@ -230,7 +230,7 @@ class RankReports:
                 spec = filled_spec(state, run, spec)
         if not parts and not spec.artifacts_out:
             return report
-        is_strict = spec.edition >= editions.STRICT
+        is_strict = Rule.RANK_CONFLICTS.applies(spec.edition)
         began_s, retries = time.monotonic(), 0
         while True:
             try:

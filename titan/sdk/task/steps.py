@@ -77,8 +77,8 @@ from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
-from titan.spec import editions
 from titan.spec.call_values import CannotTravel
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.secret_forms import forms_of
 from titan.spec.secrets import values_in
@@ -543,7 +543,7 @@ class Steps:
 
     async def is_of_strict_edition(self) -> bool:
         """Whether the job's pipeline has chosen the current defaults."""
-        return (await self._job_spec()).edition >= editions.STRICT
+        return Rule.STRICT_AGENT_REPLAY.applies((await self._job_spec()).edition)
 
     async def _job_spec(self) -> JobSpec:
         if self._spec is None:

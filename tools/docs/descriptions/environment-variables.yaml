@@ -3,6 +3,7 @@ CLI and SDK:
   TITAN_HOST: Master host, if `TITAN_MASTERS` is unset.
   TITAN_PORT: Master port, if `TITAN_MASTERS` is unset.
   TITAN_NAMESPACE: Namespace to work in. Defaults to `default`. Has no effect on a worker.
+  TITAN_SILENCE: Comma-separated codes of [warnings](warnings.md) to hide.
   TITAN_CREDENTIALS: Directory of credentials to use instead of those from `titan login`.
   TITAN_DEBUG: Set to `1` to print tracebacks with CLI errors.
   TITAN_MCP_KEY: Bearer token that `titan mcp` requires from HTTP clients.

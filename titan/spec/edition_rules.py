@@ -1,0 +1,195 @@
+"""Every difference between editions, each with a name. The manual's tables are generated from these.
+
+Code asks `Rule.NAME.applies(edition)` and never compares edition numbers. A released rule never changes,
+because the state machine replays old logs with some of them.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal, NamedTuple
+
+Topic = Literal["Pipelines", "Calls", "Steps", "Agents"]
+
+
+class EditionRule(NamedTuple):
+    """A behavior that begins with the edition `since`. The three texts are a row of Markdown."""
+
+    since: int
+    topic: Topic
+    case: str
+    now: str
+    before: str
+
+    def applies(self, edition: int) -> bool:
+        """Tell whether a job or program of this edition has the behavior `now`."""
+        return edition >= self.since
+
+
+class Rule:
+    """The rules, by topic and then by edition."""
+
+    # Pipelines, edition 2.
+    STRICT_SHELL: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A line, pipe stage, substitution or arithmetic of a `command` or health check fails",
+        now="The job fails, as with `bash -eo pipefail`",
+        before="bash continues. `shell: strict` stops at a line or pipe stage",
+    )
+    BASH_IN_IMAGES: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="The shell in a container",
+        now="bash if the image has it, otherwise `sh`",
+        before="`sh`",
+    )
+    RETRIES_ON_REQUEST: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="The default of `retries`",
+        now="0, but a failed image pull or download is retried 3 times",
+        before="3",
+    )
+    FITTED_BACKOFF_CAP: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="The default of `retry_backoff_cap`",
+        now="60 seconds, or `retry_backoff` if that is longer",
+        before="60 seconds",
+    )
+    REFUSE_UNUSED_SETTINGS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A gate field, an expression or an option of `titan run` would have no effect",
+        now="It is refused",
+        before="It gets a warning",
+    )
+    WHOLE_JOB_MEMORY: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A memory limit without a cgroup",
+        now="It applies to the whole job",
+        before="It applies to each process",
+    )
+    CHILD_OUT_OF_MEMORY: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A child process is killed at the memory limit",
+        now="The attempt fails",
+        before="The exit code decides, and the log reports the kill",
+    )
+    DECLARED_IMPORTS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="Code in an `environment` imports a dependency of Titan without declaring it",
+        now="The import fails",
+        before="It gets the worker's copy",
+    )
+    BUILD_SCRIPT_VARIABLES: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="The project's build script names a variable of the job's `env`",
+        now="The [build gets it](environments.md#variables-of-builds)",
+        before="The build gets only compiler and installer variables",
+    )
+    VERSION_NEEDS_GIT: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="The project's version comes from Git, and the worker has no `git`",
+        now="The job fails",
+        before="The build goes ahead",
+    )
+    GIT_CHECKS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A Git command that checks the project finds no repository, but the job exits with 0",
+        now="The job fails",
+        before="The job completes, and its reason notes it",
+    )
+    NO_BACKGROUND_PROCESSES: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A `setup`, or a job with `artifacts.out`, leaves a background process",
+        now="The job fails",
+        before="The job runs, its reason notes it, and it is not cached",
+    )
+    REMOVAL_CONFLICTS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="One job wrote a file that a parallel job has removed",
+        now="A job that takes both fails, unless both have removed files from that folder",
+        before="It gets the file",
+    )
+    APPEND_CONFLICTS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="Parallel jobs create equal files with `>>`, or extend one equally without naming it",
+        now="A job that takes them fails",
+        before="It gets one",
+    )
+    RANK_CONFLICTS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="Ranks wrote different artifacts to one path",
+        now="A job that takes it fails",
+        before="It gets the lowest rank's version",
+    )
+    DATED_CACHE_KEYS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A scheduled pipeline that names no date caches code that Titan cannot read",
+        now="The date is part of the cache key",
+        before="Other dates reuse the result",
+    )
+    REPEATED_DATES: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A backfill or rerun repeats a date that the pipeline does not name",
+        now="It counts as a [repeated date](../workflows/caching.md#repeated-dates)",
+        before="Cached results are reused",
+    )
+    MOVED_ITEMS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A cached item of a fan-out that runs project code moves to another index",
+        now="Its result is reused, unless the code names the index",
+        before="It runs again",
+    )
+    STRICT_DEPLOYS: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A deploy has jobs that no service depends on, or a new replica exits early",
+        now="It waits for the jobs, and the exit fails it",
+        before="It leaves the jobs running after `--timeout`, and restarts the replica five times",
+    )
+    OWNED_SERVICES: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="A deploy has a service that another pipeline has deployed",
+        now="It is refused",
+        before="It takes the service over",
+    )
+    REMOTE_SERVICES: Final = EditionRule(
+        2,
+        "Pipelines",
+        case="The direct address of a service, and the published port of its container",
+        now="They use the worker's detected address, which other machines can reach",
+        before="They stay on loopback, unless the worker was given an address",
+    )
+
+    # Pipelines, edition 3.
+
+    # Dates and schedules.
+
+    # Calls.
+
+    # Steps.
+
+    # Agents.
+    STRICT_AGENT_REPLAY: Final = EditionRule(
+        2,
+        "Agents",
+        case="A retry cannot replay an agent's recorded work exactly",
+        now="The retry fails",
+        before="It continues with a warning, unless the job has submitted calls",
+    )

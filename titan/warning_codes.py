@@ -1,0 +1,35 @@
+"""The codes of Titan's warnings. The manual's table is generated from this one.
+
+A warning reports a fact that Titan has observed, never a guess about a program. Users name codes in
+`TITAN_SILENCE`, so a released code is never renamed. `titan.user_log.warn` emits them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+WARNING_CODES: Final[dict[str, dict[str, str]]] = {
+    "Projects and files": {
+        "ignored_paths": "An ignore file kept paths out of the uploaded project.",
+        "discarded_files": "A call wrote files that are not declared as artifacts.",
+    },
+    "Calls": {
+        "unsent_variables": "The program has set environment variables that a call does not get.",
+        "cached_path": "A cached call got an absolute path, whose content is not in the cache key.",
+        "copied_generator": "Each call gets a copy of the same random generator.",
+        "unsent_global": "A changed global variable cannot be sent with a call.",
+        "edited_module": "A module's file has changed since the program imported it.",
+        "killed_threads": "Threads were still running when their call ended.",
+        "unread_failure": "A call failed, and the program never read its result.",
+    },
+    "Values": {
+        "changed_type": "A value arrives with a different type than it was sent with.",
+        "unshared_memory": "Arrays that shared memory arrive as separate copies.",
+    },
+    "Steps and agents": {
+        "skipped_steps": "A retry left out steps that an earlier attempt had recorded.",
+    },
+    "Clients": {
+        "older_cluster": "The cluster's version lacks a feature, so the client does without it.",
+    },
+}
