@@ -31,6 +31,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+from titan.system_calls import open_process
+
 MAIN = "titan.cli.main"
 READ_AT_STARTUP = ("PYTHON", "LANG", "LC_", "LD_", "SSL", "TZ", "TITAN_TEST_NO_FAST_PATHS")
 REQUEST_BYTES_MAX = 1 << 20
@@ -254,7 +256,7 @@ def _serve(requests: socket.socket, mailbox: socket.socket) -> list[str] | None:
             return [*words, "--die-with-parent", str(server)] if dies_with_tests else words
         for fd in streams:
             os.close(fd)
-        running[os.pidfd_open(pid)] = pid, news
+        running[open_process(pid)] = pid, news
         _report(news, pid)
 
 

@@ -15,6 +15,7 @@ from titan.limits import PROVIDER_OUTPUT_BYTES_MAX
 from titan.polling import Poll
 from titan.providers.base import ProviderFailed, WorkerOrder
 from titan.providers.options import worker_arguments
+from titan.system_calls import memory_file
 
 _POLL_S: Final = 0.02
 
@@ -111,7 +112,7 @@ async def run_program(
 @contextlib.contextmanager
 def _memory_file(data: bytes = b"") -> Iterator[BinaryIO]:
     """A file that is never on a disk, because it may hold a token."""
-    with open(os.memfd_create("provider"), "w+b") as file:
+    with open(memory_file("provider"), "w+b") as file:
         file.write(data)
         file.seek(0)
         yield file

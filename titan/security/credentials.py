@@ -22,6 +22,7 @@ from titan.atomic_files import replace_file
 from titan.errors import Fatal, TitanError
 from titan.security import certificates
 from titan.security.own_files import OwnFiles, read_note, write_note
+from titan.system_calls import memory_file
 from titan.wire.contexts import LatestContext
 from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots
@@ -151,7 +152,7 @@ class Credentials:
 
     def hold(self, *, certificate: bytes, key: bytes) -> None:
         """Use these from memory until `save_held` succeeds: for a master on a full disk."""
-        held = os.memfd_create("certificate")
+        held = memory_file("certificate")
         os.write(held, certificate + key)
         self._replace_held(held)
 

@@ -36,6 +36,7 @@ from titan.exec.workspaces.workspace import seen_at
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
+from titan.system_calls import memory_file
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
@@ -250,7 +251,7 @@ class IsolationLauncher:
         if not (context.order.secrets or self._handed):
             return self._folder / f"{context.key}{suffix}"
         if suffix not in context.memory_files:
-            context.memory_files[suffix] = os.memfd_create("sandbox")
+            context.memory_files[suffix] = memory_file("sandbox")
         return Path(f"/proc/{os.getpid()}/fd/{context.memory_files[suffix]}")
 
     def _sandboxed(

@@ -23,6 +23,7 @@ from titan.exec.launch.command_line import COMMAND_VARIABLE, Launch
 from titan.exec.sessions.session import Session
 from titan.exec.warden import procfs
 from titan.exec.workspaces.workspace import seen_at
+from titan.system_calls import memory_file
 from titan.wire.messages import RunAttempt
 from titan.wire.messages.exec import Exec
 
@@ -76,7 +77,7 @@ def beside(job: RunningJob, session: Session, *, isolation: IsolationLauncher) -
             "argv": argv,
             "env": {**around.env, **session.env},
         }
-        with open(os.memfd_create("exec"), "wb", buffering=0) as file:  # it may hold secrets
+        with open(memory_file("exec"), "wb", buffering=0) as file:  # it may hold secrets
             marshal.dump(order, file)
             how |= {"extra": b"/proc/%d/fd/%d" % (os.getpid(), file.fileno()), "has_tty": False}
             env = {os.fsencode(name): os.fsencode(one) for name, one in loader_variables().items()}

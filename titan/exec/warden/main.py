@@ -34,6 +34,7 @@ from titan.exec.warden.signals import become_subreaper, kill, kill_group, signal
 from titan.exec.warden.spawn import SpawnOrder, give, spawn
 from titan.exec.warden.standby_queue import StandbyQueue
 from titan.exec.warden.warm_pool import Server, WarmPool, WarmProcess
+from titan.system_calls import spawn_session
 
 _SHUTDOWN_PATIENCE_S = 10.0  # a process in an uninterruptible wait cannot be killed by anyone
 _FAREWELL_PATIENCE_S = 8.0
@@ -581,9 +582,8 @@ class Warden:
         if self._farewell is None:
             return
         argv, env = self._farewell
-        quiet = [(os.POSIX_SPAWN_DUP2, self._null, fd) for fd in range(3)]
         try:
-            pid = os.posix_spawn(argv[0], argv, env, file_actions=quiet, setsid=True)
+            pid = spawn_session(argv, env=env, fds=[self._null] * 3)
         except OSError:
             return
         deadline = time.monotonic() + _FAREWELL_PATIENCE_S

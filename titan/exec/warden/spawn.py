@@ -9,18 +9,12 @@ import marshal
 import os
 import signal
 import stat
+from collections.abc import Callable
 from typing import Any
 
 from titan.exec.warden.warm_pool import ORDER_BYTES_MAX, WarmProcess
+from titan.system_calls import spawn_session
 
-_DEFAULT_SIGNALS = (
-    signal.SIGPIPE,
-    signal.SIGXFSZ,
-    signal.SIGINT,
-    signal.SIGQUIT,  # a shell starts what follows with an ampersand with these two ignored
-    signal.SIGTERM,
-    signal.SIGHUP,
-)
 _MARSHAL_VERSION = 2  # understood by every Python that a job may have
 
 
@@ -117,74 +111,36 @@ def spawn(order: SpawnOrder, log_fd: int, err_fd: int, null_fd: int) -> int:
                 access = os.O_RDWR
             fds[number] = os.open(path, access | os.O_NOCTTY | os.O_CLOEXEC)
             opened.append(fds[number])
-        if order.doors or order.rlimits or order.user or order.has_tty:
-            return _fork_confined(order, fds)
-        return _posix_spawn(order, fds)
+        return spawn_session(order.argv, env=order.env, fds=fds, prepare=_confinement(order))
     finally:
         for fd in opened:
             if fd >= 0:
                 os.close(fd)
 
 
-def _posix_spawn(order: SpawnOrder, fds: list[int]) -> int:
-    """Shares memory until exec instead of copying it."""
-    return os.posix_spawn(
-        order.argv[0],
-        order.argv,
-        order.env,
-        file_actions=[(os.POSIX_SPAWN_DUP2, fd, number) for number, fd in enumerate(fds)],
-        setsid=True,
-        setsigmask=(),
-        setsigdef=_DEFAULT_SIGNALS,
-    )
-
-
-def _fork_confined(order: SpawnOrder, fds: list[int]) -> int:
-    """What `posix_spawn` does, and limits before the program's first instruction.
-
-    A fork of this small process costs less than the exec of a helper that would set them, and a helper
-    could not put itself into a control group. Returns when the program runs.
-    """
+def _confinement(order: SpawnOrder) -> Callable[[], None] | None:
+    """Return what the new process must do to itself before the job's first instruction, if anything."""
+    if not (order.doors or order.rlimits or order.user or order.has_tty):
+        return None
     import resource
 
     if order.view:
         from titan.exec.host import private_view
 
-    told, tell = os.pipe()
-    pid = os.fork()
-    if pid == 0:
-        try:
-            os.setsid()
-            for door in order.doors:
-                _enter(door, b"0")
-            for which, bound in order.rlimits:
-                resource.setrlimit(which, (bound, bound))
-            for number, fd in enumerate(_above(fds)):
-                os.dup2(fd, number)
-            if order.has_tty:
-                os.login_tty(0)
-            for signum in _DEFAULT_SIGNALS:
-                signal.signal(signum, signal.SIG_DFL)
-            if order.view:
-                private_view.enter(order.view)
-                os.chdir(order.cwd)  # or `..` would lead to what the view covers
-            if order.user:
-                _become(*order.user)
-            os.execve(order.argv[0], order.argv, order.env)  # noqa: S606 - no shell is wanted
-        except OSError as error:
-            os.write(tell, b"%d" % (error.errno or 0))
-        except ValueError as error:
-            os.write(tell, b"0 " + str(error).encode())
-        finally:
-            os._exit(126)
-    os.close(tell)
-    with open(told, "rb") as pipe:  # ends with the exec, since it is not inherited
-        said = pipe.read()
-    if not said:
-        return pid
-    os.waitpid(pid, 0)
-    errno, _, text = said.partition(b" ")
-    raise OSError(int(errno), text.decode() or os.strerror(int(errno)))
+    def confine() -> None:
+        for door in order.doors:
+            _enter(door, b"0")
+        for which, bound in order.rlimits:
+            resource.setrlimit(which, (bound, bound))
+        if order.has_tty:
+            os.login_tty(0)
+        if order.view:
+            private_view.enter(order.view)
+            os.chdir(order.cwd)  # or `..` would lead to what the view covers
+        if order.user:
+            _become(*order.user)
+
+    return confine
 
 
 def _become(user: int, group: int, groups: list[int]) -> None:
@@ -195,13 +151,6 @@ def _become(user: int, group: int, groups: list[int]) -> None:
     os.setgroups(groups)
     os.setresgid(group, group, group)
     os.setresuid(user, user, user)
-
-
-def _above(fds: list[int]) -> list[int]:
-    """The same files under numbers that the job's own descriptors do not take."""
-    import fcntl
-
-    return [fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, len(fds)) for fd in fds]
 
 
 def _enter(door: bytes, who: bytes) -> None:

@@ -12,7 +12,6 @@ import _socket
 import array
 import os
 import select
-import signal
 import time
 from collections import deque
 from collections.abc import Mapping
@@ -20,6 +19,7 @@ from typing import Any
 
 from titan import hash_seed
 from titan.backoff import Backoff
+from titan.system_calls import spawn_session
 
 SERVERS_MAX = 3  # about 10 MB each, or 40 for functions; the one that was idle longest goes
 BLANKS = 6  # kept ready: forks are cheaper by the half dozen
@@ -28,7 +28,6 @@ _ASK_MAX = 16  # descriptors in one message
 _BACKOFF_S = Backoff(0.2, cap=60.0)
 _STEADY_S = 60.0  # a server that lived so long is not one that cannot live
 _PATH = os.path.join(os.path.dirname(os.path.abspath(__file__)), "warm_server.py")  # noqa: PTH118, PTH120, PTH100
-_CONTROL_FD = 3
 ORDER_BYTES_MAX = 1 << 16  # what a blank reads at once
 _MESSAGE_BYTES = 4096
 _PADDING = b"x" * 8192  # room for a job's environment where `/proc` looks for it
@@ -257,23 +256,8 @@ class WarmPool:
 def _spawn(key: Key, control_fd: int, *, null_fd: int, marks: Mapping[bytes, bytes]) -> int:
     python, shared, preload = key
     os.chdir("/")
-    return os.posix_spawn(
-        python,
+    return spawn_session(
         [python, os.fsencode(_PATH), _PADDING, *preload],  # padded for the jobs' arguments
-        {**dict(shared), **marks, b"TITAN_PADDING": _PADDING},
-        file_actions=[
-            (os.POSIX_SPAWN_DUP2, null_fd, 0),
-            (os.POSIX_SPAWN_DUP2, null_fd, 1),
-            (os.POSIX_SPAWN_DUP2, control_fd, _CONTROL_FD),
-        ],
-        setsid=True,
-        setsigmask=(),
-        setsigdef=(
-            signal.SIGPIPE,
-            signal.SIGXFSZ,
-            signal.SIGINT,
-            signal.SIGQUIT,
-            signal.SIGTERM,
-            signal.SIGHUP,
-        ),
+        env={**dict(shared), **marks, b"TITAN_PADDING": _PADDING},
+        fds=[null_fd, null_fd, 2, control_fd],
     )
