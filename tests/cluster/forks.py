@@ -298,6 +298,14 @@ def _find_logins() -> None:
     retry._SIGNED_IN = home().parent
 
 
+def _find_edition(script: str) -> None:
+    """Do what the import of the SDK would do in this script."""
+    from titan.sdk.edition import prepare_process
+
+    vars(sys.modules["__main__"]).update(__file__=script, __spec__=None)
+    prepare_process()
+
+
 def _leave(code: int) -> None:
     """End as the interpreter does, but without freeing every module, which would copy its pages."""
     threading._shutdown()
@@ -353,6 +361,7 @@ def _main() -> None:
     if arguments is not None:
         if not is_release:
             _find_logins()
+            sys.modules["titan.project.edition"]._edition_of_main.cache_clear()
         sys.argv = [main.__file__, *arguments]
         try:
             if script := os.environ.pop(SCRIPT, ""):
@@ -360,6 +369,8 @@ def _main() -> None:
             if _is_script(arguments):
                 sys.argv, script = arguments, Path(arguments[0]).absolute()
                 sys.path[0] = str(script.parent)
+                if not is_release:
+                    _find_edition(str(script))
                 runpy.run_path(str(script), run_name="__main__")
                 sys.exit(0)
             main.main()

@@ -42,6 +42,7 @@ NAMES = [
     "pipeline",
     "step",
     "task",
+    "use_edition",
 ]
 JOB_V1 = (
     "job_id=None, filename=None, job_type=None, args=None, parents=None, port=0, "

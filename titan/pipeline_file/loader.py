@@ -160,7 +160,7 @@ def _load_function(file: Path, name: str) -> LoadedPipeline:
     found = describe(file, name)
     project, path = Path(found.project), Path(f"{file}:{name}")
     written = f"{os.path.relpath(file.parent.resolve() / file.name, project)}:{name}"
-    form: dict[str, Any] = {"edition": editions.STRICT, "name": found.name}
+    form: dict[str, Any] = {"edition": max(editions.STRICT, found.job.edition), "name": found.name}
     if is_no_project(project):
         form["project"] = False
     text = SourceText(to_yaml(form | {"jobs": [{"id": found.job.id, "function": written}]}))
@@ -273,6 +273,7 @@ class _Reader:
                 parents = read.attrs.get("depends_on", ())
                 read.attrs["depends_on"] = tuple(names.get(one, one) for one in parents)
         files = self._files.files(reads, is_project=is_project is not False)
+        edition = edition if "edition" in root else self._files.edition or edition
         apply_edition(reads, edition, self._problems)
         check_gate_fields(reads, edition, self._problems, defaults=defaults)
         if "{{" in self._text.text:
@@ -308,7 +309,7 @@ class _Reader:
         )
         self._problems.raise_if_any()
         note_jobs(reads, self._problems)
-        if notes_edition and "edition" not in root:
+        if notes_edition and "edition" not in root and not self._files.edition:
             note_edition(reads, self._problems)
         folder = None if is_project is False else self._folder
         source = SourceFile(

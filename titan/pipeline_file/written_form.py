@@ -15,7 +15,6 @@ import yaml
 from titan.errors import UserError
 from titan.ids import Digest, JobId
 from titan.spec import (
-    editions,
     environments,
     job_texts,
     more_memory,
@@ -96,7 +95,7 @@ def pipeline_form(
     if any(Rule.STRICT_SHELL.applies(job.edition) for job in jobs) and all(
         job.strict for job in jobs if job.shell
     ):
-        form = {"edition": editions.STRICT, **form}
+        form = {"edition": max(job.edition for job in jobs), **form}
         for job in form["jobs"]:
             if "type" not in job:
                 job.setdefault("retries", _PLAIN.retries)

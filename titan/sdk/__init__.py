@@ -16,8 +16,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from titan.sdk.edition import prepare_process as _prepare_process
+from titan.sdk.edition import use_edition
 from titan.sdk.edits import RunEdits
-from titan.sdk.graph import imports as _imports
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import Pipeline, pipeline
 from titan.sdk.graph.task import Task, task
@@ -59,9 +60,10 @@ __all__ = [
     "pipeline",
     "step",
     "task",
+    "use_edition",
 ]
 
-_imports.watch()
+_prepare_process()
 
 
 def __getattr__(name: str) -> object:

@@ -182,6 +182,13 @@ class Rule:
     # Dates and schedules.
 
     # Calls.
+    INHERITED_EDITION: Final = EditionRule(
+        3,
+        "Calls",
+        case="The edition of the jobs that a program or `titan run` submits",
+        now="That of the program or project, so a shell command stops at a failure",
+        before="Edition 1",
+    )
 
     # Steps.
 

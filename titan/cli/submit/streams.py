@@ -33,9 +33,12 @@ def given_to_stdin() -> bytes:
 async def prepared(
     client: AsyncClient, work: Work, given: bytes | None, *, is_attached: bool, is_single: bool
 ) -> tuple[Project | None, dict[str, Any]]:
-    """What travels with the job, and the fields of its declaration about its streams."""
+    """What travels with the job, and the fields of its declaration about streams and edition."""
+    from titan.project.edition import edition_for
     from titan.sdk.jobs.packing import Project
     from titan.sdk.stored_project import EXTERNAL_LIST
+    from titan.spec import editions
+    from titan.spec.edition_rules import Rule
 
     how: dict[str, Any] = {}
     tells = is_attached and _go_apart()
@@ -58,6 +61,9 @@ async def prepared(
         beside[_PLACE] = given
         how["stdin"] = _PLACE
     script: Path | None = work.how.get("filename")
+    # A script belongs to its own project, which need not be that of the working directory.
+    edition = edition_for(Path.cwd() if script is None else script.parent)
+    how["edition"] = edition if Rule.INHERITED_EDITION.applies(edition) else editions.FIRST
     if work.folder is not None:
         return Project(work.folder, beside), how
     if script is None:

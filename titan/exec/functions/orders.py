@@ -8,7 +8,7 @@ from titan.exec.functions.import_path import ONLY_DECLARED
 from titan.exec.functions.protocol import CallOrder
 from titan.ids import Digest
 from titan.spec import environments, fast_paths, traceparent
-from titan.spec.call_marks import EACH_RUN, GROUP_VARIABLE, PROGRAM_VARIABLE
+from titan.spec.call_marks import EACH_RUN, EDITION_VARIABLE, GROUP_VARIABLE, PROGRAM_VARIABLE
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
@@ -52,6 +52,8 @@ def process_env(order: RunAttempt) -> dict[str, str]:
             env[PROGRAM_VARIABLE] = program
     if has_only_declared(order.spec):
         env[ONLY_DECLARED] = "1"
+    if Rule.INHERITED_EDITION.applies(order.spec.edition):
+        env[EDITION_VARIABLE] = str(order.spec.edition)
     return env
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 import msgspec
 
-from titan.exec.functions.host import main as main  # noqa: PLC0414 - the fork's program
+from titan.exec.functions import host
 from titan.project import import_roots
 from titan.spec.call_marks import GIVEN_VARIABLE
 
@@ -37,6 +37,12 @@ def _load() -> re.Pattern[str]:
 
 
 _NAMESAKES: Final = _load()
+
+
+def main() -> None:
+    """Run the program of a fork, whose edition was unknown when the SDK was imported."""
+    importlib.import_module("titan.sdk.edition").prepare_process()
+    host.main()
 
 
 def hides_project() -> bool:

@@ -24,7 +24,8 @@ from titan.exec.host import gpus, resources, site
 from titan.exec.host.job_user import JobUser
 from titan.exec.launch import secret_env
 from titan.files.data_folders import CREDENTIALS
-from titan.spec.call_marks import GROUP_VARIABLE
+from titan.spec.call_marks import EDITION_VARIABLE, GROUP_VARIABLE
+from titan.spec.edition_rules import Rule
 from titan.wire.messages import RunAttempt
 
 _INHERITED: Final = (
@@ -187,6 +188,8 @@ def of_attempt(
         os.fsencode(OUTPUT_FILE_NAME): os.fsencode(output),
         os.fsencode(CHECKPOINT_DIR_NAME): os.fsencode(checkpoint),
     }
+    if Rule.INHERITED_EDITION.applies(order.spec.edition):
+        own[EDITION_VARIABLE.encode()] = b"%d" % order.spec.edition
     if order.port and order.spec.listens:
         own[b"TITAN_PORT"] = b"%d" % order.port
     given = {**base.encoded, b"TMPDIR": os.fsencode(tmp), **devices}

@@ -19,7 +19,9 @@ from msgspec.structs import replace
 from titan.calls.by_value import IMPORTING
 from titan.calls.signature import inputs_of, summary_of
 from titan.errors import InvalidSpec, TitanError, UserError
+from titan.project.edition import edition_for
 from titan.project.layout import is_no_project
+from titan.sdk.edition import use_edition
 from titan.sdk.futures.module_state import uses_written_globals
 from titan.sdk.graph import cached_paths
 from titan.sdk.graph.pipeline import Pipeline
@@ -102,6 +104,7 @@ def _describe(asked: Question) -> Described:
     if asked.is_fixed and not is_inside:
         raise UserError(f"{file.name} is imported from {root}, which is outside the project")
     sys.path[:0] = map(str, (root, start) if is_inside else (root,))
+    use_edition(edition_for(file.parent))
     given = _find(file, asked.name, root=root)
     graph, inputs = entry_graph(given)
     options = given.task_options if isinstance(given, Task) else {}

@@ -245,7 +245,7 @@ class _Finder:
 
 def watch() -> None:
     """From now on. Modules that are already there are noted as they are."""
-    if PathFinder not in sys.meta_path:
+    if PathFinder not in sys.meta_path or _Finder in sys.meta_path:
         return
     running = {id(one.f_globals): one for one in _top_frames()}
     cells = vars(sys.modules.get("__main__", sys)).get("In")
@@ -268,3 +268,13 @@ def watch() -> None:
                 one.names = frozenset(".".join(frame.f_code.co_names).split("."))
                 spec.__class__ = _Spec
     sys.meta_path.insert(sys.meta_path.index(PathFinder), _Finder)
+
+
+def unwatch() -> None:
+    """Undo `watch`, because the program has chosen edition 3."""
+    if _Finder in sys.meta_path:
+        sys.meta_path.remove(_Finder)
+    for imported in modules.values():
+        if type(imported.spec) is _Spec:
+            imported.spec.__class__ = ModuleSpec  # type: ignore[assignment]
+    modules.clear()

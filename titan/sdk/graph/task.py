@@ -37,6 +37,7 @@ from titan.limits import (
     CALL_KEEP_WARM_S_MAX,
     CALL_PROCESS_IDLE_S,
 )
+from titan.sdk.edition import current_edition, follows_contract
 from titan.sdk.futures.signatures import Submits
 from titan.sdk.graph import imports
 from titan.sdk.graph.callables import signature_of, with_name
@@ -358,6 +359,7 @@ class Task(Submits[P, R]):
             depends_on=tuple(map(JobId, parents)),
             argv=(),
             call=call,
+            edition=current_edition() if follows_contract() else 1,
         )
 
     @functools.cached_property

@@ -32,6 +32,7 @@ Set for jobs:
   TITAN_RUN_DATE: The date that the run is for, such as `2026-12-01`. Unset if it has none.
   TITAN_RUN_INTERVAL_START: The previous scheduled time, such as `2026-11-30T00:30:00+01:00`.
   TITAN_RUN_INTERVAL_END: The run's own scheduled time.
+  TITAN_EDITION: The edition of the job, if it is 3 or later. Programs in the job follow it, whatever their `pyproject.toml` says.
   TITAN_JOB_ID: ID of the job.
   TITAN_ATTEMPT: ID of the attempt, unique in the cluster.
   TITAN_ATTEMPT_NUMBER: Starts at 1. Lost and retracted attempts count, so this is not a retry count.
