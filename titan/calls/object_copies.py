@@ -16,7 +16,6 @@ import inspect
 import operator
 import pkgutil
 import sys
-import typing
 from collections.abc import Callable, Iterable, Mapping
 from types import FunctionType
 from typing import Any, Final
@@ -26,7 +25,6 @@ import msgspec
 from titan.calls import libraries
 from titan.calls.other_attributes import slots_of
 
-_ANNOTATIONS: Final = ("TypeVar", "ParamSpec", "TypeVarTuple", "NewType", "TypeAliasType")
 _OF_A_PICKLE: Final = (
     *("__reduce_ex__", "__reduce__", "__getstate__", "__setstate__"),
     *("__getnewargs__", "__getnewargs_ex__"),
@@ -329,37 +327,3 @@ def _then(reduced: Any, steps: Iterable[Calling]) -> Any:
     """The steps take the place of the state. They may refer to the object, which exists by then."""
     make, given, _, items, pairs = (*reduced, None, None, None)[:5]
     return make, given, tuple(steps), items, pairs, operator.is_
-
-
-def of_annotation(value: Any) -> Any:
-    """`corrected` for a script's `TypeVar`, `NewType` and the like, whose own pickle is only a name."""
-    kind: Any = type(value)
-    if kind.__name__ not in _ANNOTATIONS or kind.__module__ not in ("typing", "typing_extensions"):
-        return None
-    if value.__module__ != "__main__":
-        return None
-    attributes = dict(getattr(value, "__dict__", {}))
-    if "__name__" in attributes and kind is not typing.TypeVar:  # the class is written in Python
-        return object.__new__, (kind,), attributes
-    if kind.__name__ == "TypeAliasType":
-        make = functools.partial(kind, type_params=value.__type_params__)
-        return make, (value.__name__, value.__value__)
-    names: tuple[str, ...] = (
-        ()
-        if kind is typing.TypeVarTuple
-        else ("bound", "covariant", "contravariant", "infer_variance")
-    )
-    names += ("default",) if sys.version_info >= (3, 13) and value.has_default() else ()
-    options = {name: getattr(value, f"__{name}__", None) for name in names}
-    if sys.version_info < (3, 12):
-        del options["infer_variance"]
-    options = {name: one for name, one in options.items() if one is not None or name == "default"}
-    given = (value.__name__, *getattr(value, "__constraints__", ()))
-    make = functools.partial(kind, *given, **options)
-    if kind is not typing.TypeVar:
-        return make, (), attributes
-    from cloudpickle import cloudpickle
-
-    # Generic classes that a process knows already must get the same variable again.
-    known = cloudpickle._get_or_create_tracker_id(value)
-    return cloudpickle._lookup_class_or_track, (known, Calling(make)), attributes

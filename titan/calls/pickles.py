@@ -37,6 +37,7 @@ from titan.calls import (
     object_copies,
     reductions,
     script_classes,
+    type_parameters,
     views,
 )
 from titan.calls.arrival import received
@@ -239,7 +240,7 @@ def _code_pickler() -> type[_Pickler]:
                 self.contents.sources.append(value.__globals__.get("__file__"))
             elif issubclass(type(value), type):
                 class_ids.id_of(value)
-            reduced = by_name(value) or of_dispatcher(value) or object_copies.of_annotation(value)
+            reduced = by_name(value) or of_dispatcher(value) or type_parameters.reduced(value)
             reduced = reduced or super().reducer_override(value)
             if type(value) is types.FunctionType:
                 _add_looked_up(value, reduced)
