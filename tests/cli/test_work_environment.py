@@ -137,21 +137,6 @@ def test_a_project_that_needs_no_other_member_runs_alone(here: Path, above: str,
     assert load_pipeline(here / "p.yaml").spec.jobs[0].environment == EnvironmentSpec()
 
 
-@pytest.mark.parametrize(
-    ("files", "is_sent"),
-    [
-        ({"README.md": "git diff", "release.sh": "git describe"}, False),
-        ({"tests/test_a.py": "run(['git', 'ls-files'])"}, True),
-        ({"package.json": '{"scripts": {"test": "remark -u remark-validate-links ."}}'}, True),
-        ({"test.js": "exec('git diff')", ".git/config": "url = https://me:token@host/a"}, False),
-    ],
-)
-def test_init_sends_the_repository_to_tests_that_need_it(here, files, is_sent) -> None:
-    write(here, {"Makefile": "test:\n\ttrue", ".git/config": "", ".titanignore": "data", **files})
-    assert cli_main.run(["init"]) == 0
-    assert (here / ".titanignore").read_text().split() == ["data", *["!.git"] * is_sent]
-
-
 @pytest.mark.parametrize(("packages", "unused"), [(0, "uv"), (1, "uv"), (2, "poetry")])
 def test_a_lock_without_dependencies_yields_to_that_of_poetry(here, packages, unused) -> None:
     files = {

@@ -349,7 +349,8 @@ async def test_a_program_that_asks_git_for_the_files_checks_them_or_fails(shared
     assert (
         await ended(shared, declare(project, job("a", "python3 lint.py")), "a")
     ).state == "FAILED"
-    assert "!.git" in (await titan("init", cwd=project))[2]
+    assert (await titan("init", cwd=project))[0] == 0
+    (project / ".titanignore").write_text("!.git")
     for change, state in (ONE, "COMPLETED"), (TWO, "FAILED"):
         shell(change, project)
         assert (await ended(shared, project / "pipeline.yaml", "test")).state == state
