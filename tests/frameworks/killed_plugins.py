@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextlib
 import enum
 import functools
@@ -42,7 +41,6 @@ from pydantic_ai import (
     RunContext,
     TextOutput,
     TextPart,
-    Tool,
     ToolCallPart,
     UnexpectedModelBehavior,
 )
@@ -63,8 +61,6 @@ from tests.frameworks.killed_pydantic_ai import scripted
 from tests.frameworks.killed_replays import REFUSED, killed, pay, wrong_cases
 from tests.frameworks.kills import _effects, effect, is_retry
 from titan.errors import UserError
-from titan.integrations import left_programs
-from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.langgraph import durable
 from titan.integrations.pydantic_ai import TitanDurability
 from titan.sdk import current, step
@@ -72,13 +68,6 @@ from titan.sdk.task.call_order import current_order
 
 PLUGIN = """
 from pydantic_ai.capabilities import AbstractCapability
-
-class Log(AbstractCapability):
-    async def before_run(self, ctx): ...
-    async def after_run(self, ctx, *, result):
-        return result
-
-class Limit(Log): ...
 
 class BackgroundTools(AbstractCapability):
     async def wrap_tool_execute(self, ctx, *, args, handler, **_):
@@ -154,26 +143,6 @@ def spawned(case):
     return (uvloop if loop == "uvloop" else asyncio).run(run())
 
 
-def served(case):
-    """No variable leads to the program."""
-    _, when, framework = case.split("-")
-    left_programs.AttemptNotes = lambda name, _: AttemptNotes(name, case)  # the cases share a job
-    Path(f"{when}.sh").write_text("read line")
-
-    def start():
-        stdin = subprocess.DEVNULL if when == "never" else subprocess.PIPE
-        sys.client = subprocess.Popen(["sh", f"{when}.sh", "password"], stdin=stdin)
-
-    async def call():
-        if when == "inside":
-            start()
-
-    if when != "inside":
-        start()
-    said = warnings_of(lambda: asyncio.run(call_in(framework, call)))
-    return f"the program sh {when}.sh has" in str(said)
-
-
 def queued(case):
     orders = queue.SimpleQueue()
 
@@ -182,13 +151,7 @@ def queued(case):
         if "taken" in case:
             orders.get()
 
-    return "orders" in str(warnings_of(lambda: asyncio.run(call_in("node", call))))
-
-
-def hooked(_case):
-    made = plugin()
-    agent = Agent("test", capabilities=[made.Log(), made.Limit(), TitanDurability()])
-    return ["Limit, Log" in one for one in warnings_of(lambda: agent.run_sync(""))]
+    return warnings_of(lambda: asyncio.run(call_in("node", call)))
 
 
 def hurried(case):
@@ -374,8 +337,7 @@ def chunked(case):
             read = result.stream_output if "function" in case else result.stream_text
             return [one async for one in read(debounce_by=0.03)]
 
-    said = warnings_of(lambda: step("publish", lambda _: pay(), asyncio.run(run())))
-    return ["audit" in one for one in said]
+    return warnings_of(lambda: step("publish", lambda _: pay(), asyncio.run(run())))
 
 
 def caught(case):
@@ -514,16 +476,6 @@ def chosen(case):
     return killed([agent.run_sync("", output_type=kinds[case.split("-")[1]]).output, len(done)])
 
 
-def prepared(case):
-    def audit(_ctx, tool=None):
-        return effect("audit") or tool
-
-    ways = {"metadata": audit, "instructions": audit, "toolsets": [audit]}
-    ways |= {"tools": [Tool(pay, prepare=audit)]}
-    agent = Agent("test", capabilities=[TitanDurability()], **{(way := case[9:]): ways[way]})
-    return ["audit" in one for one in warnings_of(lambda: agent.run_sync(""))]
-
-
 def limited(_case):
     agent = Agent("test", tools=[killed], capabilities=[TitanDurability()])
     return ["timeout" in one for one in warnings_of(lambda: agent.run_sync("", timeout=99))]
@@ -625,16 +577,8 @@ def collected(case):
     return [text.getvalue(), rows, len(kept.buffer), [str(one.message) for one in caught]]
 
 
-def postponed(case):
-    async def call():
-        atexit.register(bool)
-
-    return "atexit" in str(warnings_of(lambda: asyncio.run(call_in(case, call))))
-
-
 RIGHT = {
     collected: {one: ["a\n", ["a"], 1, ["a"]] for one in ("tool", "node")},
-    postponed: {"tool": True, "node": True},
     faded: {"output": [{"a": "b"}], "any": [{"a": "b"}], "topic": [{"a": ["b"]}], "none": [None]},
     fallen_back: {"plain": [2], "async": [2]},
     exhausted: {"tool": 2, "output": 2, "error": 1},
@@ -642,7 +586,6 @@ RIGHT = {
     viewed: {"row": [[0, 9], [2, 3]]},
     interpreted: {"plain": [], "setting": [True]},
     chosen: {one: ["done", 1] for one in ("choice", "text", "tool")},
-    prepared: {one: [True] for one in ("metadata", "instructions", "toolsets", "tools")},
     limited: {"anew": [True]},
     dated: {"old": 1000},
     local: dict.fromkeys(("step", "state", "tool", "node"), True),
@@ -651,7 +594,7 @@ RIGHT = {
     reshaped: {"node": REFUSED},
     caught: {"tool": 0, "node": 0, "tool-released": 1, "tool-handler": 1},
     mixed: {"equal": 1, "narrow": {"a": 1, "b": 2}},
-    chunked: {"plain": [], "validator": [True], "function": [True]},
+    chunked: {"plain": [], "validator": [], "function": []},
     debounced: {"cancelled": 0},
     steered: {"load": ["pay"], "load-step": ["pay"], "compact": ["compact"]}
     | dict.fromkeys(("scoped", "edit", "limit"), REFUSED),
@@ -665,9 +608,7 @@ RIGHT = {
     backgrounded: {"last": True},
     spawned: dict.fromkeys(("uvloop-task-tool", "uvloop-timer-node", "asyncio-group-tool"), REFUSED)
     | dict.fromkeys(("uvloop-none-tool", "uvloop-none-node")),
-    served: {"inside-node": True, "before-tool": True, "never-node": False},
-    queued: {"taken": True, "kept": REFUSED},
-    hooked: {"library": [True]},
+    queued: {"taken": [], "kept": REFUSED},
     hurried: {"request": REFUSED, "stream": REFUSED, "pure": 0},
 }
 

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import os
 import random
-import re
 import sqlite3
 import subprocess
 import sys
@@ -294,35 +293,6 @@ def exact(case):
         raise
 
 
-def hooked(_case):
-    """A retry names the hooks that it runs again."""
-
-    class Audit(AbstractCapability):
-        async def after_run(self, _ctx, *, result):
-            effect("audit")
-            return result
-
-        async def before_model_request(self, _ctx, request):
-            if len(request.messages) > 9 or str(request.messages[-1]).lower().startswith("x"):
-                raise ModelRetry("too long")
-            return request
-
-        async def before_tool_execute(self, _ctx, *, args, **_):
-            return args
-
-    def begun(ctx):
-        ctx.usage.details["begun"] = 1
-
-    async def heard(_ctx, _events):
-        effect("heard")
-
-    agent = Agent("test", capabilities=[Audit(), Hooks(before_run=begun), TitanDurability()])
-    with mock.patch("titan.integrations.agent_hooks.warn_once") as warn:
-        killed(agent.run_sync("", event_stream_handler=heard))
-        agent.run_sync("new", capabilities=[Hooks(before_run=lambda _: effect("new"))])
-    return sorted(set(re.findall(r"hook (\S+)", str(warn.mock_calls))))
-
-
 def timed(case):
     agent = Agent("test", tools=[pay], capabilities=[TitanDurability()])
     day = f"2020-01-0{1 + ('day' in case and is_retry())}"
@@ -522,7 +492,6 @@ RIGHT = {
     counted: {"wrapper": 2},
     continued: {"saved": DIVERGED},
     exact: {"released": None, "strict": REFUSED},
-    hooked: {"named": ["Audit.after_run", "begun", "heard"]},
     timed: {"instructions": None, "system": None, "other": DIVERGED, "day": DIVERGED},
     deferring: {"released": "[42]", "strict": REFUSED},
     advised: {"agent": [False, False]},

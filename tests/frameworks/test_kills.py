@@ -268,8 +268,7 @@ assert open("trace").read() == "nnG" * 3, open("trace").read()
 async def test_a_retry_has_the_files_of_callbacks_and_names_an_incomplete_log(shared):
     run = await shared.client.submit_job(TitanJob("a", script_content=TRACED, retries=2))
     assert await run.wait() == "COMPLETED", await run.logs("a")
-    log = await run.logs("a")
-    assert ("Trace" in log, "audit.txt" in log) == (True, True)
+    assert "audit.txt" in await run.logs("a")
 
 
 @pytest.mark.parametrize(
@@ -329,44 +328,30 @@ async def test_a_recorded_step_has_published_its_part_of_the_checkpoint(shared):
 
 
 BOUGHT = """
-import asyncio, os
+import os
 from uuid import uuid4
 from langchain_core.utils.uuid import uuid7
 from langgraph.graph import StateGraph
-from pydantic_ai import Agent
 from titan.integrations.langgraph import durable
-from titan.integrations.pydantic_ai import TitanDurability
 from titan.sdk import current, step
 
 def node(state, config):
     return [config["configurable"]["thread_id"], *state, str(label), current().number]
 
-def reserve(): pass
-def confirm(): pass
-def deliver(): pass
-
-async def ask():
-    await Agent("test", capabilities=[TitanDurability()]).run("a")
-    reserve()
-
 def converse(thread, user):
     graph = durable(StateGraph(list).add_node(node).set_entry_point("node").compile())
     assert graph.invoke([user], {"configurable": {"thread_id": thread}}) == [thread, user, str(label), 1]
-    confirm()
-    step("deliver", lambda: deliver())
 
 unused, label = uuid4(), uuid4()
 [converse(str(draw()), uuid4().hex[:8]) for draw in (uuid4, uuid4, uuid7)]
-asyncio.run(ask())
 if step("unused", key=0)(lambda: unused) == unused:
     os.kill(os.getpid(), 9)
 """
 
 
-async def test_a_retry_keeps_a_graphs_random_ids_and_names_effects_around_agents(shared):
+async def test_a_retry_keeps_a_graphs_random_ids(shared):
     run = await shared.client.submit_job(TitanJob("a", script_content=BOUGHT, retries=1))
     assert await run.wait() == "COMPLETED", await run.logs("a")
-    assert re.findall(r"(\w+)\(\)", await run.logs("a")) == ["confirm", "reserve"]
 
 
 CLAIMED = """

@@ -67,7 +67,6 @@ class DurableModel(WrapperModel):
                 if not is_own:
                     return await respond()
                 run.check_replayed()
-                run.has_new_request = True
                 current()._step_must_follow(path, inputs="instructions, messages, tools or model")
                 try:
                     with memory.watched():

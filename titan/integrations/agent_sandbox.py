@@ -13,7 +13,6 @@ from typing import Any, Final
 from pydantic_ai import RunContext
 from pydantic_ai.capabilities.abstract import leaf_capabilities
 
-from titan.integrations.agent_hooks import TOOL_HOOKS, hooks_of, warn_of_hooks
 from titan.integrations.agent_work import AgentRun
 from titan.integrations.outside_state import is_strict
 
@@ -34,8 +33,6 @@ def is_repeatable(tool: str, *, run: AgentRun, ctx: RunContext[Any]) -> bool:
 
 async def run_code(code: Callable[[], Awaitable[Any]], *, run: AgentRun) -> Any:
     """It sees the errors of its tools, and must not hide a refusal."""
-    if not run.is_new:
-        warn_of_hooks(hooks_of(run.ctx.root_capability, names=TOOL_HOOKS))
     run.sandboxes += 1
     try:
         return await code()

@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 from pydantic_ai import RunContext, _output, tool_manager
 from pydantic_core import PydanticCustomError, ValidationError
 
-from titan.integrations.agent_hooks import only_reads, warn_of_hooks
+from titan.integrations.agent_hooks import only_reads
 from titan.integrations.agent_work import AgentRun, Work, run_of
 from titan.integrations.object_changes import View
 from titan.integrations.outside_state import view_of_code
@@ -96,7 +96,6 @@ async def _validate_output(usual: Any, run: AgentRun, ctx: RunContext[Any], data
             raise _Postponed(code, validate)
         if code and not (run.is_new or run.has_partial_output):
             run.has_partial_output = True
-            warn_of_hooks(code, kind="for a stream's partial output,")
         return validate()
 
     token = _INSTEAD.set(postpone)

@@ -33,7 +33,6 @@ from titan.errors import Conflict
 from titan.integrations.agent_keys import conversation_digest, has_new_ids, path_of
 from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.call_journal import Call, Journal, Outcome, current_call, refusal
-from titan.integrations.caller_effects import CallerEffects
 from titan.integrations.left_work import Handover
 from titan.integrations.model_errors import ModelErrors
 from titan.integrations.object_changes import States, View
@@ -135,8 +134,6 @@ class AgentRun:
     def __init__(self, id_: str, ctx: RunContext[Any], *, is_new: bool, strict: bool) -> None:
         self.id = id_
         self.is_new = is_new  # no earlier attempt has begun it
-        self.has_new_request = False
-        self.caller_effects: CallerEffects | None = None
         self.is_released = not id_.endswith(RUN_MARK)  # its steps keep the keys of that release
         self.operations = Counter[str]()  # how many have begun, by their path
         self.has_partial_output = self._is_cancelled = False

@@ -18,7 +18,6 @@ from typing import Any, Final, NamedTuple
 
 from titan.errors import Conflict
 from titan.integrations.harmless import drop_clients
-from titan.integrations.large_objects import warn_of_uncompared
 from titan.integrations.left_work import Left
 from titan.integrations.object_changes import View, apply
 from titan.sdk import current
@@ -157,10 +156,6 @@ class Journal:
     def watches(self, value: object) -> bool:
         """Whether it is one of its objects."""
         return id(value) in self._view.paths
-
-    def warn_of_uncompared(self) -> None:
-        """A call is being replayed."""
-        warn_of_uncompared(self._view)
 
     def begin(self, key: str, *, name: str) -> None:
         """Raises `Conflict` if `running` would, which then does not."""

@@ -24,9 +24,8 @@ from titan.integrations.hidden_state import (
     is_bookkeeping,
     rows_changed_in_memory,
 )
-from titan.integrations.object_changes import View, attributes_of
+from titan.integrations.object_changes import attributes_of
 from titan.limits import OUTSIDE_DIGESTED_BYTES_MAX, OUTSIDE_ITEMS_MAX
-from titan.user_log import warn_once
 
 CONTAINERS: Final = (dict, list, set, tuple, deque)
 _CHECKED_ITEMS_MAX: Final = 4_000_000  # of an array or table; of a larger one, every nth row
@@ -115,18 +114,3 @@ def _top_of(value: Any) -> object:
             one if type(one) is int else id(one) for one in islice(items, OUTSIDE_ITEMS_MAX)
         ]
     return None
-
-
-def warn_of_uncompared(view: View) -> None:
-    """A retry skips code that had access to these objects. Most code only reads them."""
-    found = (one for one in view.nodes.values() if isinstance(one.state, Digest))
-    names = {
-        one.state.name or view.short_name(one.owner): None
-        for one in found
-        if one.state.content is None
-    }
-    if names:
-        warn_once(
-            f"cannot tell whether replayed tools or nodes had changed {', '.join(islice(names, 5))}; "
-            "this attempt lacks any change that was only in memory, so keep such data outside the process"
-        )

@@ -106,7 +106,6 @@ class Handover:
         _install()
         if kind := getattr(sys.modules.get("uvloop"), "Loop", None):
             _install_in_loop(kind)
-        left_programs.note_servers()  # now, so that the call's record does not wait for it
         token = _INSIDE.set((*_INSIDE.get(), self))
         try:
             yield
@@ -114,7 +113,6 @@ class Handover:
             if self._first_spawn and (name := left_programs.detached(since=self._first_spawn)):
                 _Work(f"the program {name}", bool)
             _INSIDE.reset(token)
-            left_programs.note_servers()
             with _LOCK:
                 self._prune()
                 if self._pending:

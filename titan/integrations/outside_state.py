@@ -26,9 +26,8 @@ from titan.integrations.embedded_stores import stored_in_module
 from titan.integrations.harmless import drop_clients
 from titan.integrations.hidden_state import Digest, fingerprint
 from titan.integrations.indirect_state import states_of_function, states_of_holder
-from titan.integrations.large_objects import CONTAINERS, Digests, warn_of_uncompared
+from titan.integrations.large_objects import CONTAINERS, Digests
 from titan.integrations.late_imports import ImportWatcher
-from titan.integrations.left_programs import warn_of_servers
 from titan.integrations.object_changes import (
     Node,
     States,
@@ -66,7 +65,6 @@ class OutsideState:
         self._code: dict[int, tuple[object, dict[int, object]]] = {}  # by the `id` of its holder
         self._root: dict[str, dict[int, object]] = {}
         self.has_stream_changes = False  # see `StreamMemory`
-        self._warned: set[str] = set()
         self._journal = Journal(self._look, others=_OPEN, subject="a variable", drops_clients=True)
 
     def include(self, name: str, holder: object) -> None:
@@ -118,11 +116,6 @@ class OutsideState:
 
     def replay(self, key: str, recorded: Outcome | None, *, name: str) -> None:
         """Makes the changes again."""
-        if self._root.keys() - self._warned:
-            self._warned.update(self._root)
-            self._inside.warn_of_uncompared()
-            warn_of_uncompared(self._look())
-            warn_of_servers()
         with _warning(name):
             self._journal.replay(key, recorded, name=name)
 

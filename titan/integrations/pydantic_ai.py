@@ -14,7 +14,6 @@ import functools
 import sys
 import uuid
 import weakref
-from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
@@ -23,7 +22,6 @@ from pydantic_ai import RunContext, _output
 from pydantic_ai._run_context import get_current_run_context
 from pydantic_ai._system_prompt import SystemPromptRunner
 from pydantic_ai._uuid import uuid7
-from pydantic_ai.agent import AbstractAgent
 from pydantic_ai.capabilities import AbstractCapability, BatchModelRequests, CapabilityOrdering
 from pydantic_ai.durable_exec import _capability_operation
 from pydantic_ai.in_flight import InFlightRegistry
@@ -35,12 +33,6 @@ from pydantic_ai.tools import ToolDefinition
 from titan.errors import Conflict, UserError
 from titan.integrations.agent_clock import with_recorded_times
 from titan.integrations.agent_decisions import record_decisions
-from titan.integrations.agent_hooks import (
-    callbacks_in,
-    hooks_of,
-    warn_of_hooks,
-    watch_user_interfaces,
-)
 from titan.integrations.agent_keys import comparable, path_of
 from titan.integrations.agent_model import DurableModel, record_compactions
 from titan.integrations.agent_sandbox import is_repeatable, run_code
@@ -48,7 +40,6 @@ from titan.integrations.agent_times import keep_times
 from titan.integrations.agent_validation import record_validations
 from titan.integrations.agent_work import RUN_MARK, WORKS, AgentRun, Work
 from titan.integrations.call_journal import current_call
-from titan.integrations.caller_effects import CallerEffects
 from titan.integrations.left_work import note_work
 from titan.integrations.open_calls import OpenCall, expect_earlier
 from titan.integrations.outside_state import is_strict
@@ -58,7 +49,6 @@ from titan.singletons import singleton
 from titan.user_log import warn_once
 
 _BEGUN: Final[dict[str, str]] = {}  # the IDs of runs by their `run_id`, until `for_run`
-_EFFECTS: Final[dict[str, CallerEffects]] = {}  # by ID, until `for_run`, which has its own stack
 _NEW: Final[set[str]] = set()  # the IDs that this attempt has made, until `for_run`
 _RUNS: Final = weakref.WeakValueDictionary[str | None, "AgentRun"]()  # by `run_id`
 
@@ -98,7 +88,7 @@ class TitanDurability(AbstractCapability[Any]):
         run_id = str(uuid.UUID(run.removesuffix(RUN_MARK)[::-1]))
         if any(one.run_id == run_id for one in given["messages"]):  # the program has stored them
             run_id = str(uuid7())
-        _BEGUN[run_id], _EFFECTS[run] = run, CallerEffects()
+        _BEGUN[run_id] = run
         return run_id
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
@@ -118,18 +108,12 @@ class TitanDurability(AbstractCapability[Any]):
         _install()
         run = _RUNS[ctx.run_id] = AgentRun(id_, ctx, is_new=id_ in _NEW, strict=self.strict)
         _NEW.discard(id_)
-        run.caller_effects = _EFFECTS.pop(id_, None) or CallerEffects()
         return replace(self, _run=run)
 
     async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
         """Watches `deps` during the run, and keeps an error that the task goes on from."""
         if not (run := self._run):
             return await handler()
-        if not run.is_new:
-            warn_of_hooks(hooks_of(ctx.root_capability))
-            warn_of_hooks(callbacks_in(ctx.agent, ctx.root_capability))
-            if "pydantic_ai.ui" in sys.modules:
-                watch_user_interfaces()
         call = OpenCall(run.id, is_strict=self.strict or is_strict())
         try:
             with run.opened(ctx, strict=self.strict):
@@ -155,8 +139,6 @@ class TitanDurability(AbstractCapability[Any]):
         await run.failures.record()
         call.finish(has_record=False)
         keep_times(result.new_messages(), run=run.id)
-        if run.caller_effects and not (run.is_new or run.has_new_request):
-            run.caller_effects.warn()
         return result
 
     def get_wrapper_model(self, model: Model) -> Model | None:
@@ -219,12 +201,7 @@ def _install() -> None:
     """pydantic-ai has no public hooks for events, `@durable_operation` and prompt functions."""
     publish, operate = RunContext._publish_event, _capability_operation._call_durable_operation
 
-    prompt, hand_over = SystemPromptRunner.run, AbstractAgent._hand_events_to
-
-    async def hand_events_to(handler: Any, run_ctx: RunContext[Any], events: Any) -> None:
-        if (run := _RUNS.get(run_ctx.run_id)) and not run.is_new:
-            warn_of_hooks([handler])
-        await hand_over(handler, run_ctx, events)
+    prompt = SystemPromptRunner.run
 
     async def run_prompt(runner: Any, run_context: RunContext[Any]) -> Any:
         text = await prompt(runner, run_context)
@@ -266,8 +243,6 @@ def _install() -> None:
     _watch_in_flight()
     for kind in ("Object", "Union", "TextFunction"):
         _mark_contexts(getattr(_output, f"{kind}OutputProcessor"))
-    _watch_partial_output()
-    setattr(AbstractAgent, "_hand_events_to", staticmethod(hand_events_to))  # noqa: B010
     setattr(SystemPromptRunner, "run", run_prompt)  # noqa: B010
     setattr(RunContext, "_publish_event", publish_event)  # noqa: B010
     vars(_capability_operation).update(_call_durable_operation=call_operation)
@@ -289,29 +264,6 @@ def _mark_contexts(kind: Any) -> None:
         return context
 
     kind.get_output_context = marked
-
-
-def _watch_partial_output() -> None:
-    """A step for each chunk of a stream would soon exceed a job's limit."""
-    validate, execute = _output.OutputValidator.validate, _output.execute_output_function
-    seen = deque[object](maxlen=16)  # so that their source is not parsed for each chunk
-
-    def check(function: object, ctx: RunContext[Any]) -> None:
-        run = _RUNS.get(ctx.run_id)
-        if run and not run.is_new and current_call() is run.caller and function not in seen:
-            seen.append(function)
-            warn_of_hooks([function], kind="for a stream's partial output,")
-
-    async def validated(validator: Any, result: Any, run_context: RunContext[Any]) -> Any:
-        check(validator.function, run_context)
-        return await validate(validator, result, run_context)
-
-    async def executed(schema: Any, *, run_context: RunContext[Any], **more: Any) -> Any:
-        check(schema.function, run_context)
-        return await execute(schema, run_context=run_context, **more)
-
-    setattr(_output.OutputValidator, "validate", validated)  # noqa: B010
-    vars(_output).update(execute_output_function=executed)
 
 
 def _watch_in_flight() -> None:

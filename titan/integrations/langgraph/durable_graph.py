@@ -31,7 +31,6 @@ from langgraph.types import Command, StateSnapshot, StateUpdate
 
 from titan.errors import Conflict, UserError
 from titan.integrations.attempt_notes import AttemptNotes
-from titan.integrations.caller_effects import CallerEffects
 from titan.integrations.langgraph import (
     answers,
     executors,
@@ -322,7 +321,6 @@ class _Call:
         self._thread = _thread(graph, config)
         self._began: dict[str, Any] = {}
         self._is_new = False
-        self._caller_effects = CallerEffects()
         self._skips_all = True  # unless the graph runs, or `process` has been told
         self.config = config or {}
         self.how = how | {"durability": "sync"}
@@ -609,7 +607,6 @@ class _Call:
         if self._skips_all:
             self._skips_all = False
             self.process.skip(lambda _: True)
-            self._caller_effects.warn()
             if self.process.drain_reason is not None and (control := self.how.get("control")):
                 control._drain_reason = self.process.drain_reason
         self.process.catch_up(for_reader=for_reader)

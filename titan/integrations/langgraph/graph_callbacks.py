@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final
 
 from langchain_core.callbacks import manager
-
-from titan.user_log import warn_once
 
 _EVENTS: Final = ("on_chain_start", "on_chain_end", "on_chain_error", "on_interrupt", "on_resume")
 _OF_FRAMEWORK: Final = (
@@ -24,15 +22,6 @@ def follows_graph(handler: object) -> bool:
     """Whether it handles such events, and is not part of a stream."""
     methods = filter(None, (getattr(type(handler), name, None) for name in _EVENTS))
     return any(not str(getattr(one, "__module__", "")).startswith(_OF_FRAMEWORK) for one in methods)
-
-
-def warn_of(handlers: Iterable[object]) -> None:
-    """For a call that is resumed or replayed."""
-    for one in filter(follows_graph, handlers):
-        warn_once(
-            f"the callback handler {type(one).__name__} may have an incomplete trace in this retry: a "
-            "resumed graph starts a new root run, whose input is None, and a finished one none"
-        )
 
 
 def install(around: Callable[[Sequence[object]], AbstractContextManager[object]]) -> None:

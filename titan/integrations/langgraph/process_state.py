@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from langgraph.cache.memory import InMemoryCache
 from langgraph.pregel import Pregel
 
-from titan.integrations import left_programs, left_work
+from titan.integrations import left_work
 from titan.integrations.attempt_notes import AttemptNotes
 from titan.integrations.harmless import drop_clients, is_cache
 from titan.integrations.langgraph import graph_callbacks, graph_objects, shared_parts
@@ -36,7 +36,6 @@ from titan.integrations.langgraph.shared_objects import (
     places_beside,
     places_in,
 )
-from titan.integrations.large_objects import warn_of_uncompared
 from titan.integrations.object_changes import KEYED, View, apply
 from titan.integrations.outside_state import dump_changes, view_of_code
 from titan.limits import GRAPH_CHANGE_AUTHORS_MAX, GRAPH_CHANGE_STEPS_MAX
@@ -530,9 +529,6 @@ class ProcessState:
     def load(self) -> None:
         """Reads the records of earlier attempts, and restores each `InMemoryCache`."""
         self.check_listeners(self._callbacks)
-        with contextlib.suppress(Exception):  # looking at an object can run any code
-            warn_of_uncompared(self._objects.look())
-            left_programs.warn_of_servers()
         for entries, changes, loss in map(pickle.loads, self._notes.every()):
             next(_steps_of(current().attempt))
             if loss:
@@ -565,7 +561,6 @@ class ProcessState:
                 "collect that data in the graph's state",
             )
             raise self.failure
-        graph_callbacks.warn_of(self._callbacks)
 
     def skip(self, is_skipped: Callable[[Lineage], bool]) -> None:
         """These authors do not run again."""
