@@ -30,6 +30,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "skipped_steps": "A retry left out steps that an earlier attempt had recorded.",
     },
     "Clients": {
+        "failed_deploy_job": "A deploy in edition 1 succeeded, although an unrelated job failed.",
         "older_cluster": "The cluster's version lacks a feature, so the client does without it.",
     },
 }

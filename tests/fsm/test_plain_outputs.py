@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
@@ -241,3 +242,40 @@ def test_any_extension_has_a_value_or_is_refused(code: int) -> None:
             to_json(plain_of(b"\xc1m" + msgspec.msgpack.encode(msgspec.msgpack.Ext(code, body))))
         except NoJson:
             continue
+
+
+@pytest.mark.parametrize(
+    ("value", "when", "state"),
+    [
+        *(
+            (value, "outputs.made", "PENDING")
+            for value in (Row(date(2026, 1, 2)), True, 256, 0.5, "ERROR", [0], {"w": np.ones(3)})
+        ),
+        *(
+            (value, "outputs.made", "SKIPPED")
+            for value in (False, 0, 0.0, -0.0, "", b"", bytearray(), (), [], {}, set(), frozenset())
+        ),
+        *((value, "outputs.made", "FAILED") for value in (np.False_, Decimal(0), deque())),
+        ([0], "not outputs.made", "SKIPPED"),
+        ([], "outputs.made is not None and not outputs.made", "PENDING"),
+        ([0], "len(outputs.made or 'a')", "FAILED"),
+        ([0], "(outputs.made or 1) == True", "FAILED"),
+        ([0], "outputs.made and outputs.made[0]", "FAILED"),
+    ],
+)
+def test_a_condition_tests_the_truth_of_a_pickle(
+    machine: MachineDriver, value: object, when: str, state: str
+) -> None:
+    run = machine.submit([job("made"), job("gated", "made", when=when)])
+    machine.run_job(run, "made", output=dump_result(value))
+    machine.wait(0)
+    assert machine.states(run)["gated"] == state
+
+
+@pytest.mark.parametrize(("version", "edition"), [(9, 1), (10, 3)])
+def test_version_9_and_edition_3_refuse_the_truth_of_a_pickle(version: int, edition: int) -> None:
+    machine = MachineDriver(version=version)
+    run = machine.submit([job("made"), job("gated", "made", when="outputs.made", edition=edition)])
+    machine.run_job(run, "made", output=VALUES["pickle"][0])
+    machine.wait(0)
+    assert machine.states(run)["gated"] == "FAILED"

@@ -271,6 +271,8 @@ class DeployView(msgspec.Struct, frozen=True, kw_only=True):
     # Jobs whose outcome is unknown, each with the worker that has not confirmed its exit.
     unconfirmed: dict[JobId, WorkerId] = {}
     kept: tuple[JobId, ...] = ()  # the file's unchanged services; `failed_job` may be one of them
+    failed_jobs: tuple[JobId, ...] = ()  # without `allow_failure`; in edition 1, also of a success
+    is_after_service: bool = False  # `failed_job` ran and failed, and needs a service
 
 
 class ServiceChange(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import datetime
 import math
+import re
 from collections.abc import Iterator
 from typing import Any, Final
 
@@ -33,6 +34,15 @@ OPAQUE: Final = "$opaque"  # the only key of what stands for a result without a 
 _LISTS: Final = (values._TUPLE, values._SET, values._FROZENSET)
 _TEXTS: Final = (values._PATH, values._DATETIME, values._DATE, values._TIME, values._UUID)
 _DIGITS_MAX: Final = 640  # every configuration of Python converts so many
+_FALSE_PICKLE: Final = re.compile(
+    rb"""\x80[\x04\x05] (?:\x95.{8})?        # the protocol and the frame
+    (?: \x89 | K\0 | G[\0\x80]\0{7}          # False, 0 and 0.0
+      | \x8c\0 | C\0 | \x96\0{8}             # an empty str, bytes and bytearray
+      | \) | \] | \} | \x8f | \(\x91         # an empty tuple, list, dict, set and frozenset
+    ) \x94? \.""",
+    re.DOTALL | re.VERBOSE,
+)
+_ENDS_WITH_CALL: Final = (b"\x94R\x94.", b")R\x94.")  # arguments, REDUCE, MEMOIZE and STOP
 
 
 class NoJson(ValueError):
@@ -50,6 +60,16 @@ def why_no_json(job: str) -> str:
 def is_encoded(output: bytes) -> bool:
     """Whether it is a function's result in another form than JSON."""
     return output.startswith((values._PACKED, PICKLED))
+
+
+def pickled_truth(output: bytes) -> bool | None:
+    """Return whether a pickled result counts as true, without loading it.
+
+    Returns None for other outputs, and for a value that only a call can rebuild, such as a NumPy scalar.
+    """
+    if not output.startswith(PICKLED) or output.endswith(_ENDS_WITH_CALL):
+        return None
+    return _FALSE_PICKLE.fullmatch(output, len(PICKLED)) is None
 
 
 def plain_of(output: bytes) -> Any:

@@ -10,6 +10,7 @@ import asyncio
 import hmac
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 
 from titan.api.base import Command
 from titan.api.commands import encode_command, refuse_unreadable
@@ -146,7 +147,7 @@ class Secrets:
                 user=run.name,
                 pipeline=run.pipeline,
                 namespace=run.namespace,
-                pick=lambda secret: earlier.value_for(secret, run, job),
+                pick=partial(earlier.value_for_attempt, name=name, run=run, job=job),
             )
             for name in uses.names_of(job)
         }

@@ -48,6 +48,7 @@ from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
 from titan.spec.version_gates import Since
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
@@ -443,6 +444,12 @@ class ServicesApi(RunsApi):
                 await poll.again()
             if view.status == "failed":
                 raise _failure(view)
+            if view.failed_jobs:
+                warn(
+                    "failed_deploy_job",
+                    f"the services are deployed, but these jobs of run {run} have failed: "
+                    + ", ".join(view.failed_jobs),
+                )
             if view.waiting_for:
                 _log.warning(
                     "the services are deployed, but these jobs of run %s have not ended: %s; with "
@@ -510,6 +517,8 @@ def _failure(view: DeployView) -> DeployFailed:
     if view.reason == _CANCELLED:  # a cancelled run names its first job, which is not at fault
         lines, hint = [f"the deploy of run {view.run} was cancelled"], f"titan status {view.run}"
     lines += [f"{what}: {', '.join(names)}" for what, names in lists.items() if names]
+    if view.is_after_service:
+        lines.append("if this job must not decide the deploy, give it `allow_failure: true`")
     for job, worker in view.unconfirmed.items():
         lines.append(f"outcome unknown: '{job}' may still be running on worker {worker}")
         hint = (

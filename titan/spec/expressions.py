@@ -104,7 +104,15 @@ class Expression:
         holds it. `is_condition`: only the truth of the whole expression is used."""
         return any(
             _overlap(asked, path) and len(path) < len(asked) + levels
-            for asked, levels in _paths_in(self._tree, name, used=1 if is_condition else inf)
+            for asked, levels in _paths_in(self._tree, name, used=_TRUTH if is_condition else inf)
+        )
+
+    def tests_only_truth(self, name: str, path: tuple[str, ...]) -> bool:
+        """Whether this condition only tests the truth of that part, or compares it with None."""
+        return all(
+            asked == path and levels <= _TRUTH
+            for asked, levels in _paths_in(self._tree, name, used=_TRUTH)
+            if _overlap(asked, path)
         )
 
     @property
@@ -257,6 +265,7 @@ def _spelt(node: ast.expr) -> str:
     return portable.lower(type(node).__name__)
 
 
+_TRUTH: Final = 0.5  # a truth test needs less of a value than its size; see `_paths_in`
 _BY_JOB: Final = ("outputs", "states", FAILURES)
 
 
@@ -287,8 +296,8 @@ def _paths_in(
     tree: ast.AST, root: str, *, used: float = inf
 ) -> Iterator[tuple[tuple[str, ...], float]]:
     """The keys of each longest lookup in the name `root`, with "" for one that may be any, and how many
-    levels of the value matter: 0 for a comparison with None, 1 for its size or truth. `used`: those
-    of the whole tree's value."""
+    levels of the value matter: 0 for a comparison with None, `_TRUTH` for its truth, 1 for its size.
+    `used`: those of the whole tree's value."""
     left: list[tuple[ast.AST, tuple[str, ...], float]] = [(tree, (), used)]
     while left:
         node, keys, levels = left.pop()
@@ -307,15 +316,14 @@ def _paths_in(
                 | ast.Compare(left=ast.Constant(value=None), comparators=[part])
             ) if not isinstance(node.ops[0], ast.In | ast.NotIn):
                 left.append((part, (), 0))
-            case (
-                ast.Call(func=ast.Name(id="len"), args=[part])
-                | ast.UnaryOp(op=ast.Not(), operand=part)
-            ):
+            case ast.Call(func=ast.Name(id="len"), args=[part]):
                 left.append((part, (), 1))
+            case ast.UnaryOp(op=ast.Not(), operand=part):
+                left.append((part, (), _TRUTH))
             case ast.BoolOp(values=parts) if not keys:
-                left += [(one, (), max(1, levels)) for one in parts]
+                left += [(one, (), max(_TRUTH, levels)) for one in parts]
             case ast.IfExp(test=part, body=body, orelse=otherwise):
-                left += [(part, (), 1), (body, (), inf), (otherwise, (), inf)]
+                left += [(part, (), _TRUTH), (body, (), inf), (otherwise, (), inf)]
             case _:
                 left += [(one, (), inf) for one in ast.iter_child_nodes(node)]
 

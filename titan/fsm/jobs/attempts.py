@@ -27,6 +27,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import added, usage
+from titan.fsm.secrets import earlier
 from titan.fsm.secrets import uses as secrets
 from titan.fsm.services import deployments, exits, ports, routes, unconfirmed
 from titan.fsm.services import lifecycle as service_life
@@ -140,6 +141,8 @@ def _assign_service(turn: Turn, run: Run, job: Job, worker: Worker) -> Outcome:
         return port
     attempt = _open(turn, run, job, worker=worker, port=port)
     service_life.begin(turn, run, job, attempt=attempt, worker=worker)
+    if run.services:
+        earlier.choose_values(state, run, job)
     return _started(turn, run, job, attempt=attempt)
 
 

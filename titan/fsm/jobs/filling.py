@@ -13,7 +13,13 @@ from datetime import UTC, datetime
 from typing import Any
 
 from titan.api.states import JobState
-from titan.calls.plain_outputs import expression_value, is_encoded, opaque_parts, why_no_json
+from titan.calls.plain_outputs import (
+    expression_value,
+    is_encoded,
+    opaque_parts,
+    pickled_truth,
+    why_no_json,
+)
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.jobs.retry_policy import decode_spec, has_expressions
 from titan.fsm.jobs.triggers import as_parent
@@ -26,7 +32,7 @@ from titan.fsm.state.records import instance_id
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.limits import COMMAND_CHARS_SHOWN, EXPRESSION_DATA_BYTES_MAX, LABEL_VALUE_CHARS_MAX
-from titan.spec import date_uses, dates, portable
+from titan.spec import date_uses, dates, editions, portable
 from titan.spec.conditions import ITEM, ITEM_INDEX, is_foreach
 from titan.spec.expressions import FAILURES, OF_RUNS, Expression, parse
 from titan.spec.job_texts import filled, filled_keys
@@ -79,6 +85,11 @@ def data_for(
         },
         "params": parameters,
     }
+    if is_condition and state.version >= Since.PICKLED_TRUTH and spec.edition < editions.CONTRACT:
+        for name, job in asked.items():
+            truth = pickled_truth(job.output)
+            if truth is not None and expression.tests_only_truth("outputs", (name,)):
+                names["outputs"][name] = truth
     for name, job in asked.items() if state.version >= Since.PLAIN_OUTPUTS else ():
         for keys, source in opaque_parts(job.output, names["outputs"][name]):
             if expression.needs_value("outputs", (name, *keys), is_condition=is_condition):

@@ -1,7 +1,8 @@
 """Earlier values of secrets: a deployed revision keeps those that it began with.
 
 Otherwise a wrong value would outlive the rollback of its deploy, and break the old replicas at their
-next restart. Deleting a secret deletes all of its values.
+next restart. In edition 1, a replica that restarts tries the current values first, so that it recovers
+from a revoked password. Deleting a secret deletes all of its values.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 
 from titan.fsm.secrets.uses import names_of
 from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import OPEN
 from titan.fsm.state.secrets import EarlierValue, Secret
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
@@ -43,11 +45,20 @@ def after_change(state: State, key: str, old: Secret) -> tuple[EarlierValue, ...
     pruned = [
         replace(one, runs=tuple(run for run in one.runs if run in is_live)) for one in old.earlier
     ]
-    used = [one for one in (*pruned, last) if one.runs]
+    held = {
+        revisions.get(plain(key))
+        for run, live in is_live.items()
+        if live
+        for service in read_only(state.runs)[run].services.values()
+        for revisions in (service.secrets, service.healthy_secrets)
+    }
+    used = [one for one in (*pruned, last) if one.runs or one.revision in held]
     return tuple(
         one
         for at, one in enumerate(used)
-        if at >= len(used) - SECRET_VERSIONS_MAX or any(is_live[run] for run in one.runs)
+        if at >= len(used) - SECRET_VERSIONS_MAX
+        or one.revision in held
+        or any(is_live[run] for run in one.runs)
     )
 
 
@@ -91,7 +102,33 @@ def forgotten(state: State, run: Run, job: Job) -> list[str]:
     ]
 
 
+def choose_values(state: State, run: Run, job: Job) -> None:
+    """Choose the values for a replica's new attempt: the current ones, unless they have just failed."""
+    rollout = run.rollout
+    if rollout is None or job.id not in run.services or state.version < Since.RESTART_SECRETS:
+        return
+    # A replica that a failed deploy has stopped must not return with that deploy's values.
+    is_restart = bool(job.history) and job.history[-1].cause != "replaced"
+    if rollout.is_strict or rollout.phase == OPEN or not is_restart:
+        return
+    current = {
+        name: secret.revision
+        for name in names_of(job)
+        if (secret := state.secrets.get(qualified(run.namespace, name))) is not None
+        and value_for(secret, run, job).first_set_ms != secret.first_set_ms
+    }
+    service = run.services[job.id]
+    service.secrets = service.healthy_secrets if service.secrets == current else current
+
+
+def value_for_attempt(secret: Secret, name: str, run: Run, job: Job) -> Secret | EarlierValue:
+    """Return the value that the job's live attempt gets."""
+    revision = run.services[job.id].secrets.get(name) if job.id in run.services else None
+    chosen = (value for value in secret.values if value.revision == revision)
+    return next(chosen, None) or value_for(secret, run, job)
+
+
 def value_for(secret: Secret, run: Run, job: Job) -> Secret | EarlierValue:
-    """The value that the job gets."""
+    """Return the value that a service was deployed with, or the current one for any other job."""
     is_deployed = job.id in run.services and not run.services[job.id].ends_with_run
     return next((one for one in secret.earlier if is_deployed and run.id in one.runs), secret)

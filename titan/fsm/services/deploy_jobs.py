@@ -4,14 +4,20 @@ what becomes of them then. Changes nothing; `rolling.py` puts their steps in ord
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterator
 
 from titan.api.states import JobState
 from titan.fsm.jobs import ranks
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.retry_policy import decode_spec, policy_of, service_policy_of
 from titan.fsm.services import unconfirmed
-from titan.fsm.services.deployments import current_run, is_held, scale_jobs
+from titan.fsm.services.deployments import (
+    before_services,
+    current_run,
+    is_held,
+    reached,
+    scale_jobs,
+)
 from titan.fsm.services.steps import Action, Facts, Step
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, Worker
@@ -38,18 +44,6 @@ def current_jobs(run: Run) -> tuple[JobId, ...]:
     return tuple(job.id for job in live_jobs(run) if not job.waiting_for)
 
 
-def _reached(
-    run: Run, first: Iterable[JobId], edges: Callable[[Job], Iterable[JobId]]
-) -> dict[JobId, None]:
-    found = dict.fromkeys(name for name in first if name in run.jobs)
-    queue = list(found)
-    for name in queue:
-        new = [one for one in edges(run.jobs[name]) if one not in found]
-        found.update(dict.fromkeys(new))
-        queue += new
-    return found
-
-
 def to_park(state: State, run: Run, replaced: list[JobId]) -> dict[JobId, tuple[JobId, ...]]:
     """For `Rollout.parked`. A job must not reach old replicas, or a smoke test would pass for the wrong
     version. The exception is a job that the new version itself waits for."""
@@ -61,7 +55,7 @@ def to_park(state: State, run: Run, replaced: list[JobId]) -> dict[JobId, tuple[
     for job in jobs_of(run) if replaced else ():
         called = _called(state, run, job)
         for name in [one for one in replaced if one in called]:
-            before = _reached(run, [name], lambda one: (*one.parents, *found.get(one.id, ())))
+            before = reached(run, [name], lambda one: (*one.parents, *found.get(one.id, ())))
             if job.id not in before:
                 found[job.id] = (*found.get(job.id, ()), name)
     return found
@@ -91,17 +85,13 @@ def progress_ms(run: Run, rollout: Rollout) -> int:
     return max(rollout.progress_ms, ended_ms(run))
 
 
-def _before_services(run: Run, rollout: Rollout) -> dict[JobId, None]:
-    return _reached(run, (*rollout.revisions, *rollout.awaited), lambda job: job.parents)
-
-
 def awaited_jobs(facts: Facts, run: Run, rollout: Rollout) -> list[Job]:
     """The live jobs that delay the verdict. In edition 1, those that no service depends on do so only for
     the time of one step: a file may start a long job beside its services."""
     live = live_jobs(run)
     if rollout.is_strict or facts.now_ms < progress_ms(run, rollout) + rollout.wait_ms:
         return live
-    before = _before_services(run, rollout)
+    before = before_services(run, rollout)
     return [job for job in live if job.id in before or is_held(facts.state, job)]
 
 
@@ -116,7 +106,7 @@ def late_job(facts: Facts, run: Run, rollout: Rollout) -> Step | None:
             return Step(Action.FAIL, run, one.job, unconfirmed.why_unknown(worker))
     live, limit = awaited_jobs(facts, run, rollout), in_words(rollout.wait_ms)
     running = [job for job in live if job.state is JobState.RUNNING]
-    before = _before_services(run, rollout)
+    before = before_services(run, rollout)
     for job in running:
         is_late = job.id in before and facts.now_ms >= job.started_ms + rollout.wait_ms
         is_late = is_late and decode_spec(job).timeout_ms == DEFAULT_TIMEOUT_MS
@@ -161,7 +151,7 @@ def abandoned(facts: Facts, run: Run, rollout: Rollout) -> Iterator[Step]:
     scaling = [run.jobs[name] for name in scale_jobs(run) if name in run.jobs]
     live = live_jobs(run) + [job for job in scaling if not job.state.is_over]
     handlers = [job.id for job in jobs_of(run) if job.trigger == "any_failed"]
-    spared = _reached(run, handlers, lambda job: job.children)
+    spared = reached(run, handlers, lambda job: job.children)
     is_late = facts.now_ms >= rollout.progress_ms + rollout.wait_ms
     is_blocked = bool(unconfirmed.jobs(facts.state, run))
     for job in live:

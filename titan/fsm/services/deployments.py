@@ -4,13 +4,17 @@ that the life of jobs can call it. Beginning and finishing a replacement: `handl
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+
 from titan.api.states import JobState
+from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.services.replicas import name_of
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import OPEN, Deployment
+from titan.fsm.state.records import OPEN, Deployment, Rollout
 from titan.ids import JobId, RunId
 from titan.limits import DURATION_MS_MAX
 from titan.spec.namespaces import qualified
@@ -50,7 +54,7 @@ def why_final(state: State, run: Run) -> Rejected | None:
     rollout = run.rollout
     if state.version < Since.FINAL_DEPLOYS:
         return None
-    if rollout is not None and (rollout.failure or failed_job(run)):
+    if rollout is not None and (rollout.failure or failed_job(state, run)):
         what = "that has failed"
     elif name := next((one for one in run.services if _is_superseded(state, run, one)), None):
         what = f"whose service '{name}' has been replaced"
@@ -121,19 +125,74 @@ def replica_exited(turn: Turn, run: Run, job: Job, *, reason: str, was_healthy: 
         fail_rollout(turn, deploy, scaling.job, reason=why)
 
 
-def failed_job(run: Run) -> Job | None:
-    """The job of an open deploy that has failed or was cancelled first. A test database counts as one."""
+def reached(
+    run: Run, first: Iterable[JobId], edges: Callable[[Job], Iterable[JobId]]
+) -> dict[JobId, None]:
+    """Return the given jobs and all that the edges lead to."""
+    found = dict.fromkeys(name for name in first if name in run.jobs)
+    queue = list(found)
+    for name in queue:
+        new = [one for one in edges(run.jobs[name]) if one not in found]
+        found.update(dict.fromkeys(new))
+        queue += new
+    return found
+
+
+def before_services(run: Run, rollout: Rollout) -> dict[JobId, None]:
+    """Return the new services and the jobs that any service of the file waits for."""
+    return reached(run, (*rollout.revisions, *rollout.awaited), lambda job: job.parents)
+
+
+def after_services(run: Run, rollout: Rollout) -> dict[JobId, None]:
+    """Return the run's services and the jobs that need a service, directly or through other jobs."""
+    # An edge to an unchanged service becomes `uses`. A gate or a sub-run keeps no trace of it.
+    users = (
+        job.id
+        for job in run.jobs.values()
+        if job.features & Feature.USES or (rollout.kept and decode_spec(job).type != "run")
+    )
+    return reached(run, (*run.services, *users), lambda job: job.children)
+
+
+def declared_job(run: Run, job: Job) -> JobId:
+    """Return the job of the file that an instance or an added job belongs to."""
+
+    def makers(made: Job) -> list[JobId]:
+        maker = JobId(decode_spec(made).instance_of or (made.added.by if made.added else ""))
+        return [maker] if maker in run.jobs else []
+
+    return next(reversed(reached(run, [job.id], makers)))
+
+
+def failed_job(state: State, run: Run) -> Job | None:
+    """The job of an open deploy that has failed or was cancelled first. A test database counts as one.
+
+    In edition 1, a failure counts only if the job needs a service or a service needs it.
+    """
     if run.rollout is None or not is_open(run):
         return None
-    failed = (
+    failed = [
         job
         for name, job in run.jobs.items()
         if job.state in (JobState.FAILED, JobState.DEAD, JobState.CANCELLED)
         and (name not in run.services or run.services[name].ends_with_run)
         and name not in run.rollout.prepares
         and name not in run.tolerated
-    )
+    ]
+    if failed and not run.rollout.is_strict and state.version >= Since.UNRELATED_JOBS:
+        related = {
+            *before_services(run, run.rollout),
+            *after_services(run, run.rollout),
+            *scale_jobs(run),
+            *(job.id for job in failed if _is_cancelled_by_user(run, job)),
+        }
+        failed = [job for job in failed if job.id in related or declared_job(run, job) in related]
     return min(failed, key=lambda job: job.ended_ms, default=None)
+
+
+def _is_cancelled_by_user(run: Run, job: Job) -> bool:
+    """Instances and calls are also cancelled by `fail_fast` and by the failure of their caller."""
+    return job.state is JobState.CANCELLED and declared_job(run, job) == job.id
 
 
 def fail_rollout(turn: Turn, run: Run, job: JobId, *, reason: str) -> None:
@@ -171,7 +230,7 @@ def follow_ends(turn: Turn, run: Run) -> None:
         if known.candidate == run.id:
             job = run.jobs[name]
             if job.state is JobState.SKIPPED:
-                job = failed_job(run) or job
+                job = failed_job(turn.state, run) or job
             fail_rollout(turn, run, job.id, reason=job.reason or job.state.value)
             _bring_back(turn, known)
             known.candidate, known.deadline_ms, known.proven_ms = RunId(""), 0, 0

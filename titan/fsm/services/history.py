@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from titan.api.services import DeployView, GetDeploy, ListServiceRevisions, ServiceRevision
 from titan.errors import NotFound
+from titan.fsm.jobs import tolerance
 from titan.fsm.services import deploy_jobs, unconfirmed
-from titan.fsm.services.deployments import is_open, key_of
+from titan.fsm.services.deployments import after_services, declared_job, is_open, key_of
 from titan.fsm.services.replicas import rolling_names, was_replaced
 from titan.fsm.services.rolling import unserved
 from titan.fsm.state.model import Run, State
@@ -49,6 +50,8 @@ def get_deploy(state: State, query: GetDeploy) -> DeployView:
         status = "rolling_back" if rollout.failure else "rolling"
     else:
         status = "failed" if rollout.failure else "succeeded"
+    failed = {job.id: job for job in deploy_jobs.jobs_of(run) if tolerance.has_failed(run, job)}
+    cause = failed.get(rollout.failed_job)
     return DeployView(
         run=run.id,
         status=status,
@@ -62,6 +65,10 @@ def get_deploy(state: State, query: GetDeploy) -> DeployView:
         started=tuple(job.id for job in deploy_jobs.jobs_of(run) if job.attempts)[:LIST_PAGE_MAX],
         down=unserved(state, run, rollout),
         unconfirmed={one.job: worker.id for one, worker in unconfirmed.jobs(state, run)},
+        failed_jobs=tuple(failed)[:LIST_PAGE_MAX],
+        is_after_service=cause is not None
+        and cause.attempts > 0
+        and declared_job(run, cause) in after_services(run, rollout),
     )
 
 

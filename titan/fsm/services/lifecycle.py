@@ -91,7 +91,8 @@ def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ra
     if cause not in _NO_EXITS:
         deployments.replica_exited(turn, run, job, reason=reason, was_healthy=was_healthy)
     why = _why_give_up(turn.state, run, job, service, cause=cause)
-    if why is not None:
+    can_fall_back = service.secrets != service.healthy_secrets
+    if why is not None and not can_fall_back:
         reason += why + deployments.who_stays(turn.state, run, job)
         lifecycle.end(turn, run, job, to=JobState.FAILED, reason=reason)
         lifecycle.settle(turn, run, [job])
@@ -135,6 +136,7 @@ def note_outage(turn: Turn, service: Service) -> None:
     )
     if was_stable and turn.state.version >= Since.PAST_CRASHES:
         service.quick_failures = 0  # earlier crashes are not the cause of this outage
+        service.healthy_secrets = service.secrets
 
 
 def left_worker(turn: Turn, service: Service, worker: WorkerId) -> None:

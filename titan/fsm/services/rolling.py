@@ -75,7 +75,8 @@ def rolling_steps(facts: Facts, run: Run) -> list[Step]:
         back[:0] = *deploy_jobs.abandoned(facts, run, rollout), *scaling.back_steps(run, rollout)
         is_over = not back and not pairs and _is_restored(facts, run, rollout)
         return [Step(Action.CLOSE, run, next(iter(run.jobs)))] if is_over else back
-    if (failure := _failure(run, rollout, pairs) or kept.ended(state, run, rollout)) is not None:
+    failure = _failure(state, run, rollout, pairs) or kept.ended(state, run, rollout)
+    if failure is not None:
         return [failure]
     if not all(job.state.is_over for job in _prepares(run, rollout)):
         return _timeout(facts, run, rollout, pairs)
@@ -228,13 +229,13 @@ def _prepares(run: Run, rollout: Rollout) -> list[Job]:
     return [run.jobs[name] for name in rollout.prepares if name in run.jobs]
 
 
-def _failure(run: Run, rollout: Rollout, pairs: list[_Pair]) -> Step | None:
+def _failure(state: State, run: Run, rollout: Rollout, pairs: list[_Pair]) -> Step | None:
     for job in _prepares(run, rollout):
         # An image without `true` has been pulled all the same.
         lacks_program = bool(job.history) and job.history[-1].finding[1:] == ("true",)
         if job.state.is_over and job.state is not JobState.COMPLETED and not lacks_program:
             return Step(Action.FAIL, run, job.id, job.reason or job.state.value)
-    if (failed := failed_job(run)) is not None:
+    if (failed := failed_job(state, run)) is not None:
         return Step(Action.FAIL, run, failed.id, failed.reason or failed.state.value)
     for pair in pairs:
         for replica in all_replicas(run, pair.declared.job.id):

@@ -15,7 +15,7 @@ from titan.spec.model import Concurrency, GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
 from titan.spec.service import ReplicasSpec
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since9
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since9, Since10
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -518,6 +518,9 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     # False: it has no address. `bound` is reserved all the same, since `State.ports` lists what runs.
     listens: Since8[bool] = True
     down_ms: Since8[int] = 0  # of each replica: when it was last healthy, or first ended
+    # The secrets whose values differ from the deployed ones, each with its `Secret.revision`.
+    secrets: Since10[dict[str, int]] = {}  # in the latest attempt
+    healthy_secrets: Since10[dict[str, int]] = {}  # in the last attempt that stayed healthy
 
     @property
     def address(self) -> str:
