@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
 
+from tests.exec.running import result
+from tests.exec.support import order
 from titan.exec.host import gpus, resources
 from titan.wire import cgroup_limits
 
@@ -113,3 +116,23 @@ def test_what_is_declared_wins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
     assert resources.detect_resources({"gpus": 0})["gpus"] == 0
     assert found["memory_mb"] > 0
     assert resources.default_slots() >= 1
+
+
+@pytest.mark.parametrize(
+    ("config", "has_user"),
+    [({}, False), (None, False), ({"User": "0:5"}, False), ({"User": "app"}, True)],
+)
+async def test_an_image_is_read_from_json_that_omits_empty_fields(
+    master, start, tmp_path, config, has_user
+):
+    described = json.dumps([{"Id": "sha256:0", "Config": config, "Comment": "x" * 50_000}])
+    engine = tmp_path / "engine"
+    engine.write_text(
+        "#!/bin/sh\n"
+        f"""case "$*" in *'{{{{'*) exit 1;; image*) echo '[warning]'; echo '{described}';; esac"""
+    )
+    engine.chmod(0o755)
+    worker = await start(container_engine=str(engine))
+    master.say(given := order(1, shell=b"true", isolation="container", image="alpine"))
+    assert (await result(master, 1)).cause == ""
+    assert worker.worker._parts.isolation.has_image_user(given.spec) == has_user

@@ -9,17 +9,19 @@ starts; a container is never run with an image that is not there.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ipaddress
 import json
 import logging
 import os
+import re
 import shlex
 import shutil
 import socket
 import time
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.gpus import Card
@@ -28,7 +30,7 @@ from titan.exec.isolation.sandbox import TMP
 from titan.exec.volumes.mounts import Mount
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
-from titan.limits import IMAGES_REMEMBERED_MAX
+from titan.limits import ENGINE_OUTPUT_BYTES_MAX, IMAGES_REMEMBERED_MAX
 
 log = logging.getLogger(__name__)
 
@@ -162,9 +164,11 @@ class Engine:
 
     async def is_running(self, attempt: int) -> bool:
         """Whether the attempt's container has started."""
-        argv = [*self._base, "inspect", "--format", "{{.State.Running}}", self.name_of(attempt)]
-        code, said = await self._ask(argv)
-        return code == 0 and said.strip().lower().endswith("true")
+        return await self._has_state(attempt, "Running")
+
+    async def _has_state(self, attempt: int, flag: str) -> bool:
+        code, said = await self._ask([*self._base, "container", "inspect", self.name_of(attempt)])
+        return code == 0 and bool(_inspected(said).get("State", {}).get(flag))
 
     def card_options(self, cards: Sequence[Card]) -> list[str]:
         """What gives a container these GPUs: of NVIDIA by the names of its toolkit, of AMD by their
@@ -239,17 +243,12 @@ class Engine:
         return not code
 
     async def _has(self, image: str) -> bool:
-        argv = [
-            *self._base,
-            "image",
-            "inspect",
-            "--format",
-            "id={{.Id}} user={{.Config.User}}",
-            image,
-        ]
-        code, said = await self._ask(argv)
-        self._ids[image] = said.rpartition("id=")[2].partition(" ")[0]
-        user = said.rpartition("user=")[2].partition(":")[0].strip()
+        code, said = await self._ask([*self._base, "image", "inspect", image])
+        found = _inspected(said)
+        if code == 0 and not found:
+            raise NotPrepared(f"the container engine did not describe image {image!r} in JSON")
+        self._ids[image] = found.get("Id", image)
+        user = ((found.get("Config") or {}).get("User") or "").partition(":")[0]
         if code == 0 and user not in _ROOT_USERS:
             self._with_user.add(image)
         else:
@@ -284,9 +283,7 @@ class Engine:
 
     async def was_out_of_memory(self, attempt: int) -> bool:
         """Whether the kernel ended it for its memory; only for containers that were kept."""
-        argv = [*self._base, "inspect", "--format", "{{.State.OOMKilled}}", self.name_of(attempt)]
-        code, said = await self._ask(argv)
-        return code == 0 and said.strip().lower().endswith("true")
+        return await self._has_state(attempt, "OOMKilled")
 
     async def remove(self, *names: str) -> None:
         """Remove containers, running or not; those that are gone are no trouble."""
@@ -325,7 +322,20 @@ class Engine:
 
     async def _ask(self, argv: Sequence[str]) -> tuple[int, str]:
         assert self._tools is not None
-        return await self._tools.ask(argv, env=self.env, timeout_s=_ASK_TIMEOUT_S, how={})
+        return await self._tools.ask(
+            argv, env=self.env, timeout_s=_ASK_TIMEOUT_S, how={}, bytes_max=ENGINE_OUTPUT_BYTES_MAX
+        )
+
+
+def _inspected(output: str) -> dict[str, Any]:
+    """Return the object that `inspect` has printed, or an empty one. Warnings may surround it.
+
+    Engines omit empty fields, which is an error in a `--format` template.
+    """
+    for start in re.finditer(r"^\[\s*\{", output, re.MULTILINE):
+        with contextlib.suppress(ValueError):
+            return dict(json.JSONDecoder().raw_decode(output, start.start())[0][0])
+    return {}
 
 
 def _note_sweep(done: asyncio.Task[int]) -> None:
@@ -441,8 +451,7 @@ class Bridge(NamedTuple):
 def find_bridge(inspected: str) -> Bridge | None:
     """None unless the output describes a bridge on this machine."""
     try:
-        start = inspected.index("[\n")  # warnings may come first
-        (network,), _ = json.JSONDecoder().raw_decode(inspected, start)
+        network = _inspected(inspected)
         is_podman = "subnets" in network
         if network["driver" if is_podman else "Driver"] != "bridge":
             return None

@@ -122,14 +122,15 @@ class HelperPrograms:
         timeout_s: float,
         how: Mapping[str, Any] | None = None,
         user: JobUser | None = None,
+        bytes_max: int = TOOL_OUTPUT_BYTES_MAX,
     ) -> tuple[int, str]:
-        """Run a program; its exit code and what it printed."""
+        """Run a program, and return its exit code and the end of its output."""
         fd, name = tempfile.mkstemp(dir=self._folder)
         os.close(fd)
         path = Path(name)
         try:
             code = await self.run(argv, env=env, log=path, timeout_s=timeout_s, how=how, user=user)
-            return code, last_of(path)
+            return code, last_of(path, bytes_max=bytes_max)
         finally:
             path.unlink(missing_ok=True)
 
@@ -156,12 +157,12 @@ class HelperPrograms:
             over.set_result(code)
 
 
-def last_of(path: Path) -> str:
+def last_of(path: Path, *, bytes_max: int = TOOL_OUTPUT_BYTES_MAX) -> str:
     """The end of a file, as text."""
     try:
         with path.open("rb") as file:
             size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - TOOL_OUTPUT_BYTES_MAX))
+            file.seek(max(0, size - bytes_max))
             return file.read().decode(errors="replace").strip()
     except OSError:
         return ""

@@ -788,6 +788,8 @@ Worker and SDK internals:
   ENVIRONMENTS_LISTED_MAX: Environments in one listing
   ENVIRONMENTS_TIMEOUT_S: Wait for a worker to list its environments
   BUILD_LOG_BYTES_MAX: Build output copied to a job's log
+  TRIAL_JOB_TIMEOUT_S: Duration of the trial job of `titan worker --check`
+  ENGINE_OUTPUT_BYTES_MAX: Container engine output read
   TOOL_OUTPUT_BYTES_MAX: Helper program output read
   SCRIPT_LOOKED_AT_BYTES: Script prefix checked for line endings and names
   SCRIPT_PATHS_TRIED_MAX: Paths tried in the search for a command's scripts
