@@ -75,12 +75,25 @@ async def test_setups_share_caches_and_logs_without_waiting(project, tmp_path):
 @pytest.mark.parametrize("first", [": sudo ", "mkdir -p ~/tool"])
 async def test_an_earlier_success_does_not_hide_a_failure(project, tmp_path, first):
     with (tmp_path / "server").open("w") as server:  # /proc is not traced, as a server is not
-        check = f"test -s /proc/{os.getpid()}/fd/{server.fileno()}"
+        check = f"test -s /proc/{os.getpid()}/fd/{server.fileno()} || ! echo it already exists"
         how = {"setup": SetupSpec(run=f"{first}; {check}"), "env": {"HOME": str(tmp_path)}}
         server.truncate(1)
         await project.run("true", **how)
         server.truncate(0)
         assert (await project.fail(**how)).cause == "start_failed"
+
+
+@pytest.mark.parametrize("target", ["vendor", "~/tool"])
+async def test_a_setup_that_fails_without_the_cache_fails_the_job(master, start, tmp_path, target):
+    await start()
+    with (tmp_path / "server").open("w") as server:
+        check = f"test -s /proc/{os.getpid()}/fd/{server.fileno()}"
+        setup = SetupSpec(run=f"{check} && echo > {target} || ! echo and the repository exists.")
+        for number, cause in ((1, ""), (2, "start_failed")):
+            server.truncate(2 - number)
+            given = order(number, shell=b"true", setup=setup, env={"HOME": str(tmp_path)})
+            master.say(replace(given, run=f"run-{number}", renews_setup=True))
+            assert (await result(master, number)).cause == cause
 
 
 async def test_a_setup_that_cannot_be_repeated_survives_a_new_environment_format(

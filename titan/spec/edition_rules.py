@@ -178,6 +178,13 @@ class Rule:
     )
 
     # Pipelines, edition 3.
+    REPEATABLE_SETUP: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A `setup` that only installs files outside the job's folder fails when Titan repeats it",
+        now="The job fails",
+        before="The first installation counts if all its files are unchanged, except with `--no-cache`",
+    )
 
     # Dates and schedules.
 

@@ -42,15 +42,10 @@ _TRANSIENT: Final = re.compile(
 _REFUSED: Final = re.compile(r"client error \(40[134] ")
 _FRAME: Final = re.compile(r'^ *File ".*", line \d+.*\n.*', re.MULTILINE)  # with its source line
 _PANIC: Final = re.compile(r"^thread .* panicked at ", re.MULTILINE)
-_EXISTS: Final = re.compile(r"\balready\b|\bexists\b|not empty", re.IGNORECASE)
 
 
 class BuildFailed(CannotStart):
     """A build that would fail in the same way again, so the job is not retried."""
-
-
-class AlreadyDone(BuildFailed):
-    """A program has refused to create something because it exists, as a second `git clone` does."""
 
 
 class Crashed(BuildFailed):
@@ -200,8 +195,6 @@ class Builder:
                 raise Crashed(message)
             if code < 0 or 128 < code <= 128 + signal.SIGRTMAX or is_transient(output):
                 raise HelperFailed(message)
-            if _EXISTS.search(output.strip().rpartition("\n")[2]):
-                raise AlreadyDone(message)
             raise BuildFailed(message) if code < 128 else HelperFailed(message)
 
 

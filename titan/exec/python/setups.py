@@ -24,7 +24,7 @@ from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.site import loader_variables
 from titan.exec.host.trees import below, copy_paths, remove_tree
 from titan.exec.python import node_installs, setup_reads, setup_traces, snapshots, tool_claims
-from titan.exec.python.builds import AlreadyDone, Builder, BuildFailed
+from titan.exec.python.builds import Builder, BuildFailed
 from titan.exec.python.provisioning import (
     TMP,
     Capture,
@@ -43,6 +43,7 @@ from titan.exec.warden.helpers import HelperFailed
 from titan.exec.workspaces.workspace import Workspace, refuse_link
 from titan.limits import SETUPS_UNTRACEABLE_MAX
 from titan.spec import globs
+from titan.spec.edition_rules import Rule
 from titan.spec.environments import SetupSpec
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
@@ -100,9 +101,16 @@ class _Saved:
         is_wanted = not order.renews_setup or self.trace.run == order.run
         return is_wanted and bool(self.found.contents.paths) and not self.trace.unknown
 
-    def excuses(self, error: Exception) -> bool:
-        """Whether the command may have failed only because it cannot be repeated."""
-        if isinstance(error, AlreadyDone) or self.trace.has_installed:
+    def stands_in(self, order: RunAttempt, error: Exception) -> bool:
+        """Tell whether this result counts although a repetition of the command has failed.
+
+        Older editions promise that for an installation outside the job's folder, which Titan cannot clean.
+        """
+        if order.renews_setup and self.trace.run != order.run:
+            return False  # The user has asked for the repetition.
+        if Rule.REPEATABLE_SETUP.applies(order.spec.edition):
+            return False
+        if self.trace.has_installed:
             return True
         return self.trace.is_of_earlier_release and isinstance(error, BuildFailed)
 
@@ -223,7 +231,12 @@ class Setups:
             )
             use = await self._use(target, trace, digest=digest)
         except (BuildFailed, HelperFailed) as error:
-            if earlier is None or not earlier.excuses(error):
+            if earlier is None or not earlier.stands_in(target.order, error):
+                if earlier is not None and earlier.trace.written:
+                    target.log.say(
+                        "this setup has run here before, and what it created outside the job's "
+                        "folder is still there"
+                    )
                 raise
             if not await self._fall_back(target, earlier, digest=digest, before=before):
                 raise
@@ -274,24 +287,21 @@ class Setups:
             target.workspace.provide(paths)
             if earlier is not None and earlier.trace.is_of_earlier_release:
                 self._store.discard(earlier.found)  # the command can be repeated
-                earlier = None
+            self._discard(digest)
+            # A saved copy of a file outside the key would hide later edits of it.
+            edited = [name for name in changes.modified if keys and name not in keys]
             if trace.left:
-                self._discard(digest)
                 reason = _killed(trace)
-            elif earlier is not None and earlier.trace.unknown and trace.unknown:
-                reason = trace.unknown  # the first snapshot stays in reserve
+            elif edited := edited + changes.removed:
+                reason = f"it changed {shown(edited)}"
+            elif target.layer is not None and target.layer.has_installs():
+                reason = "it installed Python packages"
+            elif fifos := await undisturbed(snapshots.new_fifos, cwd, before):
+                reason = f"it made a FIFO: {shown(fifos)}"
             else:
-                self._discard(digest)
-                # A saved copy of a file outside the key would hide later edits of it.
-                edited = [name for name in changes.modified if keys and name not in keys]
-                if edited := edited + changes.removed:
-                    reason = f"it changed {shown(edited)}"
-                elif target.layer is not None and target.layer.has_installs():
-                    reason = "it installed Python packages"
-                elif fifos := await undisturbed(snapshots.new_fifos, cwd, before):
-                    reason = f"it made a FIFO: {shown(fifos)}"
-                else:
-                    reason = await self._save(target, trace, digest=digest, paths=paths)
+                reason = trace.unknown or await self._save(
+                    target, trace, digest=digest, paths=paths
+                )
         finally:
             del self._meanwhile[digest]
         if self._has_collided(digest, trace, meanwhile):
