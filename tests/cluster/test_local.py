@@ -104,13 +104,33 @@ async def test_run_without_a_cluster_brings_its_own(tmp_path: Path) -> None:
     assert "COMPLETED" in out
 
 
+async def test_run_ends_with_the_reason_when_its_embedded_worker_dies(tmp_path: Path) -> None:
+    (port, _), *_ = quiet_ports(1)
+    path = write_pipeline(tmp_path / "p.yaml", [{"id": "a", "command": "kill -9 $PPID; sleep 99"}])
+    env = {"TITAN_HOST": "127.0.0.1", "TITAN_PORT": str(port)}
+    code, _, err = await titan("run", str(path), env=env)
+    assert code == 70, err
+    assert "warden" in err
+
+
+@pytest.mark.parametrize("expected", [0, 1])
+async def test_the_check_of_a_worker_runs_a_job(tmp_path: Path, expected: int) -> None:
+    (tmp_path / "sitecustomize.py").write_text(
+        f"import os\nif 'TITAN_JOB_ID' in os.environ: os._exit({expected})"
+    )
+    words = ("worker", "--check", "--container-engine", "none", "--env", "PYTHONPATH")
+    code, out, err = await titan(*words, env={"PYTHONPATH": str(tmp_path)})
+    assert code == expected, err
+    assert out.split()[-3:] == ["trial", "job", "no" if expected else "yes"]
+
+
 _FORKED = """
 import os, urllib.request, psutil
 from titan.cli.submit.embedded import embedded
 from titan.sdk import TitanClient
 
 reader, writer = os.pipe()
-with embedded() as masters, TitanClient(masters) as client:
+with embedded() as cluster, TitanClient(cluster.addresses) as client:
     os.close(writer)
     assert os.read(reader, 1) == b"", "a member holds a file of its parent"
     members = psutil.Process().children()

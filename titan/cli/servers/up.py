@@ -209,12 +209,12 @@ def patience_s(data: Path) -> float:
     return READY_TIMEOUT_S + size / LOADED_BYTES_PER_S_MIN
 
 
-def refuse_dead(cluster: LocalCluster) -> None:
-    """Raise `Fatal` with the last words of a member that ended while the cluster was starting."""
+def refuse_dead(cluster: LocalCluster, *, keeps_logs: bool = True) -> None:
+    """Raise `Fatal` if a member has ended, with the end of its log."""
     for member in cluster.dead():
         raise Fatal(
             f"{member.name} ended with {ending(member)}:\n{member.last_words(lines=8)}",
-            hint=f"its log is {member.log}",
+            hint=f"its log is {member.log}" if keeps_logs else "",
         )
 
 

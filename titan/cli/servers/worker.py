@@ -192,7 +192,7 @@ def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path |
 @isolation_options()
 @keeping_options()
 @click.option("--check", is_flag=True, is_eager=True,
-              help="Report which job features this machine supports, and exit.")  # fmt: skip
+              help="Report which features this machine supports, run a trial job, and exit.")  # fmt: skip
 @click.option("--ephemeral", is_flag=True, help="Shut down after being idle for --idle-timeout.")
 @click.option("--idle-timeout", "idle_s", type=Duration(), default=0, metavar="DURATION",
               help="Idle time before an --ephemeral worker shuts down.  [default: the pool's "
@@ -334,6 +334,7 @@ def _tell_launcher(folder: Path) -> None:
 
 
 def _show_what_it_can(config: WorkerConfig) -> None:
+    from titan.cli.servers import trial_job
     from titan.exec.host import site
     from titan.exec.host.job_user import JobUser
     from titan.exec.isolation.detect import detect, report
@@ -351,8 +352,16 @@ def _show_what_it_can(config: WorkerConfig) -> None:
         *of_site,
         ("python", "no" if of_python else "yes", of_python or config.python),
     ]
+    of_job = ""
+    if is_usable and not of_python:
+        options = ["--python", config.python, "--container-engine", "none"]
+        options += [word for variable in config.env for word in ("--env", variable)]
+        of_job = trial_job.find_problem([*options, *(["--run-as", config.run_as] if user else [])])
+        rows.append(("trial job", "no" if of_job else "yes", ""))
     rows = [(shown_feature(feature), available, how) for feature, available, how in rows]
     output.print_table(("feature", "available", "details"), rows, empty="")
+    if of_job:
+        output.say(f"the trial job failed: {of_job}", err=True)
     has_data = (
         click.get_current_context().get_parameter_source("data") is ParameterSource.COMMANDLINE
     )
@@ -360,7 +369,7 @@ def _show_what_it_can(config: WorkerConfig) -> None:
         return  # released scripts take this spelling for a report, not a verdict
     if user is not None:
         user.check_access(config.data_dir.resolve())
-    if of_python or not is_usable:
+    if of_python or of_job or not is_usable:
         raise click.exceptions.Exit(1)
 
 

@@ -6,20 +6,58 @@ import asyncio
 import contextlib
 import importlib
 import os
+import select
 import shutil
 import sys
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
 
-from titan.cli import output
+from titan.cli import ask, output
+from titan.errors import TitanError
+
+if TYPE_CHECKING:
+    from titan.cli.local import LocalCluster
+    from titan.sdk.async_client import AsyncClient
+
+T = TypeVar("T")
+
+
+def run_embedded(
+    work: Callable[[AsyncClient], Awaitable[T]],
+    *,
+    says: bool = True,
+    worker_options: Sequence[str] = (),
+) -> T:
+    """Do `work` on a new cluster. Raises `Fatal`, with the end of its log, if a member dies."""
+    from titan.cli.servers.up import WATCH_EVERY_S, refuse_dead
+
+    async def watch(limit: asyncio.Timeout) -> None:
+        while not cluster.dead():
+            await asyncio.sleep(WATCH_EVERY_S)
+        limit.reschedule(0)
+
+    async def watched(client: AsyncClient) -> T:
+        async with asyncio.timeout(None) as limit:
+            watcher = asyncio.create_task(watch(limit), name="watch the embedded cluster")
+            try:
+                return await work(client)
+            finally:
+                watcher.cancel()
+                await asyncio.gather(watcher, return_exceptions=True)
+                if limit.expired():
+                    refuse_dead(cluster, keeps_logs=False)
+
+    with embedded(says=says, worker_options=worker_options) as cluster:
+        return ask.run(watched, masters=cluster.addresses)
 
 
 @contextmanager
-def embedded(*, says: bool = True) -> Iterator[tuple[str, ...]]:
-    """One master and one worker for one run; their data goes when it ends."""
+def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterator[LocalCluster]:
+    """Start one master and one worker, and delete their data at the end."""
     from titan.cli.local import LocalCluster, quiet_ports
     from titan.cli.servers.process import require_linux
     from titan.cli.servers.up import wait_ready
@@ -30,6 +68,9 @@ def embedded(*, says: bool = True) -> Iterator[tuple[str, ...]]:
     data = Path(tempfile.mkdtemp(prefix="titan-run-"))
     cluster = LocalCluster(data, masters=1, workers=1, slots=embedded_slots(), ports=quiet_ports(1))
     cluster.masters = [one.with_options("--temporary") for one in cluster.masters]
+    cluster.workers = [worker.with_options(*worker_options) for worker in cluster.workers]
+    if "--run-as" in worker_options:
+        data.chmod(0o711)
     if threading.active_count() == 1:
         _load("titan.wire.messages", "psutil")  # once for all three processes
         for member in cluster.members:
@@ -43,7 +84,7 @@ def embedded(*, says: bool = True) -> Iterator[tuple[str, ...]]:
             "titan.master.providers.local",
         )
         asyncio.run(wait_ready(cluster, stop=asyncio.Event()))
-        yield cluster.addresses
+        yield cluster
     finally:
         cluster.stop()
         shutil.rmtree(data, ignore_errors=True)
@@ -59,10 +100,19 @@ def embedded_slots() -> int:
     return max(2, os.cpu_count() or 2)
 
 
-if (
-    __name__ == "__main__"
-):  # for the SDK: prints the address, and stops when its input goes on or ends
-    with embedded(says=False) as masters:
+def _serve_program() -> None:
+    """Run the SDK's temporary cluster: print its address, and stop when the input continues or ends."""
+    from titan.cli.servers.up import WATCH_EVERY_S, refuse_dead
+
+    with embedded(says=False) as cluster:
         with contextlib.suppress(BrokenPipeError):  # the program has ended meanwhile
-            os.write(1, f"{','.join(masters)}\n".encode())
-        sys.stdin.readline()
+            os.write(1, f"{','.join(cluster.addresses)}\n".encode())
+        while not select.select([sys.stdin], [], [], WATCH_EVERY_S)[0]:
+            refuse_dead(cluster, keeps_logs=False)
+
+
+if __name__ == "__main__":
+    try:
+        _serve_program()
+    except TitanError as error:
+        sys.exit(f"titan: the temporary cluster has stopped: {error}")

@@ -337,10 +337,9 @@ def run(
         return await submission.stay(client, outlives_us=not brings_own)
 
     if brings_own:
-        from titan.cli.submit.embedded import embedded
+        from titan.cli.submit.embedded import run_embedded
 
-        with embedded() as addresses:
-            return ask.run(work, masters=addresses)
+        return run_embedded(work)
     return ask.run(work)
 
 
