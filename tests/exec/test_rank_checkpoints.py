@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from tests.exec.running import log_text, result
 from tests.exec.support import order
+from titan.compat.jobs.rank_resume import resume
+from titan.compat.jobs.rank_saves import LATE, Save
 from titan.exec.files.inputs import Placed
-from titan.exec.files.rank_saves import LATE, Save
-from titan.exec.files.ranks import resume
 from titan.files.fileset import look_at
 from titan.files.given_files import RECORD, checkpoint_entries, note, own_checkpoint
 from titan.pipeline_file.loader import load_pipeline

@@ -250,6 +250,8 @@ def _team(_state: State, dice: Dice) -> Command:
 def _scan(state: State, dice: Dice) -> Command:
     if not state.scans and dice.random() < 0.7:
         cached = job(JOBS[0], cache_ms=60_000, cache_files=("lock",), bundle=DIGESTS[1])
+        if state.version >= 10 and len(state.runs) % 2:
+            cached = msgspec.structs.replace(cached, edition=3, cache_ignores=("date", "index"))
         return SubmitRun(
             run=dice.choice(RUNS), name="n", jobs=(cached,), no_cache=dice.random() < 0.2
         )

@@ -56,12 +56,12 @@ def test_the_edition_selects_the_defaults(
         assert needed_version(job) <= 7  # it runs during an upgrade too
 
 
-@pytest.mark.parametrize("value", ["3", "0", "two", "2.5", "true", "[2]", ""])
+@pytest.mark.parametrize("value", ["4", "0", "two", "2.5", "true", "[2]", ""])
 def test_an_unknown_edition_is_the_only_problem_reported(value: str) -> None:
     with pytest.raises(InvalidSpec) as raised:
         jobs_in(f"edition: {value}\njobs: [{{id: a, field_of_the_future: 1}}]")
     (problem,) = raised.value.problems
-    assert "edition: must be 1 or 2" in problem
+    assert "edition: must be 1, 2 or 3" in problem
 
 
 def test_more_memory_for_a_retry_that_never_happens_is_refused() -> None:

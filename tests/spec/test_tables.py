@@ -41,7 +41,9 @@ FROM_FOREACH = {"foreach", "foreach_items", "foreach_of"}
 
 def test_every_attribute_of_the_model_can_be_declared() -> None:
     attrs = {field.attr for field in JOB_FIELDS if field.attr}
-    several = FROM_COMMAND | FROM_ARTIFACTS | FROM_FOREACH | {"cache_ms", "cache_files"}
+    several = (
+        FROM_COMMAND | FROM_ARTIFACTS | FROM_FOREACH | {"cache_ms", "cache_files", "cache_ignores"}
+    )
     several |= {"port", "listens"}
     assert attrs | several | UNDECLARED == set(JobSpec.__struct_fields__)
 

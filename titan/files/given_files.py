@@ -23,7 +23,7 @@ from titan.spec.file_names import to_name
 GIVEN_CHECKPOINT: Final = "given-checkpoint"  # names of the notes, beside the folders
 GIVEN_ARTIFACTS: Final = "given-artifacts"
 GIVEN_INPUTS: Final = "given-inputs"
-# In every publication of a rank, and empty if its saves have no numbers: see `exec/files/rank_saves.py`.
+# In every publication of a rank, and empty if its saves have no numbers: see `compat/jobs/rank_saves.py`.
 RECORD: Final = ".titan-saves"
 SAVES: Final = "checkpoint-saves"  # a note with that record, for what the SDK publishes
 

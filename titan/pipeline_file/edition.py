@@ -11,6 +11,7 @@ from titan.ids import JobId
 from titan.pipeline_file.entries import JobRead
 from titan.pipeline_file.tree import Node
 from titan.spec import editions
+from titan.spec.cache import why_not_ignores
 from titan.spec.edition_rules import Rule
 from titan.spec.gates import unused_limits
 from titan.spec.model import JobSpec
@@ -23,7 +24,7 @@ _MAY_RUN_GIT: Final = re.compile(rb"\b(?:git|g?make|just|npm|(?:ba)?sh|py|[cm]?j
 _PREPARED: Final = ("image", "environment", "requirements", "requirements_file", "python")
 _OF_GATES: Final = {"max_wait_ms": "approval_timeout", "approvers": "approvers", "form": "form"}
 _BACKOFF_CAP_MS: Final = JobSpec(id=JobId("")).retry_backoff_cap_ms
-_ADVICE: Final = f"with `edition: {editions.STRICT}`"
+_ADVICE: Final = f"with `edition: {editions.CONTRACT}`"
 
 
 def edition_of(tree: Node, problems: Problems) -> int:
@@ -41,6 +42,11 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
     """Write the edition's defaults into the jobs."""
     for read in reads:
         _fit_backoff_cap(read, edition, problems)
+        ignores = read.attrs.get("cache_ignores")
+        if ignores and (why := why_not_ignores(ignores, edition=edition)):
+            problems.add(
+                why, field=f"{read.label}.cache", place=read.places.get("cache", read.place)
+            )
     if not Rule.STRICT_SHELL.applies(edition):
         return
     services = {read.attrs.get("id") for read in reads if read.attrs.get("type") == "service"}
@@ -51,7 +57,7 @@ def apply_edition(reads: Sequence[JobRead], edition: int, problems: Problems) ->
         _report_ignored_failures(read, problems)
         is_client = attrs.get("uses") or services.intersection(attrs.get("depends_on", ()))
         # The addresses of a service's client are not on loopback.
-        if edition >= editions.CONTRACT or is_client or _names_edition(attrs):
+        if Rule.INHERITED_EDITION.applies(edition) or is_client or _names_edition(attrs):
             attrs["edition"] = edition
         if _is_retried(attrs):
             if attrs.get("on_oom") and "retries" not in attrs:

@@ -208,8 +208,11 @@ def _artifacts(spec: JobSpec) -> dict[str, Any]:
 
 
 def _cache(spec: JobSpec) -> dict[str, Any]:
-    if spec.cache_files is not None:
-        return {"cache": {"for": _seconds(spec.cache_ms), "files": list(spec.cache_files)}}
+    options = {} if spec.cache_files is None else {"files": list(spec.cache_files)}
+    if spec.cache_ignores:
+        options["ignore"] = list(spec.cache_ignores)
+    if options:
+        return {"cache": {"for": _seconds(spec.cache_ms), **options}}
     return {"cache": _seconds(spec.cache_ms)} if spec.cache_ms else {}
 
 

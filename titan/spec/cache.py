@@ -8,8 +8,10 @@ from typing import Any, Final
 
 from titan.limits import CACHE_PATTERNS_BYTES_MAX
 from titan.spec import globs, values
+from titan.spec.edition_rules import Rule
 from titan.spec.problems import did_you_mean
 
+# The following patterns are frozen: only editions 1 and 2 search a job's code.
 # The parameter, or the prefix of all parameters without a name: code that builds or lists names.
 NAMES_SCHEDULED_TIME: Final = re.compile(rb"scheduled_time|TITAN_PARAM(?!_[A-Za-z0-9])")
 # The variables of the run's date and interval, the start of their names, or the SDK's properties.
@@ -30,7 +32,12 @@ LOADS_CODE: Final = re.compile(
     rb"|\brequire\([^'\"]"
 )
 
-_KEYS: Final = ("for", "files")
+DATE: Final = "date"  # with the interval and the scheduled time
+INDEX: Final = "index"  # of an item in its list
+IGNORABLE: Final = (DATE, INDEX)
+
+_NOT_IGNORABLE: Final = "ignore takes only 'date' and 'index'"
+_KEYS: Final = ("for", "files", "ignore")
 _DURATION: Final = {"type": ["number", "string"], "minimum": 0}
 SCHEMA: Final[Mapping[str, Any]] = {
     "anyOf": [
@@ -41,6 +48,7 @@ SCHEMA: Final[Mapping[str, Any]] = {
             "properties": {
                 "for": _DURATION,
                 "files": {"type": ["array", "string"], "items": {"type": "string"}},
+                "ignore": {"type": ["array", "string"], "items": {"enum": list(IGNORABLE)}},
             },
             "required": ["for"],
             "additionalProperties": False,
@@ -56,7 +64,7 @@ def read_cache(value: object) -> dict[str, Any]:
     given = value if isinstance(value, Mapping) else {"for": value}
     for key in given:
         if key not in _KEYS:
-            hint = did_you_mean(str(key), _KEYS) or "; the keys are 'for' and 'files'"
+            hint = did_you_mean(str(key), _KEYS) or "; the keys are 'for', 'files' and 'ignore'"
             raise ValueError(f"unknown key {key!r}{hint}")
     if given.get("for", True) is True:
         raise ValueError(
@@ -66,7 +74,17 @@ def read_cache(value: object) -> dict[str, Any]:
         )
     cache_ms = values.seconds(given["for"], low_ms=0)
     files = _read_files(given["files"]) if "files" in given else None
-    return {"cache_ms": cache_ms, "cache_files": files if cache_ms else None}
+    ignores = _read_ignores(given.get("ignore", ()))
+    if not cache_ms:
+        files, ignores = None, ()
+    return {"cache_ms": cache_ms, "cache_files": files, "cache_ignores": ignores}
+
+
+def _read_ignores(value: object) -> tuple[str, ...]:
+    listed = value if isinstance(value, list | tuple) else [value]
+    if not all(name in IGNORABLE for name in listed):
+        raise ValueError(_NOT_IGNORABLE)
+    return tuple(name for name in IGNORABLE if name in listed)
 
 
 def _read_files(value: object) -> tuple[str, ...]:
@@ -85,3 +103,10 @@ def why_not_files(patterns: Sequence[str], *, has_expressions: bool) -> str:
         return f"files is limited to {CACHE_PATTERNS_BYTES_MAX} bytes; use folders or glob patterns"
     is_text = not has_expressions and any("${{" in one for one in patterns)
     return "files cannot contain expressions" if is_text else ""
+
+
+def why_not_ignores(names: Sequence[str], *, edition: int) -> str:
+    """Return what is wrong with a job's `cache.ignore`, or ""."""
+    if not Rule.DECLARED_CACHE_KEYS.applies(edition):
+        return f"cache.ignore needs edition {Rule.DECLARED_CACHE_KEYS.since}"
+    return "" if set(names) <= set(IGNORABLE) else f"cache.{_NOT_IGNORABLE}"

@@ -89,7 +89,7 @@ class Rule:
         2,
         "Pipelines",
         case="The project's build script names a variable of the job's `env`",
-        now="The [build gets it](environments.md#variables-of-builds)",
+        now="The build gets it",
         before="The build gets only compiler and installer variables",
     )
     VERSION_NEEDS_GIT: Final = EditionRule(
@@ -184,6 +184,48 @@ class Rule:
         case="A `setup` that only installs files outside the job's folder fails when Titan repeats it",
         now="The job fails",
         before="The first installation counts if all its files are unchanged, except with `--no-cache`",
+    )
+    DECLARED_CACHE_KEYS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="The date, the index of an item and the parameters in a cache key",
+        now="The job's [declaration](cache.md#dates-and-indexes) decides",
+        before="A search of its command and project decides",
+    )
+    FILES_BY_CONTENT: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="Parallel jobs leave equal files at one path",
+        now="They are one file",
+        before="A job that takes them fails if their scripts seem to have appended",
+    )
+    UNTRACED_GIT: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A Git command finds no repository",
+        now="The job's exit code decides",
+        before="Titan traces Git, and may fail a job that has exited with 0",
+    )
+    SHARED_RANK_CHECKPOINT: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A multi-node job resumes",
+        now="Every rank gets the same folder, with the files of all ranks",
+        before="Titan picks a common save by the numbers in file names",
+    )
+    DECLARED_SETUP_VARIABLES: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="The `TITAN_PARAM_…` variables of a `setup`",
+        now="Those that its command names",
+        before="Also those that its scripts name",
+    )
+    DECLARED_BUILD_VARIABLES: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="The variables of `env` that the project's build gets",
+        now="Those of build tools, and those that `pyproject.toml` declares",
+        before="In edition 2, also those that build scripts name",
     )
 
     # Dates and schedules.

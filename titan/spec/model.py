@@ -30,6 +30,7 @@ from titan.spec.versions import (
     Since7,
     Since8,
     Since9,
+    Since10,
     newer_values,
 )
 
@@ -407,6 +408,8 @@ class JobSpec(
     console: Annotated[Since9[bytes], NoInput(ALL, old_workers=True)] = b""
     # the execution of a program that has made the call. Those of others get other processes
     program: Annotated[Since9[str], NoInput(ALL, old_workers=True)] = ""
+    # what the job receives, but its cache key leaves out: see `cache.IGNORABLE`
+    cache_ignores: Annotated[Since10[tuple[str, ...]], IsInput(ALL, old_workers=True)] = ()
 
     @property
     def may_mark_stderr(self) -> bool:

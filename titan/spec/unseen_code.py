@@ -1,6 +1,7 @@
 """Whether a job may run code that is neither in its declaration nor in its project.
 
-Such code can read any variable, so when in doubt the answer is yes.
+Such code can read any variable, so when in doubt the answer is yes. Only editions 1 and 2 ask, and the
+answers are frozen, because the state machine replays old logs with them.
 """
 
 from __future__ import annotations

@@ -25,8 +25,7 @@ from titan.errors import DiskFull
 from titan.exec.attempt_errors import about, reason_of
 from titan.exec.blobs.cache import FileCache
 from titan.exec.blobs.master_links import MasterLinks
-from titan.exec.files import inputs, rank_saves, ranks
-from titan.exec.files.appends import appended
+from titan.exec.files import inputs, ranks
 from titan.exec.files.call_folder import CallFolder, Written, copied, record_of
 from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
@@ -42,7 +41,7 @@ from titan.files import fileset
 from titan.files.fast_digests import is_fast_digest
 from titan.files.file_metadata import Given, Lineage
 from titan.files.fileset import Found, Incomplete, Store
-from titan.files.given_files import GIVEN_CHECKPOINT, GIVEN_INPUTS, RECORD, note_inputs
+from titan.files.given_files import GIVEN_CHECKPOINT, GIVEN_INPUTS, note_inputs
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import (
     BLOB_SMALL_BYTES,
@@ -174,21 +173,16 @@ class AttemptFiles:
             rank: await inputs.everything_in(one, cache=self._cache)
             for rank, one in manifests.items()
         }
-        saves = {
-            rank: await self._saves_in(one)
-            for rank, files in saved.items()
-            for one in files
-            if one.target == RECORD
-        }
-        resumed = ranks.resume(order, saved, saves)
+        if Rule.SHARED_RANK_CHECKPOINT.applies(order.spec.edition):
+            resumed = ranks.resume(order, saved)
+        else:
+            from titan.compat.jobs import rank_resume
+
+            resumed = await rank_resume.resume_aligned(order, saved, cache=self._cache)
         self._resumed[order.attempt] = resumed
         await inputs.place(resumed.files, workspace.checkpoint, cache=self._cache)
         await undisturbed(ranks.note_checkpoint, workspace, resumed.given)
         self._resume_remarks[order.attempt] = resumed.remark
-
-    async def _saves_in(self, record: inputs.Placed) -> rank_saves.Saves:
-        async with self._cache.use(record.blob) as blob:
-            return await undisturbed(rank_saves.read, blob, record.entry)
 
     def starts(self, order: RunAttempt, workspace: Workspace, *, user: JobUser | None) -> None:
         """The process is about to start."""
@@ -211,7 +205,7 @@ class AttemptFiles:
             user=user if order.spec.isolation == "process" else None,
             with_metadata=order.version >= Since.FILE_METADATA,
             given=workspace.root / GIVEN_CHECKPOINT if ranks.shares_checkpoint(order) else None,
-            numbered=resumed and (order.attempt - order.rank, resumed.saves, resumed.lacking),
+            count_saves=resumed.count_saves if resumed else None,
         )
 
     def needs_finishing(
@@ -413,10 +407,15 @@ class AttemptFiles:
             changes = await asyncio.to_thread(
                 among_artifacts, workspace, order.spec, declared, started_ns=started_ns
             )
-            paths = await appended(
-                declared, spec=order.spec, workspace=workspace, projects=self._projects
-            )
-            changes = changes._replace(given=changes.given.with_appends(paths, job=order.spec.id))
+            if not Rule.FILES_BY_CONTENT.applies(order.spec.edition):
+                from titan.compat.jobs import appended
+
+                paths = await appended(
+                    declared, spec=order.spec, workspace=workspace, projects=self._projects
+                )
+                changes = changes._replace(
+                    given=changes.given.with_appends(paths, job=order.spec.id)
+                )
         given = sorted(unchanged) if order.is_rank else changes.given
         left = await self._store(
             order, found, put, is_fast=is_fast, unchanged=given, removed=changes.removed

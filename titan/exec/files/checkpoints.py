@@ -15,19 +15,18 @@ import logging
 import os
 import shutil
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import Final
+from typing import Final, Protocol
 
 from titan.api.files import PublishCheckpoint
 from titan.errors import Conflict, TitanError
 from titan.exec.attempt_errors import about, reason_of
-from titan.exec.files.rank_saves import Lacking, RankSaves, Saves, empty_record
 from titan.exec.host.job_user import JobUser
 from titan.exec.workspaces.workspace import refuse_link
 from titan.files.fileset import Found, Look, Seen, Store, all_found, look_at, sha256_of, store
-from titan.files.given_files import own_checkpoint
+from titan.files.given_files import RECORD, own_checkpoint
 from titan.ids import AttemptId, Digest
 from titan.limits import MANIFEST_FILES_MAX
 from titan.spec.manifest import FileEntry, Manifest
@@ -36,6 +35,19 @@ log = logging.getLogger(__name__)
 
 Publish = Callable[[PublishCheckpoint], Awaitable[object]]
 _NOT_LIVE: Final = "attempt_not_live"
+
+
+class SaveCounter(Protocol):
+    """Numbers the saves of a rank in editions 1 and 2."""
+
+    def is_late(self) -> bool:
+        """Tell whether the rank has resumed before its own first save. Blocks."""
+
+    def files(self, taken: Container[str], scratch: Path) -> list[tuple[Found, FileEntry]]:
+        """Write the hidden files for a publication of `taken` into `scratch`. Blocks."""
+
+    def close(self) -> None:
+        """Stop counting."""
 
 
 class _Watched:
@@ -51,7 +63,7 @@ class _Watched:
         self.busy = asyncio.Lock()
         self.with_metadata = False  # whether the cluster stores modification times
         self.given: Path | None = None  # of a rank: notes what is not its own
-        self.saves: RankSaves | None = None
+        self.saves: SaveCounter | None = None
         self.complaint = ""  # what the log was told last
 
     @functools.cached_property
@@ -107,20 +119,16 @@ class Checkpoints:
         user: JobUser | None = None,
         with_metadata: bool = False,
         given: Path | None = None,
-        numbered: tuple[int, Saves, Lacking | None] | None = None,
+        count_saves: Callable[..., SaveCounter] | None = None,
     ) -> None:
         """The attempt is about to start; what is in the folder now is what was published. `user`: with
-        whose rights to read it, if not the worker's. `numbered`: of a rank, the attempt of rank 0, the
-        saves that it resumes from, and what it lacks."""
+        whose rights to read it, if not the worker's. `count_saves` starts a counter for the folder."""
         watched = self._watched[attempt] = _Watched(folder, attempt=attempt, user=user)
         watched.with_metadata, watched.given = with_metadata, given
-        if numbered is not None:
+        if count_saves is not None:
             with contextlib.suppress(OSError):  # without numbers, ranks that differ start over
-                watched.saves = RankSaves(
+                watched.saves = count_saves(
                     folder,
-                    attempt=numbered[0],
-                    resumed=numbered[1],
-                    lacking=numbered[2],
                     opener=watched.open,
                     copies=self._scratch / f"{attempt}-saves",
                 )
@@ -286,3 +294,18 @@ def _take(watched: _Watched, look: Look, scratch: Path) -> tuple[dict[str, FileE
     if watched.look() != look:
         raise OSError("it changed while being copied")
     return taken, [found for found, _ in hidden]
+
+
+def empty_record(scratch: Path) -> list[tuple[Found, FileEntry]]:
+    """The hidden file of a rank whose saves have no numbers. Blocks."""
+    (scratch / RECORD).write_bytes(b"")
+    return hidden_files([scratch / RECORD])
+
+
+def hidden_files(sources: list[Path]) -> list[tuple[Found, FileEntry]]:
+    """List files that a publication holds beside those of the job. Blocks."""
+    found = (Found(one.name, one, 0o644, one.stat().st_size, False) for one in sources)
+    return [
+        (one, FileEntry(one.path, Digest(sha256_of(one.source)), one.size, one.mode))
+        for one in found
+    ]

@@ -26,7 +26,7 @@ from titan.exec.isolation.context import ProcessContext
 from titan.exec.isolation.detect import IsolationCapabilities
 from titan.exec.isolation.limits import rlimits_of
 from titan.exec.isolation.sandbox import TMP, Sandbox
-from titan.exec.launch import command_line, env_vars, git_failures, script_remarks
+from titan.exec.launch import command_line, env_vars, script_remarks
 from titan.exec.launch.command_line import Launch
 from titan.exec.launch.env_vars import BIND_HOST
 from titan.exec.python.environments import Environments
@@ -52,7 +52,7 @@ _CONTAINER_NAMES: Final = (
     b"PYTHONUNBUFFERED",
     b"PYTHONHASHSEED",
     b"LANG",
-    git_failures.VARIABLE,
+    env_vars.GIT_TRACE_VARIABLE,
     *_DEVICE_NAMES,
 )
 _PROBE_SUFFIX: Final = ".probe"
@@ -161,7 +161,9 @@ class IsolationLauncher:
         Raises `CannotStart`, `NotPrepared`, `OSError`.
         """
         spec, cwd = spec or context.order.spec, context.workspace.cwd
-        if git_failures.is_watched(context.order):
+        if env_vars.traces_git(context.order):
+            from titan.compat.jobs import git_failures
+
             git_failures.watch(env, output=env[os.fsencode(env_vars.OUTPUT_FILE_NAME)])
         if spec.isolation == "container":
             return self._in_container(context, spec, env=env)
@@ -466,8 +468,8 @@ def _inside(
         os.fsencode(env_vars.OUTPUT_FILE_NAME): os.fsencode(seen_at("output")),
         os.fsencode(env_vars.CHECKPOINT_DIR_NAME): os.fsencode(seen_at("checkpoint")),
     }
-    if env.get(git_failures.VARIABLE, b"").endswith(git_failures.FILE_NAME.encode()):
-        moved[git_failures.VARIABLE] = os.fsencode(seen_at(git_failures.FILE_NAME))
+    if env.get(env_vars.GIT_TRACE_VARIABLE, b"").endswith(env_vars.GIT_TRACE_FILE.encode()):
+        moved[env_vars.GIT_TRACE_VARIABLE] = os.fsencode(seen_at(env_vars.GIT_TRACE_FILE))
     if "HOME" not in spec.env:
         moved[b"HOME"] = os.fsencode(seen_at("cwd"))
     if "TMPDIR" in spec.env:

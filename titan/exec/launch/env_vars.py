@@ -62,6 +62,8 @@ BIND_HOST: Final = b"TITAN_BIND_HOST"
 _CREDENTIALS: Final = "TITAN_CREDENTIALS"
 ROOTS_NAME: Final = "TITAN_ROOTS"  # whom a job trusts, as PEM: it may see no file of the worker's
 TOKEN_NAME: Final = "TITAN_JOB_TOKEN"  # noqa: S105 - what it is called
+GIT_TRACE_VARIABLE: Final = b"GIT_TRACE2_EVENT"
+GIT_TRACE_FILE: Final = "git-trace"  # beside the job's output file
 OUTPUT_FILE_NAME: Final = "TITAN_OUTPUT"
 CHECKPOINT_DIR_NAME: Final = "TITAN_CHECKPOINT_DIR"
 
@@ -218,3 +220,10 @@ def _encoded(variables: Mapping[str, str]) -> dict[bytes, bytes]:
         return {os.fsencode(name): os.fsencode(value) for name, value in variables.items()}
     except UnicodeEncodeError as error:
         raise CannotStart(f"the environment cannot be encoded: {error.reason}") from None
+
+
+def traces_git(order: RunAttempt) -> bool:
+    """Tell whether the job is a command or script with a project, in an edition that traces Git."""
+    spec = order.spec
+    has_project = bool(order.bundle) and spec.type == "run" and spec.call is None
+    return has_project and not Rule.UNTRACED_GIT.applies(spec.edition)

@@ -39,7 +39,7 @@ from titan.exec.host.resources import in_mb
 from titan.exec.isolation import left_processes
 from titan.exec.isolation.context import JobVariables
 from titan.exec.isolation.launcher import IsolationLauncher
-from titan.exec.launch import git_failures, secret_env
+from titan.exec.launch import env_vars, secret_env
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion, with_dropped_files
@@ -265,7 +265,7 @@ class ProcessExecutor:
         """Artifacts, a large output and the checkpoint are stored."""
         order, workspace = execution.order, execution.workspace
         end = _explained(execution, end)
-        if git_failures.is_watched(order):
+        if env_vars.traces_git(order):
             end = _with_git_failure(execution, end)
         if execution.mounts:
             end = _with_replaced_volumes(execution, end)
@@ -322,6 +322,8 @@ def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
 
 def _with_git_failure(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     """In edition 2, a check that could not look at the repository has not passed."""
+    from titan.compat.jobs import git_failures
+
     workspace = execution.workspace
     failure = git_failures.take_failure(
         workspace.root, cwd=workspace.cwd, spec=execution.order.spec

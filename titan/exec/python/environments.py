@@ -36,8 +36,8 @@ from titan.exec.workspaces.workspace import Workspace, seen_at
 from titan.ids import AttemptId
 from titan.limits import INSTALLERS_MAX, PROJECT_BUILDS_MAX
 from titan.project import requirements
+from titan.project.build_variables import DECLARED_VARIABLES
 from titan.project.environment import Declaration, find_declaration
-from titan.project.script_texts import with_scripts
 from titan.spec import environments
 from titan.spec.edition_rules import Rule
 from titan.spec.isolation import needs_provisioning
@@ -424,6 +424,7 @@ async def _recipe_for(
             secrets=order.secrets.values(),
             own=list(own),
             for_scripts=list(job_env) if Rule.BUILD_SCRIPT_VARIABLES.applies(spec.edition) else (),
+            searched=_searched_build_files(spec),
             may_use_pip=declaration is None and not is_version,
         )
         version = spec.python if is_version else ""
@@ -489,11 +490,23 @@ def _setup_variables(order: RunAttempt, cwd: Path) -> dict[str, str]:
     spec = order.spec
     assert spec.setup is not None
     shown = _OF_RUN.findall(spec.setup.run)
-    if any(map(_PARAMETER.match, order.env)):
+    if Rule.DECLARED_SETUP_VARIABLES.applies(spec.edition):
+        shown += _PARAMETER.findall(spec.setup.run)
+    elif any(map(_PARAMETER.match, order.env)):
+        from titan.compat.jobs import with_scripts
+
         shown += _PARAMETER.findall(with_scripts(spec.setup.run, root=cwd))
     own = {name: value for name, value in spec.env.items() if not name.startswith("TITAN_")}
     given = sorted((order.env | spec.env).items())
     return own | {name: value for name, value in given if name.startswith(tuple(shown))}
+
+
+def _searched_build_files(spec: JobSpec) -> Mapping[str, str]:
+    if Rule.DECLARED_BUILD_VARIABLES.applies(spec.edition):
+        return DECLARED_VARIABLES
+    from titan.compat.jobs import VARIABLES_IN_BUILD_SCRIPTS
+
+    return DECLARED_VARIABLES | VARIABLES_IN_BUILD_SCRIPTS
 
 
 def _activate(spec: JobSpec, python: Interpreter, env: dict[bytes, bytes]) -> bool:

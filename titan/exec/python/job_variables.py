@@ -22,7 +22,7 @@ from titan.exec.attempt_errors import CannotStart
 from titan.exec.host.job_user import JobUser
 from titan.limits import ENVIRONMENT_FILES_BYTES_MAX
 from titan.project import requirements
-from titan.project.build_variables import OF_BACKENDS, read_by_build
+from titan.project.build_variables import DECLARED_VARIABLES, OF_BACKENDS, read_by_build
 from titan.project.environment import PYPROJECT, Declaration, only_groups, table
 from titan.spec.environments import AUTO, EnvironmentSpec
 
@@ -272,10 +272,11 @@ class JobVariables:
         own: Iterable[str],
         may_use_pip: bool,
         for_scripts: Sequence[str] = (),
+        searched: Mapping[str, str] = DECLARED_VARIABLES,
     ) -> Settings:
         """`lines` are its further requirements, and `own` the variables that it sets itself. Blocks.
 
-        Those in `for_scripts` also apply if the project's build reads them. Raises `CannotStart`.
+        Those in `for_scripts` also apply if a `searched` file names them. Raises `CannotStart`.
         """
         declaration, env = self._declaration, self._env
         for_uv = sorted(one for one in own if one.startswith("UV_") and self._applies(one, "uv"))
@@ -310,7 +311,7 @@ class JobVariables:
                 places = {declaration.folder, *declaration.local.values()}
                 folders = ((self._root / one).resolve() for one in places)
                 inside = (one for one in folders if one.is_relative_to(self._root))
-                named |= read_by_build(for_scripts, folders=inside)
+                named |= read_by_build(for_scripts, folders=inside, searched=searched)
             variables |= {name: env[name] for name in sorted(named & env.keys() - files.keys())}
         unused = ", ".join(for_uv) if is_for_pip else ""
         return Settings(

@@ -17,6 +17,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.watched import read_only
 from titan.spec import date_uses
+from titan.spec.cache import DATE
 from titan.spec.edition_rules import Rule
 from titan.spec.model import SCHEDULED_TIME
 from titan.spec.namespaces import qualified
@@ -120,4 +121,6 @@ def may_read_date(state: State, run: Run, job: Job) -> bool:
     if (below := state.runs.get(subrun_of(run, job))) is not None:
         return below.uses_dates
     spec = decode_spec(job)
+    if Rule.DECLARED_CACHE_KEYS.applies(spec.edition):
+        return DATE not in spec.cache_ignores or _names_date(job)
     return _names_date(job) or may_run_unseen(spec, has_project=bool(bundle_of(run, spec)))

@@ -24,6 +24,7 @@ from titan.fsm.state.model import Job, Run, State, declared_parents
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.spec import globs, job_texts, secrets
+from titan.spec.cache import DATE
 from titan.spec.call_marks import INVOKE_PREFIX, PICKLED
 from titan.spec.conditions import ITEM_INDEX
 from titan.spec.expressions import Expression, parse
@@ -221,7 +222,7 @@ def depends_on_date(turn: Turn, run: Run, job: Job) -> bool:
 def _date_from_above(turn: Turn, run: Run, job: Job) -> tuple[Any, ...]:
     """Return the date and the ancestors that may have used it. Whatever they pass on, their work may be
     in a place that no key covers, such as a table."""
-    if not run.uses_dates:
+    if not run.uses_dates or DATE in decode_spec(job).cache_ignores:
         return ()
     readers = [
         results.of_work(decode_spec(one))

@@ -2,6 +2,9 @@
 
 The state machine cannot read a bundle. For `cache.files`, and to learn whether a scheduled job reads its
 scheduled time, it blocks the job until the leader has (`titan/master/leader/bundle_scans.py`).
+
+Only editions 1 and 2 search code for its use of the date, the index or the parameters. Those rules are
+frozen, because old logs replay with them. From edition 3 on, `JobSpec.cache_ignores` decides.
 """
 
 from __future__ import annotations
@@ -34,6 +37,8 @@ from titan.limits import (
 )
 from titan.spec import dates, job_texts
 from titan.spec.cache import (
+    DATE,
+    INDEX,
     NAMES_DATE,
     NAMES_PARAMETERS,
     NAMES_POSITION,
@@ -181,7 +186,8 @@ def parameters_for(state: State, run: Run, spec: JobSpec) -> dict[str, Scalar]:
     """
     if ignores_parameters(state, run, spec):
         return {}
-    if run.parent_run or run.trigger or _sees_time(state, run, spec):
+    is_passed_on = (run.parent_run or run.trigger) and DATE not in spec.cache_ignores
+    if is_passed_on or _sees_time(state, run, spec):
         return run.parameters
     return {name: value for name, value in run.parameters.items() if name != SCHEDULED_TIME}
 
@@ -193,15 +199,23 @@ def ignores_parameters(state: State, run: Run, spec: JobSpec) -> bool:
     parents = (run.jobs.get(name) for name in spec.depends_on)
     if not all(one is not None and one.output and one.id in spec.call.inputs for one in parents):
         return False  # a parent that passes nothing on has left its work elsewhere
+    if _is_declared(spec):
+        return True
     if not bundle_of(run, spec):
         return not spec.call.blobs  # they may hold its code
     return _scan(state, run, spec).ignores_parameters
+
+
+def _is_declared(spec: JobSpec) -> bool:
+    return Rule.DECLARED_CACHE_KEYS.applies(spec.edition)
 
 
 def _may_omit_parameters(run: Run, spec: JobSpec) -> bool:
     call = spec.call
     if not (run.parameters and spec.cache_ms and call and call.key) or spec.image:
         return False
+    if _is_declared(spec):
+        return not call.takes_parameters
     return not NAMES_PARAMETERS.search(msgspec.msgpack.encode(spec))
 
 
@@ -218,6 +232,8 @@ def ignores_position(state: State, run: Run, spec: JobSpec) -> bool:
     The values of its expressions count anyway. Project code of edition 1 was promised that its index
     counts, and may read it in a library.
     """
+    if _is_declared(spec):
+        return INDEX in spec.cache_ignores
     env = {name: text for name, text in spec.env.items() if name != ITEM_INDEX}
     has_project = bool(bundle_of(run, spec))
     if (
@@ -245,11 +261,15 @@ def _names_tests(run: Run, spec: JobSpec) -> bool:
 
 def shows_use_of_time(state: State, run: Run, spec: JobSpec) -> bool:
     """Whether a cached job or its project mentions the date's variables, or cannot be searched."""
+    if _is_declared(spec):
+        return DATE not in spec.cache_ignores
     is_in_project = bool(bundle_of(run, spec)) and _scan(state, run, spec).reads_scheduled_time
     return is_in_project or not _is_silent_on_time(run, spec)
 
 
 def _sees_time(state: State, run: Run, spec: JobSpec) -> bool:
+    if _is_declared(spec):
+        return DATE not in spec.cache_ignores
     if not _may_omit_time(run, spec):
         return True
     if not bundle_of(run, spec):
@@ -307,6 +327,8 @@ def _request(state: State, run: Run, spec: JobSpec) -> ScanRequest | None:
         return ScanRequest(
             bundle, (*files, *_setup_key(spec)), code, bool(wanted(spec.environment))
         )
+    if _is_declared(spec):
+        return None
     may_move = spec.cache_ms and spec.instance_of and Rule.MOVED_ITEMS.applies(spec.edition)
     is_asked = (may_move and run.rules >= Since.MOVED_ITEMS) or _may_omit_time(run, spec)
     is_asked = is_asked or _may_omit_parameters(run, spec)

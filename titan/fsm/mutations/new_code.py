@@ -51,7 +51,7 @@ _FIXED: Final = (
 _OWN_CODE: Final = ("bundle", "bundle_times", "call")
 # A job that no longer waits for its parents has been through these.
 _EVALUATED: Final = (
-    *("when", "foreach", "foreach_items", "cache_ms", "cache_files"),
+    *("when", "foreach", "foreach_items", "cache_ms", "cache_files", "cache_ignores"),
     *("delay_ms", "queue_timeout_ms", "concurrency", "rates"),
 )
 

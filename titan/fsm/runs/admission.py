@@ -136,6 +136,8 @@ def _why_not(spec: JobSpec, *, version: int, rules: int) -> Rejected | None:
     if spec.nodes != 1 or spec.numbers:
         problem = problem or multi_node.problem_of(spec)
     problem = problem or replicas.problem_of(spec)
+    if spec.cache_ignores:
+        problem = problem or cache.why_not_ignores(spec.cache_ignores, edition=spec.edition)
     if spec.cache_files:
         problem = problem or cache.why_not_files(
             spec.cache_files, has_expressions=spec.more_expressions

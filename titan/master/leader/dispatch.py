@@ -110,6 +110,8 @@ def _order(
     state: State, run: Run, job: Job, attempt: Attempt, *, epoch: int, reads: int
 ) -> RunAttempt:
     declared = _decode_spec(job.spec)
+    if declared.cache_ignores:  # it narrows only the key, not what the job receives
+        declared = msgspec.structs.replace(declared, cache_ignores=())
     parameters = run.parameters
     dated = date_variables(state, run, declared) if run.date else {}
     if declared.cache_ms:

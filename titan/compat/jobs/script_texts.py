@@ -16,6 +16,11 @@ _WORD: Final = re.compile(r"\w[\w./-]*|\.\w[\w./-]*")
 _FOLDER: Final = re.compile(r"(?:\bcd|-C) +([\w./-]+)")
 _SCRIPT: Final = re.compile(r"\.(?:(?:ba)?sh|py|[cm]?[jt]s|rb|pl|R|mk)$")
 _OF_TOOLS: Final = frozenset(name for names in READ_BY_TOOL.values() for name in names)
+_BUILD_SCRIPTS: Final = ("setup*.py", "*build*.py", "*build*/*.py", "*/*build*.py", "build.rs")
+VARIABLES_IN_BUILD_SCRIPTS: Final = {
+    **dict.fromkeys(_BUILD_SCRIPTS, r"[\"'](\w+)[\"']"),
+    "CMakeLists.txt": r"ENV\{(\w+)",
+}
 
 
 def code_of_job(spec: JobSpec, *, root: Path) -> str:

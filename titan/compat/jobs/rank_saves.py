@@ -2,7 +2,7 @@
 
 Ranks publish at different moments, and a crash can fall between their saves. Each publication therefore has
 two kinds of hidden files: the recent saves of every path, and the contents of the save before the last.
-`ranks.resume` reads them. A save whose contents were missed costs progress, never consistency.
+`rank_resume.resume` reads them. A save whose contents were missed costs progress, never consistency.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from titan.atomic_files import replace_file
-from titan.exec.files.rank_peers import is_state, shape_of
-from titan.files.fileset import Found, sha256_of
+from titan.compat.jobs.rank_peers import is_state, shape_of
+from titan.exec.files.checkpoints import hidden_files
+from titan.files.fileset import Found
 from titan.files.given_files import RECORD, SAVES
 from titan.files.inotify import SaveEvents
-from titan.ids import Digest
 from titan.limits import RANK_EARLIER_BYTES_MAX, RANK_SAVES_MAX
 from titan.spec.manifest import FileEntry
 
@@ -53,20 +53,6 @@ class Lacking(NamedTuple):
 
     shapes: Container[str]
     is_everything: bool
-
-
-def empty_record(scratch: Path) -> list[tuple[Found, FileEntry]]:
-    """The hidden file of a rank whose saves have no numbers. Blocks."""
-    (scratch / RECORD).write_bytes(b"")
-    return _listed([scratch / RECORD])
-
-
-def _listed(sources: list[Path]) -> list[tuple[Found, FileEntry]]:
-    found = (Found(one.name, one, 0o644, one.stat().st_size, False) for one in sources)
-    return [
-        (one, FileEntry(one.path, Digest(sha256_of(one.source)), one.size, one.mode))
-        for one in found
-    ]
 
 
 def read(blob: Path, entry: FileEntry) -> Saves:
@@ -197,4 +183,4 @@ class RankSaves:
             for digest in earlier & self._kept.keys():
                 sources.append(scratch / f"{RECORD}-{digest}")
                 sources[-1].hardlink_to(self._copies / digest)
-        return _listed(sources)
+        return hidden_files(sources)

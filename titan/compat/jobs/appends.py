@@ -11,13 +11,13 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from titan.compat.jobs.script_texts import code_of_job
 from titan.exec.workspaces.projects import Projects, Reader
 from titan.exec.workspaces.workspace import Workspace
 from titan.files.fast_digests import new_hasher
 from titan.files.fileset import Found
 from titan.files.given_files import GIVEN_INPUTS, noted_inputs
 from titan.limits import MIB
-from titan.project.script_texts import code_of_job
 from titan.spec.edition_rules import Rule
 from titan.spec.file_names import to_name
 from titan.spec.model import JobSpec

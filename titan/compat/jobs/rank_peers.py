@@ -1,7 +1,7 @@
 """Which checkpoint files of different ranks belong to one save, judged by the numbers in their names.
 
 `step-7/rank-0.pt` and `step-7/rank-1.pt` have one shape. One number counts the ranks, or their devices.
-The others tell the saves apart. `ranks.resume` decides what follows from that.
+The others tell the saves apart. `rank_resume.resume` decides what follows from that.
 """
 
 from __future__ import annotations

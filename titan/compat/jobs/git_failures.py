@@ -18,15 +18,13 @@ from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
 
+from titan.compat.jobs.script_texts import code_of_job
+from titan.exec.launch.env_vars import GIT_TRACE_FILE, GIT_TRACE_VARIABLE
 from titan.exec.launch.script_remarks import taken
 from titan.limits import GIT_TRACE_BYTES_MAX
 from titan.project.git_repository import QUESTION
-from titan.project.script_texts import code_of_job
 from titan.spec.model import JobSpec
-from titan.wire.messages import RunAttempt
 
-VARIABLE: Final = b"GIT_TRACE2_EVENT"
-FILE_NAME: Final = "git-trace"  # beside the job's output file
 CAUSE: Final = "no_repository"
 _OF_FILES: Final = frozenset(("diff", "diff-files", "diff-index", "grep", "ls-files", "status"))
 _OF_HISTORY: Final = frozenset(
@@ -80,20 +78,17 @@ class _Process:
         return bool(self.errors) and not (self.has_answered or has_own)
 
 
-def is_watched(order: RunAttempt) -> bool:
-    """Whether it is a command or a script with a project."""
-    return bool(order.bundle) and order.spec.type == "run" and order.spec.call is None
-
-
 def watch(env: dict[bytes, bytes], *, output: bytes) -> None:
     """Have Git write its trace, unless the job has its own use for that."""
-    env.setdefault(VARIABLE, b"%s/%s" % (output.rpartition(b"/")[0], FILE_NAME.encode()))
+    env.setdefault(
+        GIT_TRACE_VARIABLE, b"%s/%s" % (output.rpartition(b"/")[0], GIT_TRACE_FILE.encode())
+    )
 
 
 def take_failure(root: Path, *, cwd: Path, spec: JobSpec) -> Failure | None:
     """The one that matters most, from the trace in the workspace `root`, which is removed."""
     failed: list[_Process] = []
-    with contextlib.suppress(OSError), taken(root / FILE_NAME) as trace:
+    with contextlib.suppress(OSError), taken(root / GIT_TRACE_FILE) as trace:
         failed += _with_errors(trace)
     if not failed:
         return None

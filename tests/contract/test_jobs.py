@@ -1,0 +1,92 @@
+"""In edition 3, exit codes and declarations decide a job's result, and never the text of its scripts."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from tests.cluster.cluster import titan
+from tests.contract.programs import write_files
+from tests.exec.support import order
+from titan.exec.files import ranks
+from titan.exec.files.inputs import Placed
+from titan.project.build_variables import read_by_build
+from titan.spec.manifest import FileEntry
+
+PIPELINE = """
+edition: 3
+parameters: {named: a, hidden: b}
+jobs:
+  - id: git
+    command: |
+      test -z "${GIT_TRACE2_EVENT:-}"
+      if git status; then exit 1; fi
+  - {id: part, foreach: [1, 2], command: echo x >> same.txt, artifacts: {out: [same.txt]}}
+  - id: take
+    depends_on: part
+    command: grep -c x same.txt | grep -x 1
+    artifacts: {in: ["part:same.txt"]}
+  - {id: prepared, setup: sh setup.sh $TITAN_PARAM_named, command: grep -x a-unset made}
+"""
+RANKS = """
+edition: 3
+jobs:
+  - id: train
+    nodes: 2
+    retries: 1
+    retry_backoff: 0
+    command: |
+      cd $TITAN_CHECKPOINT_DIR
+      if [ $TITAN_ATTEMPT_NUMBER != 1 ]; then exec cat rank-0 rank-1; fi
+      echo saved > rank-$NODE_RANK
+      python -c 'from titan.sdk import current; current().checkpoint()'
+      touch FOLDER/$NODE_RANK
+      until [ -e FOLDER/0 ] && [ -e FOLDER/1 ]; do sleep 0.05; done
+      exit 1
+"""
+
+
+async def run_file(cluster, folder, files):
+    write_files(folder, files)
+    return await titan("run", "p.yaml", cwd=folder, env={"TITAN_MASTERS": cluster.addresses[0]})
+
+
+@pytest.mark.cluster
+async def test_git_appends_and_setup_scripts_are_not_examined(shared, tmp_path):
+    files = {"p.yaml": PIPELINE, "setup.sh": "echo $1-${TITAN_PARAM_hidden:-unset} > made"}
+    code, out, err = await run_file(shared, tmp_path, files)
+    assert code == 0, out + err
+
+
+@pytest.mark.cluster
+async def test_a_retry_gives_each_rank_the_files_of_all(two_workers, tmp_path):
+    files = {"p.yaml": RANKS.replace("FOLDER", str(tmp_path))}
+    code, out, err = await run_file(two_workers, tmp_path / "project", files)
+    assert code == 0, out + err
+
+
+def saved(**contents):
+    entries = (FileEntry(path, text * 64, 1, 0o644) for path, text in contents.items())
+    return [Placed(entry, entry.path, entry.digest, None) for entry in entries]
+
+
+@pytest.mark.parametrize(
+    ("rank", "given"), [(0, {"step1_1"}), (1, {"state", "step1_0", "step2_0"})]
+)
+def test_all_ranks_resume_from_one_folder_whatever_the_names(rank, given):
+    checkpoints = {
+        0: saved(same="s", state="a", step1_0="b", step2_0="c"),
+        1: saved(same="s", state="d", step1_1="e"),
+    }
+    attempt = replace(order(1, nodes=2, edition=3), is_rank=True, rank=rank, version=10)
+    resumed = ranks.resume(attempt, checkpoints)
+    assert resumed.files == saved(same="s", state="a", step1_0="b", step1_1="e", step2_0="c")
+    assert resumed.given == given
+    assert ("state" in resumed.remark, "same" in resumed.remark) == (True, False)
+
+
+def test_a_build_gets_the_variables_that_the_project_declares(tmp_path):
+    files = {"pyproject.toml": 'tool.uv.cache-keys = [{env = "FAST"}]', "setup.py": "'MENTIONED'"}
+    write_files(tmp_path, files)
+    names = ["FAST", "MENTIONED", "CFLAGS"]
+    assert read_by_build(names, folders=[tmp_path]) == {"FAST", "CFLAGS"}
