@@ -683,6 +683,11 @@ INSPECT_KEYS_SHOWN_MAX: Final = 10  # differing keys that `titan cluster inspect
 DIGEST_REPEAT_S: Final = 2.0  # between two requests for that vote; longer than a round trip
 DIGESTS_KEPT: Final = 16  # how far apart members may be and still compare
 RESERVATIONS_MAX: Final = 64  # jobs with reserved workers; each plan looks at all of them
+RESERVATION_TRIES_MAX: Final = 4  # lanes that may reserve when one job is about to pass them
+RESERVATION_REVIEW_WORK_MAX: Final = 1000  # then the other reservations wait for the next review
+PLAN_WORK_MAX: Final = 5000  # in the units of `sched/work.py`: five to ten milliseconds
+LANES_WOKEN_AT_ONCE_MAX: Final = 8  # parked in one pool; more are woken one at a time
+OFFERS_PER_LANE_MAX: Final = 256  # with more changed workers, a search of the pool is cheaper
 RESERVATION_CANDIDATES_MAX: Final = 16  # spare workers compared when one is to be reserved
 RESERVATION_REVIEW_MS: Final = (
     1000  # estimates change with time, so reservations are looked at again

@@ -286,4 +286,4 @@ class Feed:
             return
         turns.advance(self.now_ms)
         self._queue.fair_race.restart()
-        self._throttle.let_through(now_ms=self.now_ms)
+        self._throttle.advance(self.now_ms)

@@ -7,6 +7,7 @@ the state, which is what an election does. Reads the state, never changes it. `f
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -47,13 +48,14 @@ from titan.fsm.sharing.quotas import has_quota, is_new_service
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.limits import INTAKE_PER_PLAN_MAX, REFUSED_REST_MS
+from titan.limits import INTAKE_PER_PLAN_MAX, PLAN_WORK_MAX, REFUSED_REST_MS
 from titan.sched.demand import Need
 from titan.sched.feed import Feed
 from titan.sched.hold import Hold, JobKey
 from titan.sched.occupancy import Occupancy
 from titan.sched.placing.kept import KeptCapacity
 from titan.sched.placing.locality import nearest
+from titan.sched.placing.offers import Offers
 from titan.sched.placing.placement import Placement
 from titan.sched.placing.preemption import Preemptions
 from titan.sched.placing.retraction import Retraction, Retractions
@@ -70,6 +72,7 @@ from titan.sched.reserving.reservations import Reservations
 from titan.sched.timing.critical_path import CriticalPaths
 from titan.sched.timing.durations import Durations, is_short
 from titan.sched.timing.estimates import Estimates
+from titan.sched.work import DECISION
 from titan.sched.workers.fleet import Fleet, pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
 
@@ -93,6 +96,8 @@ class Planner:
         self.reservations = Reservations(*parts, is_limited=self._cannot_reserve)
         self.quota_reservations = QuotaReservations(*parts, self.reservations)
         self._placement = Placement(self.fleet, self.queue, self.reservations, state=state)
+        self._offers = Offers(self.fleet, self.queue, self.reservations, has_place=self._has_place)
+        self._work_max: float = PLAN_WORK_MAX
         self._deep = self._placement.deep
         self._retractions = Retractions(self.fleet)
         self._preemptions = Preemptions(
@@ -101,7 +106,7 @@ class Planner:
         self.estimates.preempted = self._preemptions.asked
         self._resumptions = Resumptions(state)
         self._in_flight: dict[JobKey, WorkerId] = {}
-        self._throttle = Throttle(state, self.queue, self.quota_reservations)
+        self._throttle = Throttle(state, self.queue, self.quota_reservations, work=self.fleet.work)
         self._returns = Returns(state, self.fleet, self._throttle)
         self.services = ServicePlacement(state, self.fleet, self._placement, self._in_flight)
         self._feed = Feed(
@@ -169,6 +174,7 @@ class Planner:
         """One that plans over `state` and knows nothing of it yet: `why/what_if.py` fills it."""
         made = cls(State(), durations=durations)
         made._state = made._throttle.state = state  # both must agree on what a limit lets through
+        made._work_max = math.inf  # a rehearsal needs the whole answer, and has its own limit
         return made
 
     # --- what the leader tells -----------------------------------------------------------------
@@ -244,9 +250,11 @@ class Planner:
     def plan(self, *, now_ms: int, limit: int) -> list[AssignAttempt]:
         """At most `limit` proposals, most urgent first. Each counts as made until it is `settled`.
 
-        While `is_behind` afterwards it is to be called again, though not before others had their turn.
+        It also stops after `PLAN_WORK_MAX` of searching. While `is_behind` afterwards, call it again in
+        the next turn of the event loop.
         """
         self._now_ms = self._feed.now_ms = self.fleet.clock.now_ms = now_ms
+        self.fleet.work.done = 0
         if self._feed.time_needs.is_on and now_ms >= self._feed.time_needs.review_at_ms:
             self._feed.review_time_limits()
         self._deep.advance(now_ms=now_ms, version=self._state.version)
@@ -264,20 +272,21 @@ class Planner:
                 self._occupancy.count_loan(self._state.attempts[attempt])
         self.fleet.end_rests(now_ms)
         proposals = self._place_heirs(limit) if self.kept.heirs else []
-        self._wake_lanes()
         self._has_more = False
         stale = 0
+        work_max = self.fleet.work.done + self._work_max
         while len(proposals) < limit:
-            if self.fleet.freed:  # a reservation has ended
-                self._placement.done()
-                self._wake_lanes()
-            if self.queue.eased:
-                self._throttle.let_through(now_ms=now_ms)
+            if self.fleet.freed:
+                self._placement.done()  # workers that were set aside may have room now
+            if self.fleet.freed or self._offers.pending:
+                self._offers.wake_lanes(work_max=work_max)
+            if self.queue.eased or self._throttle.lined_up:
+                self._throttle.let_through(now_ms=now_ms, work_max=work_max)
+            if stale > INTAKE_PER_PLAN_MAX or self.fleet.work.done >= work_max:
+                self._has_more = True
+                break
             lane = self.queue.best()
             if lane is None:
-                break
-            if stale > INTAKE_PER_PLAN_MAX:
-                self._has_more = True
                 break
             job = self._ready_head(lane)
             if job is None:
@@ -343,7 +352,8 @@ class Planner:
     @property
     def is_behind(self) -> bool:
         """Whether jobs wait to be looked at: `plan` takes in a few thousand at a time."""
-        return bool(self._intake or self.paths.pending) or self._has_more
+        lanes = self._offers.pending or self._throttle.lined_up
+        return bool(self._intake or self.paths.pending or lanes) or self._has_more
 
     @property
     def may_wait(self) -> bool:
@@ -491,6 +501,7 @@ class Planner:
         if load is None and lane.port > 0 and gives_up_on_port(self._state, run, job):
             load = self._placement.anyone(lane)  # the proposal will show that there is no such port
         if load is None:
+            self.fleet.work.done += 4 * DECISION
             lane.park(self._placement.waiting_room(lane), head=head)
             lane.give_way(self._placement.gave_way.values())
             return None
@@ -554,19 +565,6 @@ class Planner:
         others = tuple([one.id for one in peers])
         return AssignAttempt(run=hold.job[0], job=hold.job[1], worker=load.id, peers=others)
 
-    def _wake_lanes(self) -> None:
-        """Let lanes compete again for which a worker that changed may have room."""
-        for load in self.fleet.take_freed():
-            for lane in list(load.waiting.values()):
-                if pinned_load(self.fleet, lane) is not load or self._has_place(load, lane):
-                    self.queue.wake(lane)
-            if load.is_closed:
-                continue
-            for room in load.rooms:
-                for lane in list(room.values()):
-                    if self._has_place(load, lane):
-                        self.queue.wake(lane)
-
     def _has_place(self, load: WorkerLoad, lane: Lane) -> bool:
         head = self.queue.head(lane)
         found = self._placement.has_place(
@@ -597,6 +595,7 @@ class Planner:
             return False
         if self.queue.turns is None:
             self._feed.start_turns()
+        self.fleet.work.done += 8 * DECISION
         self.queue.throttle(self.queue.head(lane), limit)
         return True
 

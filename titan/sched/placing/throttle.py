@@ -8,6 +8,7 @@ again when it is about to be placed. Counts proposals on their way beside the st
 from __future__ import annotations
 
 import heapq
+import itertools
 from collections.abc import Iterator
 
 from titan.api.blockers import BlockerKind
@@ -16,17 +17,24 @@ from titan.fsm.jobs.ranks import total_demand
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.state.model import Demand, Job, Run, State
 from titan.fsm.state.sharing import Team, WindowId
+from titan.limits import LANES_WOKEN_AT_ONCE_MAX
 from titan.sched.hold import JobKey
+from titan.sched.ready.accounts import Account
 from titan.sched.ready.lane import Lane, Limit
+from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
 from titan.sched.reserving.quota_reservations import QuotaReservations
+from titan.sched.work import DECISION, Work
 from titan.spec.sharing import counted
 
 
 class Throttle:
     """Quotas and rates, as the planner heeds them."""
 
-    def __init__(self, state: State, queue: ReadyQueue, reservations: QuotaReservations) -> None:
+    def __init__(
+        self, state: State, queue: ReadyQueue, reservations: QuotaReservations, *, work: Work
+    ) -> None:
+        self._work = work
         self._reservations = reservations
         self.state = state
         self._queue = queue
@@ -38,6 +46,10 @@ class Throttle:
         self._alarms: list[tuple[int, WindowId]] = []  # a heap: when rates have room again
         self._alarm_ms: dict[WindowId, int] = {}
         self._short: dict[WindowId, dict[Lane, None]] = {}  # who waits for those
+        # Many lanes may fit into quota that the first will take, so those of an account go one by one.
+        self.lined_up: dict[Account, list[tuple[ReadyJob, int, Lane]]] = {}  # heaps
+        self._tickets: dict[Lane, ReadyJob] = {}  # the head with which each stands there
+        self._numbers = itertools.count()
 
     @property
     def wake_at_ms(self) -> int | None:
@@ -107,13 +119,20 @@ class Throttle:
             return self.limit_of(run, job)
         return run.namespace if found else None
 
-    def let_through(self, *, now_ms: int) -> None:
-        """The first job of each throttled lane whose limit has room for it by now."""
+    def advance(self, now_ms: int) -> None:
+        """Ease the lanes whose rates have room by now."""
         while self._alarms and self._alarms[0][0] <= now_ms:
             _, window = heapq.heappop(self._alarms)
             self._alarm_ms.pop(window, None)
             self.ease(window)
-        while self._queue.eased:
+
+    def let_through(self, *, now_ms: int, work_max: float) -> None:
+        """Let the first job of each eased lane compete for workers, if its limit has room for it."""
+        if len(self._queue.eased) > LANES_WOKEN_AT_ONCE_MAX:
+            self._line_up(work_max)
+        for account in list(self.lined_up):
+            self._let_next_through(account, now_ms=now_ms, work_max=work_max)
+        while self._queue.eased and self._work.done < work_max:
             fitting = [
                 lane
                 for lane in self._take_eased()
@@ -121,6 +140,34 @@ class Throttle:
             ]
             for lane in self._in_turn(fitting) if self._short else fitting:
                 self._queue.let_through(lane)
+
+    def _line_up(self, work_max: float) -> None:
+        queue = self._queue
+        for lane in [lane for lane in queue.eased if isinstance(lane.limit, str)]:
+            if self._work.done >= work_max:
+                return
+            del queue.eased[lane]
+            if not lane.size or lane.passed is not None or queue.turns is None:
+                continue
+            head = queue.head(lane)
+            if self._tickets.get(lane) is not head:
+                self._work.done += DECISION
+                self._tickets[lane] = head
+                line = self.lined_up.setdefault(queue.turns.account_of(head.run), [])
+                heapq.heappush(line, (head, next(self._numbers), lane))
+
+    def _let_next_through(self, account: Account, *, now_ms: int, work_max: float) -> None:
+        line = self.lined_up[account]
+        while line and self._work.done < work_max:
+            _, _, lane = heapq.heappop(line)
+            self._tickets.pop(lane, None)
+            self._work.done += 2 * DECISION
+            if lane.size and lane.passed is None and self._has_room(lane, now_ms):
+                self._work.done += 4 * DECISION
+                self._queue.let_through(lane)
+                break
+        if not line:
+            del self.lined_up[account]
 
     def _take_eased(self) -> dict[Lane, None]:
         """With a lane that was short of a rate come all that may have given way to it."""

@@ -60,11 +60,13 @@ class FairLine:
         """The live entry whose turn it is; there has to be one."""
         return self._lines[self._choose()].first()
 
-    def standing(self) -> tuple[float, ...]:
-        """Priority and ranks of that entry: lines compare by it."""
+    def standing(self) -> tuple[tuple[float, ...], ReadyJob]:
+        """Return the priority and ranks of that entry, and the entry. Lines compare by these."""
         leaf = self._choose()
-        ranks = (part for one in leaf.account.path for part in (one.rank, one.number))
-        return leaf.urgency, *ranks
+        ranks: tuple[float, ...] = (leaf.urgency,)
+        for account in leaf.account.path:
+            ranks += account.rank, account.number
+        return ranks, self._lines[leaf].first()
 
     def has_team(self, team: str) -> bool:
         """Whether the team has entries here, including stale ones."""

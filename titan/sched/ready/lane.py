@@ -26,6 +26,7 @@ class Lane:
     __slots__ = (
         "ahead", "avoids", "behind", "entered", "is_of_services", "key", "limit", "line", "need",
         "number", "parked_in", "parked_with", "passed", "port", "prefers", "service", "size",
+        "unreserved_ms",
     )  # fmt: skip
 
     def __init__(self, key: LaneKey, *, need: Need, number: int) -> None:
@@ -47,6 +48,7 @@ class Lane:
         self.parked_with: ReadyJob | None = None  # the head that found no room
         self.ahead: dict[int, Lane] = {}  # parked lanes to which it left a place, by number
         self.behind: dict[int, Lane] = {}  # those that did so for this one
+        self.unreserved_ms = 0  # when it last found no worker to reserve
         self.limit: Limit | None = None  # of a throttled lane, which never competes
         self.passed: ReadyJob | None = None  # its job that was let through and is still queued
 
@@ -58,7 +60,7 @@ class Lane:
     def standing(self) -> Standing:
         """While accounts take turns: how its head compares with those of other lanes."""
         assert isinstance(self.line, FairLine)
-        return self.line.standing(), self.line.first()
+        return self.line.standing()
 
     def wake(self) -> bool:
         """Leave the waiting room; answers whether it was in one."""

@@ -137,6 +137,10 @@ class ReadyQueue:
         """One job of each account that waits in the lane."""
         return lane.line.samples(lambda entry: self._is_live(entry, lane))
 
+    def standing(self, lane: Lane) -> Standing:
+        """Return the key by which the lane compares with others. The lowest goes first."""
+        return ((), self.head(lane)) if self.turns is None else lane.standing()
+
     def goes_before(self, lane: Lane, head: ReadyJob) -> bool:
         """Whether the lane's turn comes before that of the head of another."""
         if self.turns is None:

@@ -18,6 +18,7 @@ from titan.sched.reserving.backfill import Occupant, Pass, Window, holds_of, how
 from titan.sched.reserving.idle_limit import IdleLimit
 from titan.sched.reserving.reservations import Reservations
 from titan.sched.timing.estimates import FOREVER_MS, Estimates, Remaining
+from titan.sched.work import DECISION
 from titan.sched.workers.fleet import Fleet
 from titan.spec.sharing import counted
 
@@ -67,6 +68,7 @@ class QuotaReservations:
     def let_reserve(self, team: str, lane: Lane, head: ReadyJob) -> None:
         """The job is about to take quota: an earlier one that does not fit may reserve it first."""
         known, queue = self.by_team.get(team), self._queue
+        self._fleet.work.done += len(queue.throttled.get(team, ())) * DECISION
         earlier = [
             other
             for other in queue.throttled.get(team, {}).values()

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from copy import copy
 from itertools import chain, islice
+from operator import attrgetter
 
 import msgspec
 
@@ -25,6 +26,7 @@ from titan.sched.ready.queue import ReadyQueue
 from titan.sched.reserving.backfill import Occupant, Pass, Window, holds_of, how_to_pass, window_of
 from titan.sched.reserving.idle_limit import IdleLimit
 from titan.sched.timing.estimates import Estimates, Remaining
+from titan.sched.work import DECISION
 from titan.sched.workers import filters
 from titan.sched.workers.fleet import Fleet, pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
@@ -39,6 +41,7 @@ class Reservation(msgspec.Struct, eq=False):
     head: ReadyJob
     workers: dict[WorkerId, dict[JobKey, Pass]] = {}  # each with the jobs that have passed there
     windows: dict[WorkerId, Window] = {}  # computed once per plan
+    reviewed_ms: int = 0
     idle: IdleLimit = msgspec.field(default_factory=IdleLimit)
 
     def nth(self, time_ms: Callable[[Window], int]) -> Window:
@@ -63,6 +66,8 @@ class Reservations:
         self._is_limited = is_limited
         self.by_lane: dict[LaneKey, Reservation] = {}
         self._hopeless: dict[LaneKey, None] = {}  # could reserve nothing since the last review
+        self._passing: ReadyJob | None = None  # the job that earlier lanes last reserved against
+        self._tries_left = 0  # for those lanes
         self._now_ms = 0
         self.review_at_ms = 0
         self._original: Reservations | None = None  # of a rehearsal
@@ -83,14 +88,8 @@ class Reservations:
 
     def advance(self, now_ms: int) -> None:
         """A plan begins. Estimates change with time, so at each review the refused jobs ask again."""
-        self._now_ms = now_ms
-        is_due = now_ms >= self.review_at_ms
-        if is_due:
-            self.review_at_ms = now_ms + limits.RESERVATION_REVIEW_MS
-            self._hopeless.clear()
+        self._now_ms, self._passing = now_ms, None
         for one in list(self.by_lane.values()):
-            if one.key not in self.by_lane:
-                continue  # a more urgent job has just taken its worker
             one.windows = {}
             lane = self._queue.lanes.get(one.key)
             loads = map(self._fleet.loads.get, one.workers)
@@ -99,10 +98,25 @@ class Reservations:
                 continue
             if lane is not None:
                 one.head = self._queue.head(lane)
-            if is_due and self._is_valid(one):
-                self._fleet.freed.update(dict.fromkeys(one.workers))
-                if lane is not None:
-                    self._widen(one, lane)
+        if now_ms >= self.review_at_ms:
+            self._review()
+
+    def _review(self) -> None:
+        """Review as many reservations as the work allows, beginning with the longest overdue."""
+        self.review_at_ms = self._now_ms + limits.RESERVATION_REVIEW_MS
+        self._hopeless.clear()
+        work = self._fleet.work
+        work_max = work.done + limits.RESERVATION_REVIEW_WORK_MAX
+        for reservation in sorted(self.by_lane.values(), key=attrgetter("reviewed_ms")):
+            if work.done >= work_max:
+                return
+            # A more urgent job may just have taken its worker.
+            if reservation.key in self.by_lane and self._is_valid(reservation):
+                reservation.reviewed_ms = self._now_ms
+                self._fleet.freed.update(dict.fromkeys(reservation.workers))
+                if (lane := self._queue.lanes.get(reservation.key)) is not None:
+                    work.done += len(lane.parked_in or ())  # these lanes will ask again
+                    self._widen(reservation, lane)
 
     def _is_waiting(self, one: Reservation) -> bool:
         if self._original is not None:
@@ -140,7 +154,9 @@ class Reservations:
 
     def keep(self, lane: Lane, loads: Sequence[WorkerLoad]) -> None:
         """Reserve these workers for the lane's head, beside those it has: preemption makes room there."""
-        own = self.by_lane.get(lane.key) or Reservation(lane.key, lane.need, self._queue.head(lane))
+        own = self.by_lane.get(lane.key) or Reservation(
+            lane.key, lane.need, self._queue.head(lane), reviewed_ms=self._now_ms
+        )
         for load in loads:
             if (other := self._of(load)) is not None and other is not own:
                 self._release(other)
@@ -153,10 +169,18 @@ class Reservations:
 
     def refuses(self, lane: Lane, head: ReadyJob, load: WorkerLoad) -> bool:
         """Whether the job must leave the worker's free room to an earlier one, which may reserve it now."""
-        if load.waiting or any(load.rooms):
-            self._let_reserve(load, lane, head)
+        if load.id in self._fleet.reserved and self.keeps_out(lane, head, load):
+            return True
+        if not load.waiting and not any(load.rooms):
+            return False
+        self._let_reserve(load, lane, head)
+        return self.keeps_out(lane, head, load)
+
+    def keeps_out(self, lane: Lane, head: ReadyJob, load: WorkerLoad) -> bool:
+        """Whether the worker already has a reservation that the job may not pass."""
         if load.id not in self._fleet.reserved or not self.is_for_another(load, lane, head):
             return False
+        self._fleet.work.done += DECISION
         one = self.by_lane[self._fleet.reserved[load.id]]
         if not self._is_valid(one) or one.idle.is_stalled:
             return False
@@ -205,26 +229,55 @@ class Reservations:
         return job.urgency < one.head.urgency
 
     def _let_reserve(self, load: WorkerLoad, lane: Lane, head: ReadyJob) -> None:
+        """Let a few of the lanes that the job would pass reserve. The others do so at later jobs."""
+        if head is not self._passing:
+            self._passing, self._tries_left = head, limits.RESERVATION_TRIES_MAX
+        if not self._tries_left:
+            return
+        earlier = self._passed_lanes(load, lane, head)
+        if len(earlier) > self._tries_left:
+            # Lanes that never find a worker must not use up every try, so they share one in turn.
+            failed = [other for other in earlier if other.unreserved_ms]
+            failed.sort(key=attrgetter("unreserved_ms"))
+            earlier = failed[:1] + [other for other in earlier if not other.unreserved_ms]
+        for other in earlier[: self._tries_left]:
+            self._tries_left -= 1
+            other.unreserved_ms = self._now_ms
+            if self._is_limited(other):
+                self._queue.wake(other)  # it has to wait for its limit first
+            elif self._reserve(other, near=load):
+                other.unreserved_ms = 0
+            else:
+                self._hopeless[other.key] = None
+
+    def _passed_lanes(self, load: WorkerLoad, lane: Lane, head: ReadyJob) -> list[Lane]:
+        """Return the parked lanes that go before the job and could reserve the worker, in order."""
         queue = self._queue
-        earlier = [
+        lanes = [other for room in (load.waiting, *load.rooms) for other in room.values()]
+        self._fleet.work.done += len(lanes) * (1 if queue.turns is None else DECISION)
+        if len(self.by_lane) >= limits.RESERVATIONS_MAX:
+            last = _order(self._last().head)
+            lanes = [other for other in lanes if _order(queue.head(other)) < last]
+        if (holder := self._of(load)) is not None:
+            lanes = [other for other in lanes if self._outranks(queue.head(other), holder)]
+        if queue.turns is None:
+            order = _order(head)
+            lanes = [other for other in lanes if _order(queue.head(other)) < order]
+        else:
+            standing = queue.lane_of(head).standing()
+            lanes = [other for other in lanes if other.standing() < standing]
+        able = (
             other
-            for room in (load.waiting, *load.rooms)
-            for other in room.values()
+            for other in lanes
             if other is not lane
             and other.key not in self.by_lane
             and other.key not in self._hopeless
-            if (
-                _order(queue.head(other)) < _order(head)
-                if queue.turns is None
-                else queue.goes_before(other, head)
-            )
             and not filters.too_small(load, other.need)
-        ]
-        for other in sorted(earlier, key=queue.head if queue.turns is None else Lane.standing):
-            if self._is_limited(other):
-                queue.wake(other)  # it has to wait for its limit first
-            elif not self._reserve(other, near=load):
-                self._hopeless[other.key] = None
+        )
+        return sorted(able, key=queue.standing)
+
+    def _last(self) -> Reservation:
+        return max(self.by_lane.values(), key=lambda reservation: _order(reservation.head))
 
     # --- choosing workers ----------------------------------------------------------------------
 
@@ -233,7 +286,7 @@ class Reservations:
         if len(best) < lane.need.nodes:
             return False
         if len(self.by_lane) >= limits.RESERVATIONS_MAX:
-            last = max(self.by_lane.values(), key=lambda one: _order(one.head))
+            last = self._last()
             if _order(last.head) < _order(self._queue.head(lane)):
                 return False
             self._release(last)
@@ -296,6 +349,7 @@ class Reservations:
         self, load: WorkerLoad, need: Need, passed: dict[JobKey, Pass], *, now_ms: int
     ) -> Window | None:
         """A waiting task may wait for anything, so what it does not lend never comes free."""
+        self._fleet.work.done += (2 + load.count) * DECISION
         if filters.has_too_many_lenders(load, need):
             return None
         spare = {

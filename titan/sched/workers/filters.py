@@ -19,7 +19,8 @@ from titan.spec.worker_policy import JobTraits
 
 LENT: Final = "lent"  # in place of a resource: waiting tasks are in the way
 TIME_LIMIT: Final = "time_limit"  # in place of a resource: the job would outlast the worker
-_FILLED: Final = ("memory_mb", GPUS, MEMORY, MILLI)  # also by a process that waits
+CARD_RESOURCES: Final = (GPUS, MEMORY, MILLI)  # what a job takes of these depends on the worker
+_FILLED: Final = ("memory_mb", *CARD_RESOURCES)  # also by a process that waits
 
 
 def closed(load: WorkerLoad) -> str:

@@ -16,6 +16,7 @@ from titan.limits import POOLS_IDLE_MAX, PREFILL_COVER_US, PREFILL_COVER_US_MAX,
 from titan.sched.demand import Need, Shape
 from titan.sched.hold import Hold, JobKey
 from titan.sched.ready.lane import Lane, LaneKey
+from titan.sched.work import COMPARISONS_PER_UNIT, Work
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import FULL, OUT_OF_USE, Clock, WorkerLoad
 from titan.spec.gpu_shares import taken
@@ -26,14 +27,16 @@ Veto = Callable[[WorkerLoad], bool]
 class Pool:
     """The workers that offer one shape, least loaded first. Entries go stale instead of moving."""
 
-    __slots__ = ("_aside", "_heap", "members", "parked", "shape")
+    __slots__ = ("_aside", "_heap", "_narrowed", "_work", "members", "parked", "shape")
 
-    def __init__(self, shape: Shape) -> None:
+    def __init__(self, shape: Shape, *, work: Work) -> None:
         self.shape = shape
+        self._work = work
         self.members: dict[WorkerId, WorkerLoad] = {}
         self.parked: dict[int, Lane] = {}  # lanes that wait for room here, by number
         self._heap: list[tuple[int, WorkerId, WorkerLoad]] = []
         self._aside: list[tuple[int, WorkerId, WorkerLoad]] = []
+        self._narrowed: list[tuple[int, WorkerId, WorkerLoad]] | None = None  # until `restore`
 
     def admits(self, load: WorkerLoad) -> bool:
         """Whether the worker accepts such jobs, offers the tags and has any of each resource."""
@@ -48,6 +51,8 @@ class Pool:
         """Index a worker under its present load."""
         heap = self._heap
         heapq.heappush(heap, (load.level, load.id, load))
+        if self._narrowed is not None:
+            heapq.heappush(self._narrowed, (load.level, load.id, load))
         if len(heap) > 2 * len(self.members) + 64:
             self.compact()
 
@@ -63,7 +68,7 @@ class Pool:
         `queued` lets the job wait on the worker, so free slots do not matter. Members without room
         are set aside until `restore`: jobs of equal need that follow do not look at them again.
         """
-        heap = self._heap
+        heap = self._heap if self._narrowed is None else self._narrowed
         while heap:
             level, _, load = heap[0]
             if level != load.level:
@@ -74,14 +79,31 @@ class Pool:
             has_room = queued or not filters.lacks_slots(load, need)
             if has_room and not filters.lacks_room(load, need) and not (veto and veto(load)):
                 return load
-            self._aside.append(heapq.heappop(heap))
+            entry = heapq.heappop(heap)
+            self._work.done += 2
+            if self._narrowed is None:
+                self._aside.append(entry)
+                if len(self._aside) > 4 + len(self.members) // 64:
+                    heap = self._narrowed = self._narrow(need)
         return None
+
+    def _narrow(self, need: Need) -> list[tuple[int, WorkerId, WorkerLoad]]:
+        """Return a heap of the entries with enough free resources. In a full fleet, this scan is far
+        cheaper than taking every member off the heap and putting it back."""
+        entries = list(self._heap)
+        self._work.done += 2 * len(entries) // COMPARISONS_PER_UNIT
+        for name, amount in need.others:
+            if name not in filters.CARD_RESOURCES:
+                entries = [entry for entry in entries if entry[2].free[name] >= amount]
+        heapq.heapify(entries)
+        return entries
 
     def restore(self) -> None:
         """Bring back what `pick` set aside."""
         for entry in self._aside:
             heapq.heappush(self._heap, entry)
         self._aside.clear()
+        self._narrowed = None
 
 
 class Fleet:
@@ -90,6 +112,7 @@ class Fleet:
     def __init__(self) -> None:
         self.loads: dict[WorkerId, WorkerLoad] = {}
         self.clock = Clock()
+        self.work = Work()
         self.sessions: dict[WorkerId, None] = {}
         self.deep: dict[WorkerId, None] = {}  # connected, and able to hold a deep queue
         self._covers_us: dict[WorkerId, int] = {}  # of distant workers, while they are connected
@@ -345,7 +368,8 @@ class Fleet:
         """The index for a shape, made from all workers the first time it is asked for."""
         pool = self._pools.get(shape)
         if pool is None:
-            pool = self._pools[shape] = Pool(shape)
+            pool = self._pools[shape] = Pool(shape, work=self.work)
+            self.work.done += len(self.loads)
             for load in self.loads.values():
                 self._join(pool, load)
             pool.compact()
@@ -375,11 +399,6 @@ class Fleet:
             for load in pool.members.values():
                 self._pools_of[load.id].remove(pool)
                 load.rooms = [room for room in load.rooms if room is not pool.parked]
-
-    def take_freed(self) -> list[WorkerLoad]:
-        """Workers that changed or whose room grew since the last call."""
-        freed, self.freed = self.freed, {}
-        return [self.loads[worker] for worker in freed]
 
 
 def pinned_load(fleet: Fleet, lane: Lane) -> WorkerLoad | None:

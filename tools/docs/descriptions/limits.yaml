@@ -644,6 +644,11 @@ Scheduler internals:
   RETRACTION_TIMEOUT_MS: Timeout for retracting an attempt
   RETRACTIONS_MAX: Pending retractions
   RESERVATIONS_MAX: Jobs with reserved workers
+  RESERVATION_TRIES_MAX: Waiting jobs that may reserve a worker each time a later job is placed
+  RESERVATION_REVIEW_WORK_MAX: Steps of one review of reservations
+  PLAN_WORK_MAX: Steps of searching before the planner lets other work run
+  LANES_WOKEN_AT_ONCE_MAX: Job sizes that compete at once for a freed worker; more are asked in turn
+  OFFERS_PER_LANE_MAX: Freed workers remembered for each job size
   RESERVATION_CANDIDATES_MAX: Extra workers compared for a reservation
   RESERVATION_REVIEW_MS: Interval between reviews of reservations
   RESERVATION_STALL_MS: Time without progress before any job may use reserved capacity

@@ -1,0 +1,114 @@
+"""Offers the room that comes free on workers to the parked lanes, in the order of the queue.
+
+Hundreds of lanes may fit into room that the first of them will take. They therefore stay parked, and
+each is woken only if a worker still has room for it when its turn comes.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable
+
+from titan import limits
+from titan.sched.ready.lane import Lane, Standing
+from titan.sched.ready.queue import ReadyQueue
+from titan.sched.reserving.reservations import Reservations
+from titan.sched.work import COMPARISONS_PER_UNIT, DECISION
+from titan.sched.workers import filters
+from titan.sched.workers.fleet import Fleet, pinned_load
+from titan.sched.workers.worker_load import WorkerLoad
+
+
+class Offers:
+    """The parked lanes that have yet to look at workers that changed."""
+
+    def __init__(
+        self,
+        fleet: Fleet,
+        queue: ReadyQueue,
+        reservations: Reservations,
+        *,
+        has_place: Callable[[WorkerLoad, Lane], bool],
+    ) -> None:
+        self._fleet, self._queue, self._reservations = fleet, queue, reservations
+        self._has_place = has_place
+        self.pending: dict[Lane, list[WorkerLoad]] = {}
+        self._unranked: list[Lane] = []
+        self._turns: list[tuple[Standing, int, Lane]] = []  # a heap
+
+    def wake_lanes(self, *, work_max: float) -> None:
+        """Wake lanes until the best lane of the queue is the next to be served, or the work is used up."""
+        fleet, work = self._fleet, self._fleet.work
+        while work.done < work_max:
+            if fleet.freed:
+                self._offer(fleet.loads[fleet.freed.popitem()[0]])
+            elif self._unranked:
+                self._rank(self._unranked.pop())
+            elif not self._turns or not self._take_turn():
+                return
+
+    def _offer(self, load: WorkerLoad) -> None:
+        self._fleet.work.done += len(load.waiting) * DECISION
+        for lane in list(load.waiting.values()):
+            if pinned_load(self._fleet, lane) is not load or self._has_place(load, lane):
+                self._queue.wake(lane)
+        for room in () if load.is_closed else load.rooms:
+            if len(room) > limits.LANES_WOKEN_AT_ONCE_MAX:
+                self._offer_in_turn(load, list(room.values()))
+                continue
+            self._fleet.work.done += len(room) * DECISION
+            for lane in list(room.values()):
+                if self._has_place(load, lane):
+                    self._queue.wake(lane)
+
+    def _offer_in_turn(self, load: WorkerLoad, lanes: list[Lane]) -> None:
+        self._fleet.work.done += len(lanes) // COMPARISONS_PER_UNIT
+        # The lanes of a pool ask for the same resources, in the same order.
+        for position, (name, _) in enumerate(lanes[0].need.others):
+            if name not in filters.CARD_RESOURCES:
+                free = load.free.get(name, 0)
+                lanes = [lane for lane in lanes if lane.need.others[position][1] <= free]
+        self._fleet.work.done += len(lanes)
+        for lane in lanes:
+            offered = self.pending.get(lane)
+            if offered is None:
+                self.pending[lane] = [load]
+                self._unranked.append(lane)
+            elif len(offered) < limits.OFFERS_PER_LANE_MAX:
+                offered.append(load)
+            else:
+                self._queue.wake(lane)
+
+    def _rank(self, lane: Lane) -> None:
+        self._fleet.work.done += DECISION
+        if lane.parked_in is None:
+            del self.pending[lane]
+        else:
+            heapq.heappush(self._turns, (self._queue.standing(lane), lane.number, lane))
+
+    def _take_turn(self) -> bool:
+        """Let the first lane look at its offers. Return False if a lane that is awake goes before it."""
+        standing, _, lane = self._turns[0]
+        best = self._queue.best()
+        if best is not None and self._queue.standing(best) < standing:
+            return False
+        heapq.heappop(self._turns)
+        offered = self.pending[lane]
+        while offered and lane.parked_in is not None and not self._may_take(lane, offered[-1]):
+            offered.pop()
+        if offered and lane.parked_in is not None:
+            if self._queue.standing(lane) > standing:  # its account has had a turn meanwhile
+                self._rank(lane)
+                return True
+            self._queue.wake(lane)
+        del self.pending[lane]
+        return True
+
+    def _may_take(self, lane: Lane, load: WorkerLoad) -> bool:
+        self._fleet.work.done += 1
+        if load.is_closed or filters.lacks_room(load, lane.need):
+            return False
+        self._fleet.work.done += DECISION
+        if self._reservations.keeps_out(lane, self._queue.head(lane), load):
+            return False
+        return self._has_place(load, lane)
