@@ -3,8 +3,10 @@ PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 INSTALL = $(BIN)/pip install --quiet --disable-pip-version-check -c constraints.txt
-# Two stamps: Titan with what it runs on, and the tools of developers as well.
+UV := $(BIN)/uv --quiet
+# Three stamps: Titan with what it runs on, the light installation of `make test`, and all tools.
 TITAN := $(VENV)/.runtime
+LIGHT := $(VENV)/.light
 STAMP := $(VENV)/.installed
 PYTEST_ARGS ?=
 # Two test processes per CPU, since tests wait for other processes about half of the time. A file stays
@@ -12,7 +14,10 @@ PYTEST_ARGS ?=
 JOBS ?= $(shell echo $$((2 * $$(nproc))))
 # Pytest would rewrite the assertions of each package that offers a plugin, also all of Titan.
 PLUGINS := --disable-plugin-autoload -p xdist.plugin -p pytest_asyncio.plugin -p pytest_timeout -p titan.pytest_plugin
-PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/python -m pytest $(PLUGINS) -n $(JOBS) --maxprocesses 8 --dist loadfile
+pytest_in = PYTHONDONTWRITEBYTECODE= $(1)/bin/python -m pytest $(PLUGINS) -n $(JOBS) --maxprocesses 8 --dist loadfile
+PYTEST = $(call pytest_in,$(VENV))
+# The newest supported Python. `make test-conda` takes it from conda-forge, whose builds lack some system calls.
+NEWEST_PYTHON := 3.14
 EXAMPLES ?= 2000
 QUOTING_SEEDS ?= 6000
 REFERENCE_SEEDS ?= 2000
@@ -25,12 +30,20 @@ BENCH_ARGS ?=
 # What `make test-integrations` installs beside Titan's extras.
 FRAMEWORKS := scikit-learn 'dask[array]'
 
-.PHONY: help compiled demo test test-fast test-load test-integrations fuzz sim mutants check check-web check-constraints format web wheel lowest deb release screenshots bench clean
+.PHONY: help compiled demo fuzz sim mutants check check-web check-constraints format web wheel lowest deb release screenshots bench clean
+.PHONY: test test-cluster test-extras test-contract test-installed test-released test-conda test-latest test-long test-load test-integrations
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
-	@echo "make test    all tests that need no special server or idle machine (PYTEST_ARGS='-k word' to choose)"
-	@echo "make test-fast  the pure packages, without their long property tests"
+	@echo "make test    the quick tests, with real processes and a leader kill (PYTEST_ARGS='-k word' to choose)"
+	@echo "make test-cluster  the other tests of clusters and workers, upgrades, and slow tests"
+	@echo "make test-extras  the browser, the guides, the frameworks and other optional packages"
+	@echo "make test-contract  the tests of edition 3, in a copy of Titan without titan/compat"
+	@echo "make test-installed  the README and the guides against the wheel, with TLS and --run-as (needs root)"
+	@echo "make test-released  the examples and guides of earlier releases against this code"
+	@echo "make test-conda  calls and the worker on conda-forge's Python $(NEWEST_PYTHON) (needs micromamba)"
+	@echo "make test-latest  the adapters with the newest dependencies that pyproject.toml allows"
+	@echo "make test-long  fuzz, sim, test-load, wheel, lowest, and the suites of joblib and the executor"
 	@echo "make test-load  100,000 jobs and 2,000 connections do not move the leader; needs an idle machine"
 	@echo "make test-integrations  tests against real servers, joblib, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
 	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 FILE_SEEDS=30 REFERENCE_SEEDS=2000)"
@@ -60,8 +73,13 @@ $(TITAN): pyproject.toml constraints.txt
 	@$(INSTALL) -e .
 	@touch $@
 
-$(STAMP): $(TITAN)
-	@echo "Installing what the tests and checks need: some 170 packages, 1.5 GB, up to 10 minutes …"
+$(LIGHT): $(TITAN)
+	@echo "Installing pytest, Hypothesis and NumPy …"
+	@$(INSTALL) -e '.[test]'
+	@touch $@
+
+$(STAMP): $(LIGHT)
+	@echo "Installing what the other tests and the checks need: some 150 packages, 1.5 GB, up to 10 minutes …"
 	@$(INSTALL) -e '.[dev]'
 	@touch $@
 
@@ -72,13 +90,46 @@ compiled: $(TITAN)
 demo: compiled
 	@$(BIN)/python examples/wordcount/demo.py
 
-test: $(STAMP) compiled
-	$(PYTEST) $(PYTEST_ARGS)
+# tests/tiers.py decides which tests each tier has.
+test test-installed: JOBS = $(shell nproc)
+test: $(LIGHT) compiled
+	$(PYTEST) --tier quick $(PYTEST_ARGS)
 
-test-fast: JOBS = $(shell nproc)
-test-fast: $(STAMP) compiled
-	$(PYTEST) -m 'not slow' --ignore tests/fsm/test_properties.py \
-		tests/spec tests/fsm tests/sched tests/wire $(PYTEST_ARGS)
+test-cluster test-extras: test-%: $(STAMP) compiled
+	$(PYTEST) --tier $* $(PYTEST_ARGS)
+
+test-installed test-released: test-%: $(STAMP) compiled
+	$(PYTEST) --dist worksteal tests/$* $(PYTEST_ARGS)
+
+CONTRACT := build/contract
+test-contract: $(TITAN)
+	rm -rf $(CONTRACT) && mkdir -p $(CONTRACT)
+	git ls-files -z --cached --others --exclude-standard ':!titan/compat' | \
+		tar --create --null --ignore-failed-read --files-from - | tar --extract -C $(CONTRACT)
+	$(UV) venv --python $(BIN)/python $(CONTRACT)/.venv
+	$(UV) pip install --python $(CONTRACT)/.venv -c constraints.txt -e '$(CONTRACT)[dev]'
+	cd $(CONTRACT) && $(call pytest_in,.venv) --tier contract $(PYTEST_ARGS)
+
+CONDA := build/conda-$(NEWEST_PYTHON)
+$(CONDA)/bin/python:
+	micromamba create --quiet --yes -p $(abspath $(CONDA)) -c conda-forge python=$(NEWEST_PYTHON)
+
+test-conda: $(TITAN) $(CONDA)/bin/python
+	$(UV) pip install --python $(CONDA)/bin/python -c constraints.txt -e '.[test]' pandas polars pyarrow pydantic
+	$(call pytest_in,$(CONDA)) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
+		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
+		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \
+		tests/golden/test_golden.py $(PYTEST_ARGS)
+
+LATEST := build/latest
+test-latest: $(TITAN)
+	$(UV) venv --clear --python $(BIN)/python $(LATEST)
+	$(UV) pip install --python $(LATEST) --upgrade -e '.[dev]'
+	$(call pytest_in,$(LATEST)) tests/frameworks tests/contract $(PYTEST_ARGS)
+
+# These two files of tests/integrations need no server.
+test-long: fuzz sim test-load wheel lowest
+	$(MAKE) test-integrations PYTEST_ARGS='-k "executor_failover or joblib_suite"'
 
 test-load: $(STAMP) compiled
 	$(BIN)/python -m pytest tests/load $(PYTEST_ARGS)
@@ -174,7 +225,7 @@ lowest: $(STAMP)
 	$(BIN)/uv pip install --quiet --python $(LOWEST) -c constraints.txt pytest-asyncio pytest-timeout hypothesis
 	PYTHONDONTWRITEBYTECODE= $(LOWEST)/bin/python -m pytest -p no:cacheprovider \
 		tests/cluster/test_integrations.py tests/security/test_provider_dialects.py \
-		tests/master/test_stores.py tests/master/test_file_triggers.py
+		tests/extras/test_stores.py tests/master/test_file_triggers.py
 
 # For the Python of this system; nothing is downloaded when it is installed.
 deb: $(TITAN)

@@ -25,7 +25,7 @@ from titan.spec import fast_paths
 from titan.spec.field_rules import Fast
 from titan.user_log import warn_once
 
-pytest_plugins = ["tests.cluster.fixtures"]
+pytest_plugins = ["tests.cluster.fixtures", "tests.tiers"]
 
 os.environ.pop("PYTHON", None)  # it chooses make's interpreter, and also that of `titan checkout`
 os.environ.pop("PIP_QUIET", None)  # tests read what pip prints in a job's log
@@ -89,6 +89,7 @@ def pytest_runtest_teardown(item, nextitem):
     finally:
         if nextitem is None or nextitem.path != item.path:
             gc.collect()
+            gc.freeze()  # A master that ran in this process has unfrozen the heap.
 
 
 def pytest_runtest_setup():

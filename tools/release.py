@@ -8,6 +8,7 @@ Everything is built from a copy of the files that git tracks, so nothing else in
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import shutil
 import subprocess
@@ -20,6 +21,7 @@ import uv
 import yaml
 
 from titan import __version__
+from titan.api.commands import VERSION
 from tools import build_deb
 from tools.build_deb import ROOT, said
 
@@ -27,14 +29,20 @@ WORK: Final = ROOT / "build/release"
 CHART: Final = "deploy/helm/titan"
 
 
-def main(dist: Path = ROOT / "dist") -> None:
+def main() -> None:
+    shutil.rmtree(WORK, ignore_errors=True)
+    source = WORK / "source"
+    copy_tracked(source)
+    check_versions(source)
+    check_recorded(source)
+    build_files(source, dist=ROOT / "dist")
+
+
+def build_files(source: Path, *, dist: Path) -> None:
     """Replaces `dist` only when all files are built."""
     if shutil.which("helm") is None:
         sys.exit("error: there is no helm\nhint: conda-forge has it as kubernetes-helm")
-    shutil.rmtree(WORK, ignore_errors=True)
-    source, made = WORK / "source", WORK / "dist"
-    _copy_tracked(source)
-    check_versions(source)
+    made = source.with_name("built")
     # uv builds the wheel from the source distribution, which shows that the latter is complete.
     build = [uv.find_uv_bin(), "build", "--no-create-gitignore", "--python", sys.executable]
     said(*build, "--out-dir", str(made), str(source))
@@ -61,7 +69,19 @@ def check_versions(source: Path) -> None:
         sys.exit(f"error: CHANGELOG.md has no section for {__version__}")
 
 
-def _copy_tracked(source: Path) -> None:
+def check_recorded(source: Path) -> None:
+    """Exits unless the cluster version is recorded, so that later releases are tested against it."""
+    fields = json.loads((source / "tests/wire/fields.json").read_text())
+    has_logs = (source / f"tests/golden/v{VERSION}/expected.json").exists()
+    if not has_logs or fields["version"] != VERSION:
+        sys.exit(
+            f"error: cluster version {VERSION} is not recorded\n"
+            "hint: run `python -m tests.golden.record` and `python -m tests.wire.test_fields`, "
+            "and commit their files"
+        )
+
+
+def copy_tracked(source: Path) -> None:
     for name in filter(None, said("git", "-C", str(ROOT), "ls-files", "-z").split("\0")):
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy2(ROOT / name, source / name, follow_symlinks=False)

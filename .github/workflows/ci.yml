@@ -5,6 +5,11 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      target:
+        description: A target of the Makefile to run instead of CI's own list.
+        type: string
+        default: ""
 
 permissions:
   contents: read
@@ -12,7 +17,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: ${{ inputs.target && 360 || 90 }}
     container:
       image: debian:12
       # Tests of sandboxes, containers and --run-as need root with namespaces, and an init that reaps.
@@ -27,5 +32,10 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 22
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run --all
+      - run: .ci/run ${TARGET:+"$TARGET"}
+        env:
+          TARGET: ${{ inputs.target }}

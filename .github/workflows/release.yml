@@ -13,6 +13,11 @@ jobs:
   test:
     uses: ./.github/workflows/ci.yml
 
+  test-long:
+    uses: ./.github/workflows/ci.yml
+    with:
+      target: test-long
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -36,7 +41,7 @@ jobs:
 
   draft:
     if: github.ref_type == 'tag'
-    needs: [test, build]
+    needs: [test, test-long, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

@@ -46,8 +46,8 @@ RUN_BY = {
     ),
     "operate/deployment.md": "tests/cluster/test_book.py",
 }
-# These change the whole cluster, install packages or are slow, so tests/integrations follows them.
-# `make test` only validates their blocks.
+# These change the whole cluster, install packages or are slow, so tests/integrations follows them, and
+# tests/installed follows most. `make test-extras` only validates their blocks.
 ALONE = (
     "agents/", "operate/", "recipes/", "security/", "get-started/quickstart.md", "run/exec.md",
     "run/python-pipelines.md",
@@ -221,12 +221,7 @@ class Reader:
     def __init__(self, folder: Path, *, env: Mapping[str, str], places: Mapping[str, str]) -> None:
         self.folder, self.places = folder / "project", places
         self.folder.mkdir()
-        self.env = {
-            **env,
-            "PATH": f"{Path(forks.program()).parent}:{env['PATH']}",
-            "LOGNAME": "ada",
-            "XDG_CACHE_HOME": str(folder / "cache"),
-        }
+        self.env = {**env, "LOGNAME": "ada", "XDG_CACHE_HOME": str(folder / "cache")}
 
     def follow(self, page: str) -> None:
         for block in followed(page):
@@ -258,11 +253,16 @@ class Reader:
         if command.startswith("export "):
             self.env.update(one.split("=", 1) for one in shlex.split(command, comments=True)[1:])
             return 0, ""
-        code, printed, _ = run_line(
-            command, cwd=self.folder, env=self.env, timeout_s=10 * TIMEOUT_S, merges_stderr=True
-        )
+        code, printed = self.execute(command)
         for written, meant in self.places.items():
             printed = printed.replace(meant, written)
+        return code, printed
+
+    def execute(self, command: str) -> tuple[int, str]:
+        env = {**self.env, "PATH": f"{Path(forks.program()).parent}:{self.env['PATH']}"}
+        code, printed, _ = run_line(
+            command, cwd=self.folder, env=env, timeout_s=10 * TIMEOUT_S, merges_stderr=True
+        )
         return code, printed
 
     def _placed(self, text: str) -> str:

@@ -56,5 +56,6 @@ def dist(need: Callable[[str, str], str], tmp_path_factory: pytest.TempPathFacto
     folder = tmp_path_factory.mktemp("release") / "dist"
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PIP_NO_CACHE_DIR", "1")
-        release.main(folder)
+        release.copy_tracked(folder.with_name("source"))
+        release.build_files(folder.with_name("source"), dist=folder)
     return folder

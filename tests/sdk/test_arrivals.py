@@ -206,10 +206,8 @@ def test_what_arrives_equal_is_not_refused() -> None:
     assert found == [Level.LOW, moment, {"name": "c", "r": 2}]
 
 
-def test_times_of_pandas_and_numbers_of_numpy_arrive_as_annotated() -> None:
-    pytest.importorskip("pandas")
-    from tests.sdk import frames
-
+def test_times_of_pandas_and_numbers_of_numpy_arrive_as_annotated(extra) -> None:
+    frames = extra("tests.sdk.frames")
     args = [frames.pandas.Timestamp("2027-01-01 12:00"), frames.numpy.int64(3)]
     found = arrived(frames.seen, *args)
     assert found == args
@@ -230,15 +228,14 @@ def test_a_result_of_a_union_is_what_was_returned() -> None:
     assert draw.typed_result(encode_result(drawn_there)) == drawn_there
 
 
-def test_nanoseconds_are_never_dropped() -> None:
-    pandas = pytest.importorskip("pandas")
+def test_nanoseconds_are_never_dropped(extra) -> None:
+    pandas = extra("pandas")
     moment = pandas.Timestamp("2027-01-01 00:00:00.123456789")
     assert arrived(plain, moment, {}, {}, "")[0] == moment
 
 
-def test_models_of_pydantic_arrive_by_their_annotation() -> None:
-    from tests.sdk import models
-
+def test_models_of_pydantic_arrive_by_their_annotation(extra) -> None:
+    models = extra("tests.sdk.models")
     question = models.Question(
         text="why", site="https://titan.example/a", asked=models.NOON, by=models.Person(name="Ada")
     )
@@ -252,9 +249,8 @@ def test_models_of_pydantic_arrive_by_their_annotation() -> None:
         arrived(models.double, models.Doubled(x=1))
 
 
-def test_classes_of_attrs_arrive_by_their_annotation() -> None:
-    from tests.sdk import models
-
+def test_classes_of_attrs_arrive_by_their_annotation(extra) -> None:
+    models = extra("tests.sdk.models")
     assert arrived(models.move, models.Place(1, 2)) == [models.Place(1, 2)]
 
 
@@ -280,8 +276,8 @@ def test_attributes_that_are_not_fields_arrive_or_are_refused() -> None:
         arrived(carted, cart)
 
 
-def test_private_attributes_of_a_model_arrive() -> None:
-    import pydantic
+def test_private_attributes_of_a_model_arrive(extra) -> None:
+    pydantic = extra("pydantic")
 
     class Counted(pydantic.BaseModel):
         name: str
@@ -332,9 +328,8 @@ def test_an_attribute_that_cannot_arrive_is_named(caplog: pytest.LogCaptureFixtu
     assert ".lock" not in caplog.text
 
 
-def test_extra_fields_of_a_model_arrive() -> None:
-    from tests.sdk import models
-
+def test_extra_fields_of_a_model_arrive(extra) -> None:
+    models = extra("tests.sdk.models")
     sent = models.Open(name="a", more=[1])
     assert arrived(anything, sent) == arrived(models.opened, sent) == [sent]
 

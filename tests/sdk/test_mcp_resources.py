@@ -17,7 +17,7 @@ PACK_DIGEST = hashlib.sha256(PACK).hexdigest()
 
 @pytest.mark.parametrize("content", [b"two", b""])
 async def test_one_of_many_files_is_read_from_their_pack(
-    content: bytes, monkeypatch: pytest.MonkeyPatch
+    extra, content: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def listed(job: str, _run: str) -> list[JobFile]:
         digest = hashlib.sha256(content).hexdigest()

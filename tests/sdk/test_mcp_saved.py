@@ -10,9 +10,8 @@ from titan.spec.inputs import TYPES
 from titan.spec.model import Input
 
 
-async def test_every_type_and_name_of_a_parameter_gives_a_usable_tool():
-    from titan.mcp import saved
-
+async def test_every_type_and_name_of_a_parameter_gives_a_usable_tool(extra):
+    saved = extra("titan.mcp.saved")
     inputs = {kind: Input(type=kind) for kind in (*TYPES, "future")}
     inputs |= dict.fromkeys(("start date", "start_date", "größe", "x" * 100), Input(required=True))
     client = AsyncMock()

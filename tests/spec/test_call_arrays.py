@@ -229,9 +229,9 @@ CHANGED: dict[str, Callable[[Any], Any]] = {
 
 
 @pytest.fixture
-def pd() -> Any:
-    pytest.importorskip("pyarrow")
-    return pytest.importorskip("pandas")
+def pd(extra) -> Any:
+    extra("pyarrow")
+    return extra("pandas")
 
 
 @pytest.mark.parametrize("name", PANDAS)
@@ -266,8 +266,8 @@ def test_pandas_that_arrow_would_change_is_refused(pd: Any, name: str) -> None:
         serialize_result(CHANGED[name](pd))
 
 
-def test_polars_arrives_equal() -> None:
-    pl = pytest.importorskip("polars")
+def test_polars_arrives_equal(extra) -> None:
+    pl = extra("polars")
     frame = pl.DataFrame({"a": [[1], None], "b": ["x", "y"], "c": [{"k": 1}, None]})
     frame = frame.with_columns(e=pl.col("b").cast(pl.Enum(["y", "x"])))
     found, column = arrived((frame, frame["b"]))
@@ -277,8 +277,8 @@ def test_polars_arrives_equal() -> None:
         serialize_result(pl.Series([object()], dtype=pl.Object))
 
 
-def test_arrow_arrives_equal_without_copies() -> None:
-    pa = pytest.importorskip("pyarrow")
+def test_arrow_arrives_equal_without_copies(extra) -> None:
+    pa = extra("pyarrow")
     table = pa.table({"a": LARGE}, metadata={"k": "v"})
     for sent in (table, table.slice(5), table.to_batches()[0], table["a"], pa.array(["x", None])):
         found = arrived(sent)
@@ -288,8 +288,8 @@ def test_arrow_arrives_equal_without_copies() -> None:
     assert any(np.shares_memory(np.asarray(piece), LARGE) for piece in Buffers(content).pieces)
 
 
-def test_levels_and_categories_keep_their_frequency_or_are_refused():
-    pd = pytest.importorskip("pandas")
+def test_levels_and_categories_keep_their_frequency_or_are_refused(extra):
+    pd = extra("pandas")
 
     def arrived(value):
         return pandas_tables.from_arrow(pandas_tables.to_arrow(value))
@@ -306,8 +306,8 @@ def test_levels_and_categories_keep_their_frequency_or_are_refused():
         arrived(by_day(pd.date_range("2000-01-03", periods=4, freq=with_holiday)))
 
 
-def test_levels_and_categories_that_are_ranges_stay_so():
-    pd = pytest.importorskip("pandas")
+def test_levels_and_categories_that_are_ranges_stay_so(extra):
+    pd = extra("pandas")
     stacked = pd.DataFrame([[1, 2], [3, 4]]).rename_axis(index=1, columns=0).stack()
     for sent in stacked, stacked.iloc[1:2], pd.Series(pd.Categorical([2, 0], range(3))):
         arrived = pandas_tables.from_arrow(pandas_tables.to_arrow(sent))
@@ -321,8 +321,8 @@ def test_levels_and_categories_that_are_ranges_stay_so():
 
 
 @pytest.mark.parametrize("labels", [["b", None, None, "a"], [2.0, float("nan"), 1.0, 2.0]])
-def test_a_missing_label_keeps_its_place_in_a_level(labels):
-    pd = pytest.importorskip("pandas")
+def test_a_missing_label_keeps_its_place_in_a_level(extra, labels):
+    pd = extra("pandas")
     counts = pd.DataFrame({"x": list("pqpr"), "y": labels}).value_counts(dropna=False)
     arrived = pandas_tables.from_arrow(pandas_tables.to_arrow(counts))
     pd.testing.assert_frame_equal(arrived.unstack(), counts.unstack())

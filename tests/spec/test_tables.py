@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import json
 
-import pytest
+import jsonschema
 
 from titan.ids import JobId
 from titan.sdk.jobs.job import _DEFAULTS, SDK_NAMES
@@ -102,8 +102,6 @@ def test_the_manual_says_the_models_defaults() -> None:
 
 
 def test_a_file_with_all_freedoms_fits_the_schema() -> None:
-    jsonschema = pytest.importorskip("jsonschema")
-
     jobs = {"a": {"command": "x", "timeout": "5m", "env": ["A=1"], "shell": "strict"}}
     for declared in (jobs, [{"id": "a", **jobs["a"]}]):
         file = {"x-mine": 1, "parameters": [{"name": "n", "value": 1}], "jobs": declared}

@@ -40,7 +40,9 @@ def read_edition(value: object) -> int:
     for edition in EDITIONS:
         if str(value) == str(edition):
             return edition
-    raise ValueError(f"must be {FIRST}, {STRICT} or {CONTRACT}; a later edition needs a newer Titan")
+    raise ValueError(
+        f"must be {FIRST}, {STRICT} or {CONTRACT}; a later edition needs a newer Titan"
+    )
 
 
 def has_pipe(script: bytes) -> bool:

@@ -15,10 +15,10 @@ import pytest
 
 from tests.cluster.cluster import Cluster, titan
 from tests.cluster.pipelines import append_job, deploy, held, levels, starts, write_pipeline
-from tests.cluster.test_commands import as_json, call
 from tests.cluster.test_control_flow import states
 from tests.cluster.top import top
 from tests.sizes import LONG
+from tests.smoke.test_commands import as_json, call
 from titan.sdk import AsyncClient, TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

@@ -1,0 +1,3 @@
+from tests.fsm.conftest import machine
+
+__all__ = ["machine"]
