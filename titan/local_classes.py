@@ -16,7 +16,7 @@ from weakref import WeakSet
 
 from cloudpickle import cloudpickle
 
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 _PLAIN: Final = (str, bytes, int, float, bool, type(None))
 _WRAPPED: Final = {property: "fget", classmethod: "__func__", staticmethod: "__func__"}
@@ -59,9 +59,10 @@ def found_or_copied(
     if equal and not (equal[1:] and any(map(_is_object, _captured(equal[-1])))):
         return equal[-1]
     if found:
-        warn_once(
+        warn(
+            "changed_type",
             f"a replayed value has a copy of the class {names[-1]}, so isinstance may be false; "
-            "define it at the top level of a module"
+            "define it at the top level of a module",
         )
     before, copy = set(_TRACKED), loads(data)
     _copies.update(set(_TRACKED) - before)

@@ -24,10 +24,12 @@ def warn_if_shared(values: Iterable[Any], *, name: str) -> None:
 
 @functools.cache
 def _warn(name: str) -> None:
-    from titan.user_log import UserLog
+    from titan.user_log import warn
 
-    UserLog(__name__).warning(
-        "titan: %s: calls get copies of arrays in shared memory, so return what they write", name
+    warn(
+        "unshared_memory",
+        f"{name}: calls get copies of arrays in shared memory, so return what they write",
+        once=False,
     )
 
 

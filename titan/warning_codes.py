@@ -11,6 +11,11 @@ from typing import Final
 WARNING_CODES: Final[dict[str, dict[str, str]]] = {
     "Projects and files": {
         "ignored_paths": "An ignore file kept paths out of the uploaded project.",
+        "unsent_files": "An argument of `titan run` is a local file that is not uploaded.",
+        "home_upload": "The uploaded project is the whole home directory.",
+        "file_attributes": "An upload does not preserve a link, special file, mode or time.",
+        "local_files": "A download has replaced, removed or kept local files that differ from the job's.",
+        "worker_files": "A call changed files on its worker, which were not downloaded.",
         "discarded_files": "A call wrote files that are not declared as artifacts.",
     },
     "Calls": {
@@ -31,6 +36,13 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
     },
     "Clients": {
         "failed_deploy_job": "A deploy in edition 1 succeeded, although an unrelated job failed.",
+        "pipeline_note": "A pipeline file has a valid setting with an effect that is easy to miss.",
+        "unused_setting": "A setting has no effect, or another one limits it.",
+        "old_code": "Part of a run keeps its code or parameters after a rerun with new code.",
+        "reused_run": "An idempotency key has returned an earlier run.",
+        "gate_choice": "A name can mean gates of several runs, and one of them was decided.",
+        "unsent_request": "A call or another request could not be sent to the cluster.",
+        "missing_history": "An answer lacks runs that are deleted or unavailable.",
         "older_cluster": "The cluster's version lacks a feature, so the client does without it.",
     },
 }

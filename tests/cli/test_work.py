@@ -15,13 +15,13 @@ from titan.cli import main as cli_main
 from titan.cli.output import JSON_KEY
 from titan.cli.servers import process
 from titan.cli.submit.embedded import embedded
-from titan.cli.submit.local_variables import missing_variables
 from titan.cli.submit.many import items_of
 from titan.cli.submit.out_files import download_outputs
 from titan.cli.submit.run import run as run_command
 from titan.cli.submit.work import Asked, Words, folder_that_travels, work_of
 from titan.errors import UserError
 from titan.files.file_metadata import Listing
+from titan.pipeline_file.local_variables import missing_in
 from titan.sdk.artifacts import JobFile, _FileSet
 from titan.spec.manifest import FileEntry
 
@@ -177,21 +177,17 @@ async def test_local_files_that_the_job_has_deleted_are_named(here, capsys) -> N
 
 
 @pytest.mark.parametrize(
-    ("words", "script", "missing"),
+    ("command", "missing"),
     [
-        (("echo $MODE ${DAY} $HOME $UNSET",), "", ["DAY", "MODE"]),
-        (("sh", "-c", "MODE=a; echo $MODE $GIVEN"), "", []),
-        (("bash go.sh",), "MODE=${MODE:-fast}", ["MODE"]),
-        (("python", "go.py"), "os.environ['DAY'], os.getenv(\"MODE\", 1)", ["DAY", "MODE"]),
-        (("cat", "go.txt"), "$MODE", []),
+        ("echo $MODE ${DAY} $HOME $UNSET", ["DAY", "MODE"]),
+        ("MODE=a; echo $MODE $GIVEN", []),
+        ("MODE=${MODE:-fast}", ["MODE"]),
     ],
 )
-def test_variables_that_only_the_shell_has_are_named(here, monkeypatch, words, script, missing):
+def test_variables_that_only_the_shell_has_are_named(monkeypatch, command, missing):
     for name in ("MODE", "DAY", "GIVEN"):
         monkeypatch.setenv(name, "1")
-    for name in ("go.sh", "go.py", "go.txt"):
-        (here / name).write_text(script)
-    assert missing_variables(words, given={"GIVEN"}) == missing
+    assert missing_in(command, given={"GIVEN"}) == missing
 
 
 def test_servers_say_that_they_need_linux(here, monkeypatch, capsys) -> None:

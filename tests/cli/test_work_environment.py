@@ -147,18 +147,3 @@ def test_a_lock_without_dependencies_yields_to_that_of_poetry(here, packages, un
     }
     write(here, files)
     assert f"not used: {unused}.lock" in load_pipeline(here / "p.yaml").notes[0]
-
-
-@pytest.mark.parametrize(
-    ("fields", "is_noted"),
-    [
-        ("command: [python, -c, \"glob('res/*.csv')\"]", True),
-        ("command: ls res/*, artifacts: {in: ['a:res']}", False),
-        ("command: touch res/b, artifacts: {out: [res]}", False),
-        ("command: echo res figures/*", False),
-    ],
-)
-def test_a_job_that_names_an_artifact_without_taking_it_is_noted(here, fields, is_noted) -> None:
-    parent = "{id: a, command: x, artifacts: {out: [res]}}"
-    write(here, {"p.yaml": f"jobs: [{parent}, {{id: b, depends_on: a, {fields}}}]"})
-    assert any("'a:res'" in one for one in load_pipeline(here / "p.yaml").notes) == is_noted

@@ -28,7 +28,7 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(shared: Cluster, tmp_p
     (here / "train.py").write_text(
         "import helper, os, sys\nprint(helper.word, *sys.argv[1:], os.environ['A'])\nsys.exit(3)\n"
     )
-    env = {"TITAN_MASTERS": shared.addresses[0]}
+    env = {"TITAN_MASTERS": shared.addresses[0], "TITAN_SILENCE": "ignored_paths"}
 
     async def run(*words: str) -> tuple[int, str, str]:
         return await titan("run", *words, env=env, cwd=here)

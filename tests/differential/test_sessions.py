@@ -663,39 +663,6 @@ async def test_the_processes_of_joblib_divide_the_cpus_unless_threads_are_set(
     assert given == ["7", None]
 
 
-NAMED = """
-import os, pathlib
-
-@task
-def has(given):
-    print(end=" ", file=sys.stderr)
-    return os.path.exists(given[0])
-
-if __name__ == "__main__":
-    found = [has.submit([sys.argv[1]]).result()]
-    found += [TitanClient().submit(has, [pathlib.Path(one)]).result() for one in sys.argv[2:]]
-    print(json.dumps(found))
-"""
-
-
-async def test_an_argument_that_names_a_file_which_is_not_uploaded_is_named(shared, tmp_path):
-    files = dict.fromkeys(("../up/a", "b.log", "runs/c.log", "runs/d.sh", "known.log"), "1")
-    files |= {"main.py": HEAD + NAMED, ".gitignore": "*.log", ".titanignore": "known.log"}
-    files |= {"config.yaml": "data: ../listed", "../listed": "1"}
-    (project := tmp_path / "project").mkdir()
-    for name, text in files.items():
-        (project / name).parent.mkdir(exist_ok=True)
-        (project / name).write_text(text)
-    given = "b.log", "runs/d.sh", "known.log", "../absent", "../up/a", "runs"
-    found, said = await python(shared, project, "main.py", *given)
-    assert found == [False, True, False, False, False, True]
-    assert re.findall(r"argument names (\S+),", said) == ["b.log", "../up/a", "runs"]
-    assert (said.count("stderr"), said.count("../listed")) == (0, 1)
-    (project / "out").mkdir()
-    (project / ".gitignore").write_text("out/")
-    assert "argument names out/new," in (await python(shared, project, "main.py", "out/new"))[1]
-
-
 @pytest.mark.parametrize("count", [0, 1, 5000])
 async def test_a_workers_path_in_a_result_is_named(shared, tmp_path, count):
     call = f"task(lambda: [os.path.abspath(str(n)) for n in range({count})]).submit()"

@@ -28,7 +28,8 @@ from titan.sdk.task.folder import _Folder
 
 
 @pytest.fixture
-def root(tmp_path: Path) -> Path:
+def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("TITAN_SILENCE", "ignored_paths")
     folder = tmp_path / "above" / "project"
     (folder / "data").mkdir(parents=True)
     (folder / "data" / "a").write_text("1")

@@ -117,26 +117,6 @@ def test_a_mode_that_is_not_kept_is_named(tmp_path, caplog, own, other, named):
     assert [f"key ({own:o})" in one for one in caplog.messages] == [True] * named
 
 
-@pytest.mark.parametrize(
-    ("code", "is_named"),
-    [
-        ('glob("../data/*.csv")', True),
-        ('join(HERE, "..", "..", "data")', True),
-        ('TOP = Path(__file__).resolve().parents[2]\nTOP / "data"', True),
-        ('Path(__file__).parent.parent.parent / "data/a.csv"', True),
-        ('A = Path(__file__).parent\nB = Path(A).parent.parent\nC = Path(B) / "data"', True),
-        ('Path.cwd().parent / "data"', True),
-        ('join(dirname(os.path.dirname(dirname(abspath(__file__)))), "data")', True),
-        ('Path(__file__).parent.parent / "data"', False),
-        ('# ../data\nopen("../absent"), open("../project/x")', False),
-    ],
-)
-def test_data_above_the_project_that_its_code_reads_is_named(tmp_path, caplog, code, is_named):
-    make(tmp_path / "data", a="")
-    bundle_project(make(tmp_path / "project", **{"sub__x.py": code})).close()
-    assert ["../data" in one for one in caplog.messages] == [True] * is_named
-
-
 def test_links_are_kept_and_sockets_pass(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     root = make(tmp_path / "project", a="x", sub__b="y")
     (root / "sub" / "up").symlink_to("../a")

@@ -264,10 +264,8 @@ def test_jobs_may_be_a_mapping_of_ids() -> None:
     assert "jobs.b: must be a mapping" in problems("jobs:\n  a: {command: x}\n  b: y")
 
 
-def test_a_command_that_is_empty_or_a_list_of_lines_is_told_where_it_stands() -> None:
+def test_a_command_that_is_empty_is_told_where_it_stands() -> None:
     assert "jobs[0].command: is empty" in problems("jobs:\n  - id: a\n    command:\n")
-    (note,) = load("jobs:\n  - id: a\n    command:\n      - echo one\n      - echo two\n").notes
-    assert "but 'echo one' looks like a command line; use a | block" in note
 
 
 @pytest.mark.parametrize(

@@ -9,10 +9,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Final
 
-_READ: Final = re.compile(
-    r"""(?:\$\{?|process\.env\.|(?:environ(?:\.get)?|getenv|ENV)[\[(]\s*["'])([A-Za-z_]\w*)""",
-    re.ASCII,
-)
+_READ: Final = re.compile(r"\$\{?([A-Za-z_]\w*)", re.ASCII)
 _ASSIGNED: Final = re.compile(r"\b([A-Za-z_]\w*)=([^\s;]*)", re.ASCII)
 _IN_FILE: Final = re.compile(r"^(?:export +)?([A-Za-z_]\w*) *=", re.ASCII | re.MULTILINE)
 # They describe the machine or the session, so the worker's values are the right ones.

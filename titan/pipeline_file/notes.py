@@ -13,15 +13,10 @@ from titan.pipeline_file.entries import JobRead
 from titan.pipeline_file.local_variables import missing_in
 from titan.spec import job_texts
 from titan.spec.file_names import named
-from titan.spec.globs import fixed_folder, is_wild
 from titan.spec.model import DEFAULT_CAPABILITY
 from titan.spec.param_names import shell_name
 from titan.spec.problems import Place, Problems
 
-_LINE: Final = re.compile(rb"(?:cd|ls|rm|cp|mv|sh|[a-z]{3,}[a-z0-9.-]*) +\S")
-_ONE_PROGRAM: Final = (
-    "a list is one program and its arguments, but {!r} looks like a command line; use a | block"
-)
 _ITEM_IN_A_NAME: Final = re.compile(
     rb"[\w./-]\"?\$(?:TITAN_ITEM\b|\{TITAN_ITEM\})|\$(?:TITAN_ITEM\b|\{TITAN_ITEM\})\"?[./-]"
 )
@@ -48,28 +43,10 @@ _SECRETS_ELSEWHERE: Final = "secrets are only substituted in 'env': ${{{{ {} }}}
 
 def note_jobs(reads: Sequence[JobRead], problems: Problems) -> None:
     """What fields of jobs have in them that people write for something else."""
-    outputs = {read.attrs.get("id"): read.attrs.get("artifacts_out", ()) for read in reads}
     for read in reads:
-        for name, message in (*_doubts(read.attrs), *_not_taken(read.attrs, outputs)):
+        for name, message in _doubts(read.attrs):
             if place := read.places.get(name):  # else it is in the defaults
                 problems.note(message, field=f"{read.label}.{name}", place=place)
-
-
-def _not_taken(
-    attrs: Mapping[str, Any], outputs: Mapping[Any, Sequence[str]]
-) -> Iterator[tuple[str, str]]:
-    """A wildcard that matches nothing is no error, so nothing else would tell of a missing input."""
-    words = _text(
-        b" ".join((attrs.get("shell") or b"", *attrs.get("argv", ()), *attrs.get("args", ())))
-    )
-    declared = " ".join((*attrs.get("artifacts_in", ()), *attrs.get("artifacts_out", ())))
-    for parent in attrs.get("depends_on", ()) if "*" in words else ():
-        for pattern in outputs.get(parent, ()) if f"{parent}:" not in declared else ():
-            path = (is_wild(pattern) and fixed_folder(pattern)) or pattern
-            rest = "" if is_wild(path) else r"/\S*\*"
-            if path not in declared and re.search(rf"(?<![\w.-]){re.escape(path)}{rest}", words):
-                advice = f"add '{parent}:{pattern}' to artifacts.in"
-                yield "depends_on", f"the job does not get {path} from job '{parent}'; {advice}"
 
 
 def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -90,9 +67,6 @@ def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     given = [*map(_text, env), *attrs.get("secrets", ())]
     if names := missing_in(_text(attrs.get("shell", b"")), given=given, with_file=True):
         yield "command", f"the job does not get your {named(names)}; add `env` or `secrets`"
-    program = next(iter(attrs.get("argv", ())), b"")
-    if _LINE.match(program):
-        yield "command", _ONE_PROGRAM.format(program.decode(errors="replace"))
     if _ITEM_IN_A_NAME.search(attrs.get("shell", b"")) and _has_texts(attrs):
         yield "command", _ITEM_HAS_QUOTES
     for name in attrs.get("artifacts_out", ()):

@@ -45,20 +45,18 @@ from titan.limits import (
 )
 from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
 from titan.project.bundle_split import Parts, is_worth_fast_packing, is_worth_splitting
-from titan.project.files_above import warn_of_files_above
 from titan.project.git_index import refuse_lfs_pointers
 from titan.project.git_pointers import self_contained
 from titan.project.git_repository import repository_files
 from titan.project.git_versions import repositories
 from titan.project.ignore import walk
-from titan.project.named_paths import note_upload
+from titan.project.ignored_data import IgnoredData
 from titan.project.stat_index import StatIndex, Status
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch
 
-log = UserLog(__name__)
 
 _IN_MEMORY_BYTES_MAX: Final = 4 * MIB
 _COPY_BYTES: Final = MIB
@@ -162,11 +160,13 @@ def bundle_project(
     data_folders.refuse(root)
     is_first = watch is None or watch.is_first
     if is_first and str(root) == os.path.expanduser("~"):  # noqa: PTH111 - never raises
-        log.warning("uploading all of %s: keep each project in its own folder", root)
+        warn(
+            "home_upload",
+            f"uploading all of {root}: keep each project in its own folder",
+            once=False,
+        )
     ignored: list[str] = []
     entries = _project_entries(root, watch=watch, ignored=ignored)
-    if is_first:
-        warn_of_files_above(root, (one.name for one in entries if one.size))
     repository = repository_files(root)
     beside = {**repository, **beside}
     found = [entry for entry in entries if entry.name not in beside]
@@ -182,15 +182,11 @@ def bundle_project(
     found += (Entry(name, target=target) for name, target in links.items())
     found += (_file_entry(name, source) for name, source in beside.items())
     found = self_contained(found)
-    if ignored or watch is not None:
-        from titan.project.ignored_data import IgnoredData  # slow to import
-
-        data = (watch and watch.ignored_data) or IgnoredData(root)
-        data.packed(ignored, sent={one.name for one in found})
-        if watch is not None:
-            watch.ignored_data = data
-    else:
-        note_upload(str(root))
+    ignored_data = (watch and watch.ignored_data) or IgnoredData(root)
+    if ignored:
+        ignored_data.check(ignored, sent={entry.name for entry in found})
+    if watch is not None:
+        watch.ignored_data = ignored_data
     times = {
         one.name.encode(*NAME_CODEC): one.mtime_ns for one in found if one.mtime_ns is not None
     }
@@ -302,7 +298,8 @@ def _project_entries(
 def _warn(text: str, names: list[str], *, reported: set[str]) -> None:
     if new := [one for one in names if one not in reported]:
         reported.update(new)
-        log.warning("%s: %s%s", text, new[0], f" and {len(new) - 1} more" if new[1:] else "")
+        more = f" and {len(new) - 1} more" if new[1:] else ""
+        warn("file_attributes", f"{text}: {new[0]}{more}", once=False)
 
 
 def _target(root: Path, link: Path) -> str:

@@ -9,7 +9,6 @@ excludes a file that git tracks.
 
 from __future__ import annotations
 
-import logging
 import os
 from collections.abc import Container, Iterable, Iterator
 from itertools import accumulate
@@ -27,12 +26,11 @@ from titan.project.ignore_rules import (
     rules_of,
 )
 from titan.project.outer_rules import outer_files, outer_rules, outer_titan_rules
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch
 
-log = logging.getLogger(__name__)
 
 CHOICES: Final = ("uv.lock", "poetry.lock", "pdm.lock", "pylock.toml", ".python-version")
 _NEVER: Final = frozenset({".git", ".venv", "__pycache__"})
@@ -155,7 +153,7 @@ def _walk(
                 if ignored is not None and folder.name:
                     ignored.append(folder.name)
                 continue
-            warn_once(f"{here} is also a virtual environment, so jobs lack its {parts}")
+            warn("ignored_paths", f"{here} is also a virtual environment, so jobs lack its {parts}")
         rules = folder.rules
         if not folder.verdict:
             if any(entry.name.lower() in files for entry in found):
@@ -164,8 +162,10 @@ def _walk(
                 if not data_folders.is_data(here):
                     yield folder.name.rstrip("/"), os.lstat(here)
                 elif not data_folders.is_only_data(here):
-                    log.warning(
-                        "%s contains Titan's data: other files in it are not uploaded either", here
+                    warn(
+                        "ignored_paths",
+                        f"{here} contains Titan's data: other files in it are not uploaded either",
+                        once=False,
                     )
         if watch is not None:
             watch.entered(folder.name, rules, (entry.name for entry in found))

@@ -51,9 +51,7 @@ from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.globs import clean, matches
 from titan.spec.manifest import FileEntry
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog
-
-_log = UserLog(__name__)
+from titan.user_log import warn
 
 UPLOADS: Final = "uploads/"  # keys of files that were uploaded by their own names
 
@@ -512,10 +510,16 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         await asyncio.to_thread(download.spare_deleted, were_here)
         await asyncio.to_thread(download.make_room)
         if restored := await asyncio.to_thread(download.restored):
-            _log.warning("titan: restored from the job's copy of the project: %s", named(restored))
+            warn(
+                "local_files",
+                f"restored from the job's copy of the project: {named(restored)}",
+                once=False,
+            )
         if spared := await asyncio.to_thread(download.spare_newer):
-            _log.warning(
-                "titan: not written by the job, and newer here, so kept: %s", named(spared)
+            warn(
+                "local_files",
+                f"not written by the job, and newer here, so kept: {named(spared)}",
+                once=False,
             )
         files = {path: Contents(one.size, one.digest) for path, one in download.files.items()}
         await announce({**files, **dict.fromkeys(download.links)})
@@ -524,7 +528,11 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
             await self._get_outputs(download.files)
         await asyncio.to_thread(download.finish)
         if left := await asyncio.to_thread(download.outdated):
-            _log.warning("titan: removed by the job, and left as they are here: %s", named(left))
+            warn(
+                "local_files",
+                f"removed by the job, and left as they are here: {named(left)}",
+                once=False,
+            )
         return [*download.files, *download.links]
 
     async def _download_keeping(

@@ -20,7 +20,7 @@ from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.backups import why_not, why_not_times
 from titan.spec.version_gates import Since
-from titan.user_log import warn_once
+from titan.user_log import warn
 from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
 
 _POLL_S = 0.1
@@ -59,7 +59,10 @@ class BackupsApi(ClientCore):
         if problem:
             raise UserError(problem)
         if timezone and not cron:
-            warn_once("the time zone has no effect on an interval; it is for a cron expression")
+            warn(
+                "unused_setting",
+                "the time zone has no effect on an interval; it is for a cron expression",
+            )
         if adopt:
             what = (
                 "adopting a schedule (or run `titan cluster backups create --adopt` once instead)"

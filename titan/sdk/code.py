@@ -27,9 +27,7 @@ from titan.spec import partial
 from titan.spec.dates import Parameter
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog
-
-_log = UserLog(__name__)
+from titan.user_log import warn
 
 
 class CodeApi(RunsApi):
@@ -163,11 +161,15 @@ class CodeApi(RunsApi):
         else:
             raise UserError(f"run {run} has no uploaded code to replace")
         if (edit.bundle, edit.source_file) == (code.bundle, code.source_file):
-            _log.warning("note: the code in %s is what the run already has", place)
+            warn("old_code", f"the code in {place} is what the run already has", once=False)
         for job, where in code.unaffected.items():
-            _log.warning("note: job '%s' does not get the new code: %s", job, where)
+            warn("old_code", f"job '{job}' does not get the new code: {where}", once=False)
         if code.in_progress:
-            _log.warning("note: jobs in progress keep their code: %s", ", ".join(code.in_progress))
+            warn(
+                "old_code",
+                f"jobs in progress keep their code: {', '.join(code.in_progress)}",
+                once=False,
+            )
         return edit
 
     async def _from_pipeline(self, run: object, code: CodeView, place: Path) -> UseCode:
@@ -215,7 +217,7 @@ class CodeApi(RunsApi):
                     raise UserError(f"job '{job.id}' runs {name}, which is not in {place}")
             if gone := [name for name in stored.files if name not in bundle.names]:
                 more = f" and {len(gone) - 3} more" if gone[3:] else ""
-                _log.warning("note: the new code lacks %s%s", ", ".join(gone[:3]), more)
+                warn("old_code", f"the new code lacks {', '.join(gone[:3])}{more}", once=False)
             await self._put_bundle(bundle)
             return UseCode(bundle=bundle.digest, bundle_times=await self._times_of(bundle))
 
@@ -224,11 +226,11 @@ def _note_unused_defaults(spec: PipelineSpec, values: Mapping[str, object]) -> N
     """Completed jobs have used the run's parameters, so new code cannot change them."""
     for name, one in spec.inputs.items():
         if one.default is not None and values.get(name, one.default) != one.default:
-            _log.warning(
-                "note: parameter '%s' keeps the run's value %r; for its default %r, start a new run",
-                name,
-                values[name],
-                one.default,
+            warn(
+                "old_code",
+                f"parameter '{name}' keeps the run's value {values[name]!r}; for its default "
+                f"{one.default!r}, start a new run",
+                once=False,
             )
 
 

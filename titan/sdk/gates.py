@@ -14,7 +14,7 @@ from titan.sdk.names import runs_with_job
 from titan.sdk.transport.session import ClientCore
 from titan.spec.gates import gate_id
 from titan.spec.model import Scalar
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 
 class Decided(NamedTuple):
@@ -100,7 +100,7 @@ class GatesApi(ClientCore):
         """Released programs decide the gates of several runs by one name, so they are only warned."""
         found = await self.get_gate(name, run)
         if not run and (doubt := await self._doubt_of(name, found)):
-            warn_once(f"{doubt}, which is decided now")
+            warn("gate_choice", f"{doubt}, which is decided now")
         return found
 
     async def _refuse_repeated(self, gate: object, run: object | None) -> None:

@@ -21,11 +21,10 @@ from titan.ids import RunId, run_id_of
 from titan.limits import IDEMPOTENCY_KEY_CHARS_MAX
 from titan.sdk.transport.session import ClientCore
 from titan.spec.model import SCHEDULED_TIME, JobSpec
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 C = TypeVar("C", SubmitRun, SubmitSaved)
 _LABEL: Final = "titan/submission"
-_log = UserLog(__name__)
 _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
@@ -70,10 +69,16 @@ async def submit_once(
             reason="idempotency_key_reused",
         )
     if found.files_expired:
-        _log.warning("titan: the idempotency key %r returns the old run %s; nothing runs", key, run)
+        warn(
+            "reused_run",
+            f"the idempotency key {key!r} returns the old run {run}; nothing runs",
+            once=False,
+        )
     elif label != digest + files:
-        _log.warning(
-            "titan: the idempotency key %r returns run %s, whose project had other files", key, run
+        warn(
+            "reused_run",
+            f"the idempotency key {key!r} returns run {run}, whose project had other files",
+            once=False,
         )
     return run
 

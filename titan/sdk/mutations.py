@@ -39,7 +39,7 @@ from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.repairs import RepairsApi
 from titan.spec.model import JobSpec
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 _log = logging.getLogger(__name__)
 _REPLAYED_AT_ONCE: Final = 1000  # so many names fit into one entry of the log
@@ -115,9 +115,10 @@ class MutationsApi(CodeApi):
         own = (await asyncio.to_thread(load_pipeline, path, open_world=True)).spec.inputs
         has = (await self.get_run(run)).parameters if own else {}
         if lacking := [name for name in own if name not in has]:
-            warn_once(
+            warn(
+                "unused_setting",
                 f"added jobs get the run's parameters, which lack {', '.join(lacking)} of {path}; "
-                "give them such values under `env`"
+                "give them such values under `env`",
             )
         added = await self._yaml_edit(path)
         return await self.mutate(run, [added], if_revision=if_revision, note=note)

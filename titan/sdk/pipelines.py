@@ -48,7 +48,7 @@ from titan.spec.durations import Duration, seconds_of
 from titan.spec.inputs import declared, read_value, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 
 class PipelinesApi(CallsApi):
@@ -118,7 +118,7 @@ class PipelinesApi(CallsApi):
             check_count(name, len(loaded.spec.jobs))
             wanted = _with_file(loaded.spec, wanted, parameters or {})
             if loaded.spec.schedule is not None or loaded.spec.triggers:
-                warn_once(f"saving does not apply the schedule and triggers of {jobs}")
+                warn("unused_setting", f"saving does not apply the schedule and triggers of {jobs}")
             # An edit of the file's text would lose these.
             is_overridden = wanted or limit or rules or concurrency or description
             about = description_of(description) or loaded.spec.description

@@ -20,7 +20,7 @@ from titan.files.fileset import digest_of
 from titan.limits import REPLACED_BYTES_MAX, REPLACED_FOLDERS_MAX
 from titan.project.stat_index import Status
 from titan.spec.file_names import named
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 
 class Contents(NamedTuple):
@@ -54,7 +54,7 @@ def mode_for(path: Path, mode: int) -> int:
 
 
 def _warn(text: str) -> None:
-    UserLog(__name__).warning("titan: %s", text)
+    warn("local_files", text, once=False)
 
 
 @contextlib.asynccontextmanager

@@ -49,6 +49,7 @@ from titan.spec.globs import needs_of
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.problems import Problems
 from titan.spec.version_gates import Since
+from titan.user_log import is_silenced
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
@@ -339,8 +340,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     @asynccontextmanager
     async def _bundled(self, loaded: LoadedPipeline) -> AsyncIterator[tuple[Digest, Digest]]:
         """The digests of a file's project and of its times; both are sent only if the block succeeds."""
-        for note in loaded.notes:
-            _log.warning("note: %s", note)
+        for note in () if is_silenced("pipeline_note") else loaded.notes:
+            _log.warning("note: %s [pipeline_note]", note)
         split = loaded.project_dir is not None and await self._splits_projects()
         bundle = await asyncio.to_thread(loaded.pack, split=split)
         if bundle is None:

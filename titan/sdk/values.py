@@ -25,11 +25,10 @@ from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.spec.call_buffers import Buffers
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog
+from titan.user_log import warn
 from titan.wire.messages import BlobList, BlobMissing
 
 T = TypeVar("T")
-_log = UserLog(__name__)
 
 
 class ValuesApi(BlobsApi):
@@ -83,10 +82,12 @@ class ValuesApi(BlobsApi):
             self._carries_notes = await self._has_version(Since.VALUE_NOTES)
         if not self._carries_notes and not self._has_warned_of_notes:
             self._has_warned_of_notes = True
-            _log.warning(
-                "titan: until this cluster's upgrade is finished, arguments and results lose types "
-                "like Counter and NumPy scalars, and shared objects are copied; "
-                "serializer='pickle' keeps them"
+            warn(
+                "older_cluster",
+                "until this cluster's upgrade is finished, arguments and results lose types like "
+                "Counter and NumPy scalars, and shared objects are copied; serializer='pickle' keeps "
+                "them",
+                once=False,
             )
         return self._carries_notes
 

@@ -8,7 +8,7 @@ import glob
 import os
 import re
 import termios
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -19,6 +19,8 @@ from titan.errors import UserError
 from titan.limits import BUNDLE_FILES_MAX
 from titan.project.layout import is_no_project
 from titan.spec import globs
+from titan.spec.file_names import named
+from titan.user_log import is_silenced
 
 _SYSTEM_FOLDERS: Final = ("/bin/", "/dev/", "/etc/", "/proc/", "/sys/", "/usr/")
 _NOTES_MAX: Final = 5
@@ -80,15 +82,21 @@ def note_missing_arguments(
         and not globs.first_match(out, one)
     ]
     for text in islice(_why_missing(paths, folder, is_sent=is_sent), _NOTES_MAX):
-        note(text)
-    if folder is not None and (others := [it for it in values if "../" in it and it not in paths]):
-        from titan.project.named_paths import paths_above
+        _note_unless_silenced("unsent_files", text)
 
-        above = {it: None for one in others for it in paths_above(one, root=str(folder))}
-        for path in islice((one for one in above if not is_sent(one)), _NOTES_MAX):
-            note(
-                f"{path} is above the project: the job neither gets it nor keeps what it writes there"
-            )
+
+def note_missing_variables(words: Sequence[str], *, given: Collection[str]) -> None:
+    """Name the variables that the command expands and that are set here, but not `given` to the job."""
+    from titan.pipeline_file.local_variables import missing_in
+
+    if names := missing_in("\n".join(words), given=given):
+        text = f"the job does not get your {named(names)}; use --env {names[0]}, or --secret"
+        _note_unless_silenced("unsent_variables", text)
+
+
+def _note_unless_silenced(code: str, text: str) -> None:
+    if not is_silenced(code):
+        note(f"{text} [{code}]")
 
 
 def missing_file_hint(said: str, *, folder: Path | None, is_sent: Callable[[str], bool]) -> str:

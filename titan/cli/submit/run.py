@@ -25,6 +25,7 @@ from titan.cli.options import (
 )
 from titan.cli.paths import is_task
 from titan.cli.submit import local_files, streams
+from titan.cli.submit.local_files import note_missing_variables
 from titan.cli.submit.work import (
     PIPELINES,
     SCRIPTS,
@@ -601,7 +602,6 @@ def _of_work(
     is_attached: bool,
     debugging: Debugging,
 ) -> _Submission:
-    from titan.cli.submit.local_variables import note_missing_variables
     from titan.cli.submit.many import items_of
     from titan.sdk import TitanJob
 

@@ -332,9 +332,9 @@ class TitanJob:
             why = "has no effect: only `approval_message` puts a gate after a job"
             raise _invalid(self.id, why, field="approval_timeout")
         if spec.restart and spec.restart.backoff_ms > spec.restart.backoff_cap_ms:
-            from titan.user_log import warn_once
+            from titan.user_log import warn
 
-            warn_once("restart.backoff is cut to restart.backoff_cap; raise that too")
+            warn("unused_setting", "restart.backoff is cut to restart.backoff_cap; raise that too")
         if spec.type != "run" or spec.retry_backoff_ms > spec.retry_backoff_cap_ms:
             self._check_unused(spec, is_canonical=type is not None)
         before = None if isinstance(requirements, str | os.PathLike) else _kept(vars(self).values())
@@ -514,14 +514,14 @@ class TitanJob:
         """Released spellings must keep working, so they only warn."""
         from titan.spec.gates import unused_limits
         from titan.spec.problems import Problems
-        from titan.user_log import warn_once
+        from titan.user_log import warn
 
         if spec.retry_backoff_ms > max(spec.retry_backoff_cap_ms, _UNSET["retry_backoff_ms"]):
-            warn_once("retry_backoff is cut to retry_backoff_cap; raise that too")
+            warn("unused_setting", "retry_backoff is cut to retry_backoff_cap; raise that too")
         for name, why in unused_limits(self._attrs(Problems(self.id))):
             if is_canonical:
                 raise _invalid(self.id, why, field=name)
-            warn_once(f"job {self.id!r}: {name} {why}")
+            warn("unused_setting", f"job {self.id!r}: {name} {why}")
 
     def _check_file(self) -> None:
         source = self.source

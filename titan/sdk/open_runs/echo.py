@@ -16,7 +16,7 @@ from titan.errors import TitanError
 from titan.ids import AttemptId, RunId
 from titan.sdk.logs import numbered_attempt
 from titan.sdk.source_lines import with_source
-from titan.user_log import warn_once
+from titan.user_log import warn
 from titan.wire.log_streams import MARKS, Splitter
 
 if TYPE_CHECKING:
@@ -129,4 +129,7 @@ class Echo:
             with contextlib.suppress(OSError, ValueError, AttributeError):  # closed or replaced
                 self.context.copy().run(print, text, end="", file=getattr(sys, stream), flush=True)
             if self.mixes_streams:
-                warn_once("what calls write to stderr may be part of this program's stdout")
+                warn(
+                    "older_cluster",
+                    "what calls write to stderr may be part of this program's stdout",
+                )

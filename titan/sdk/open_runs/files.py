@@ -30,7 +30,7 @@ from titan.sdk.artifacts import _Download, _FileSet
 from titan.sdk.replaced_files import keep_copies
 from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.manifest import is_inside
-from titan.user_log import UserLog
+from titan.user_log import warn
 from titan.wire.attempt_details import (
     CALL_CHANGES_FILE,
     CALL_FILES_LOST,
@@ -45,7 +45,6 @@ from titan.wire.attempt_details import (
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
 
-_log = UserLog(__name__)
 _DONE: Final = {"file": "wrote", "folder": "used", "deleted": "deleted"}
 
 
@@ -128,14 +127,14 @@ class CallFiles:
             if call.number < self._delivered or self._sent[call.number][:2] == self._latest[:2]:
                 return
             self._has_warned_of_unseen = True
-        _log.warning(
-            "titan: the project has changed here, so later calls start from a new copy and do not see "
-            "what call %s changed (%s); %s",
-            call.job,
-            names,
-            "call executor.download_files() before you submit them"
-            if self._has_executor
-            else "pass such data as results and arguments",
+        advice = "pass such data as results and arguments"
+        if self._has_executor:
+            advice = "call executor.download_files() before you submit them"
+        warn(
+            "discarded_files",
+            "the project has changed here, so later calls start from a new copy and do not see what "
+            f"call {call.job} changed ({names}); {advice}",
+            once=False,
         )
 
     def note_unknown(self, why: str) -> None:
@@ -144,7 +143,11 @@ class CallFiles:
         self._lost = self._lost or text
         if not self._has_warned_of_unknown:
             self._has_warned_of_unknown = True
-            _log.warning("titan: %s; return what you need, or publish it as an artifact", text)
+            warn(
+                "discarded_files",
+                f"{text}; return what you need, or publish it as an artifact",
+                once=False,
+            )
 
     def note(self, run: RunId, view: ResultView) -> None:
         """Call it before the future is resolved, so that the warning precedes what follows from it."""
@@ -156,18 +159,17 @@ class CallFiles:
             return
         place, names = read_call_finding(view.finding)
         if not self._calls:
-            _log.warning(
-                "titan: call %s changed files on its worker, not here: %s. Other calls may change "
-                "more. To fetch them, use %s`titan artifacts get %s`",
-                view.id,
-                names,
-                "download_files() of your executor, if you have one, or "
-                if self._has_executor
-                else "",
-                run,
+            how = f"`titan artifacts get {run}`"
+            if self._has_executor:
+                how = f"download_files() of your executor, if you have one, or {how}"
+            warn(
+                "worker_files",
+                f"call {view.id} changed files on its worker, not here: {names}. Other calls may change "
+                f"more. To fetch them, use {how}",
+                once=False,
             )
         elif code == CALL_FILES_LOST and not self._lost:
-            _log.warning("titan: call %s changed files on its worker: %s", view.id, names)
+            warn("worker_files", f"call {view.id} changed files on its worker: {names}", once=False)
         if code == CALL_FILES_LOST:
             self._lost = self._lost or f"files of call {view.id} are missing: {names}"
         call = _Call(run, view.id, code, place, len(self._calls), knows)
@@ -376,9 +378,11 @@ def _left_behind(folder: Path, final: dict[str, _Version]) -> Iterator[tuple[str
 
 
 def _report_left_behind(path: str, name: str, *, final: dict[str, _Version]) -> None:
-    _log.warning(
-        "titan: call %s moved or deleted the folder %s, but what it did not get stays there, such as %s",
-        *(final[path].call.job, readable(to_name(path)), readable(name)),
+    warn(
+        "local_files",
+        f"call {final[path].call.job} moved or deleted the folder {readable(to_name(path))}, but what it"
+        f" did not get stays there, such as {readable(name)}",
+        once=False,
     )
 
 
@@ -404,7 +408,9 @@ def _save_copies(folder: Path, paths: list[str]) -> None:
     """A call that appended to one of these has started from nothing."""
     names = list(map(to_name, paths))
     where = keep_copies(folder, names)
-    _log.warning("titan: replacing %s, which the calls did not get; %s", named(names), where)
+    warn(
+        "local_files", f"replacing {named(names)}, which the calls did not get; {where}", once=False
+    )
 
 
 def _save_deleted(folder: Path, deleted: Iterable[str], final: dict[str, _Version]) -> None:
@@ -418,7 +424,7 @@ def _save_deleted(folder: Path, deleted: Iterable[str], final: dict[str, _Versio
     ]
     if names:
         where = keep_copies(folder, names)
-        _log.warning("titan: removing %s, as the calls did; %s", named(names), where)
+        warn("local_files", f"removing {named(names)}, as the calls did; {where}", once=False)
 
 
 def _deleted_last(final: dict[str, _Version]) -> dict[str, _Version]:

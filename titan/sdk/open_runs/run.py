@@ -37,7 +37,7 @@ from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
 from titan.spec.isolation import needs_provisioning
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TitanClient
@@ -127,7 +127,7 @@ class OpenRun:
     def _unsent(self, name: str, error: Exception) -> Future[Any]:
         """The future of a call that could not be serialized. Nobody may ever look at it."""
         if attempt_id(os.environ):  # its process may outlive the task
-            warn_once(f"a call of {name} was not sent: {error}")
+            warn("unsent_request", f"a call of {name} was not sent: {error}")
             self._failures.is_read = True
         future = PoolFuture[Any](self._failures)
         future.job_id, future._sender = name, self._sender

@@ -40,14 +40,13 @@ from titan.sdk.task.context import identity, shared_by
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog, warn_once
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.node import Node
     from titan.sdk.graph.pipeline import Pipeline
 
-_log = UserLog(__name__)
 _ECHO_EVERY_S: Final = 0.5
 
 
@@ -293,7 +292,10 @@ class Sender:
             self._echo.mixes_streams = True
         if not is_known:
             if own.loggers:
-                warn_once("calls get this program's logging settings once the cluster is upgraded")
+                warn(
+                    "older_cluster",
+                    "calls get this program's logging settings once the cluster is upgraded",
+                )
             return specs
         unmarked = replace(own, separates=False).sealed()
         return [replace(one, console=unmarked if one.secrets else sealed) for one in specs]
@@ -408,4 +410,4 @@ def _logged(consequence: str) -> Iterator[None]:
     try:
         yield
     except TitanError as error:
-        _log.warning("titan: %s: %s", consequence, error)
+        warn("unsent_request", f"{consequence}: {error}", once=False)

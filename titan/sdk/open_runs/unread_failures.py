@@ -11,10 +11,9 @@ from concurrent.futures import Future
 from typing import TypeVar
 
 from titan.sdk.open_runs.edges import CallFuture
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 R = TypeVar("R")
-_log = UserLog(__name__)
 
 
 class UnreadFailures:
@@ -33,8 +32,10 @@ class UnreadFailures:
     def _report(self, first: str) -> None:
         if not self.is_read and os.getpid() == self._pid:
             more = f" So did {self._count - 1} more." if self._count > 1 else ""
-            _log.warning(
-                "titan: a call failed, and nothing asked for its result: %s.%s", first, more
+            warn(
+                "unread_failure",
+                f"a call failed, and nothing asked for its result: {first}.{more}",
+                once=False,
             )
 
 

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
 
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 
 class Omissions:
@@ -27,7 +27,7 @@ def note(*, gap: str, deleted: str) -> None:
         found.gap, found.deleted = gap or found.gap, deleted or found.deleted
         return
     for text in filter(None, (gap, deleted)):
-        UserLog(__name__).warning("titan: %s", text)
+        warn("missing_history", text, once=False)
 
 
 @contextlib.contextmanager
