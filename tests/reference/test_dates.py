@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.reference.dates import DateScenario
+from tests.reference.intervals import IntervalScenario
 from tests.sizes import LONG
 
 
@@ -16,3 +17,13 @@ def test_every_date_ends_with_the_result_of_a_sequential_run(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(200 if LONG else 2))
 def test_without_repairs_every_date_runs_once(seed: int) -> None:
     DateScenario(seed, is_calm=True).play()
+
+
+@pytest.mark.parametrize("seed", range(600 if LONG else 9))
+def test_each_row_is_counted_once_whatever_the_calendars(seed: int) -> None:
+    IntervalScenario(seed).play()
+
+
+@pytest.mark.parametrize("seed", range(200 if LONG else 3))
+def test_schedule_changes_leave_neither_gaps_nor_overlaps(seed: int) -> None:
+    IntervalScenario(seed, is_calm=True).play()

@@ -11,7 +11,7 @@ from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause
 from titan.ids import RunId
 from titan.spec.dates import Interval
 from titan.spec.model import Scalar, ScheduleSpec
-from titan.spec.versions import Since7, Since8
+from titan.spec.versions import Since7, Since8, Since10
 
 
 class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
@@ -127,6 +127,7 @@ class FireSchedule(Command, frozen=True, kw_only=True, tag="schedule.fire"):
     is_last: bool = False
     date: Since8[str] = ""  # of `nominal_ms`, in the schedule's time zone
     interval: Since8[Interval | None] = None
+    following_ms: Since10[int] = 0  # the scheduled time after this one
 
 
 class ListSchedules(Query, frozen=True, kw_only=True, tag="schedules"):

@@ -9,9 +9,10 @@ import msgspec
 from titan.api.base import ClientCommand, Command, Cursor, Query
 from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named, pause_or
 from titan.ids import RunId
+from titan.spec.dates import Period
 from titan.spec.model import Scalar, TriggerSpec
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since8
+from titan.spec.versions import Since8, Since10
 
 
 class SetTriggers(ClientCommand, frozen=True, kw_only=True, tag="trigger.set"):
@@ -115,6 +116,8 @@ class AdvanceDate(Command, frozen=True, kw_only=True, tag="trigger.date"):
     run: RunId = RunId("")
     parameters: dict[str, Scalar] = {}
     why: str = ""
+    reads: Since10[tuple[Period, ...]] = ()  # for a dependency by interval
+    checked_at: Since10[int] = 0  # the log index at which the leader found those periods ready
 
 
 class ListTriggers(Query, frozen=True, kw_only=True, tag="triggers"):
@@ -165,6 +168,8 @@ class Missing(msgspec.Struct, frozen=True):
     date: str
     why: str  # such as "has no run" or "is FAILED"
     run: RunId = RunId("")
+    at_ms: int = 0  # the scheduled time that has no run, if that is known
+    remedy: tuple[str, ...] = ()  # the arguments of `titan`, if only a person can end the wait
 
     @property
     def words(self) -> str:

@@ -39,6 +39,23 @@ class Interval(msgspec.Struct, frozen=True):
     end: str
 
 
+class Period(msgspec.Struct, frozen=True):
+    """The part of an upstream pipeline that a run reads. Without a schedule, it has only dates."""
+
+    since: ClassVar[int] = 10
+    pipeline: str
+    first_date: str
+    last_date: str
+    after_ms: int = 0
+    until_ms: int = 0
+
+    def includes(self, day: str, span_ms: tuple[int, int] | None) -> bool:
+        """Tell whether a run for this date and span of time writes some of the period."""
+        if span_ms is None or not self.until_ms:
+            return self.first_date <= day <= self.last_date
+        return span_ms[0] < self.until_ms and self.after_ms < span_ms[1]
+
+
 def day_of(text: object) -> date:
     """The day that `2026-12-01` names. Raises `ValueError` for anything else."""
     if isinstance(text, str) and _DATE.fullmatch(text):

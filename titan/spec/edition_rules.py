@@ -229,6 +229,20 @@ class Rule:
     )
 
     # Dates and schedules.
+    INTERVALS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="The `upstream` runs that a scheduled run waits for",
+        now="Those that end within its interval, or else the latest earlier one",
+        before="Those of the same date",
+    )
+    RUN_PER_TIME: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="`--date` for a date with several scheduled times",
+        now="One run for each time",
+        before="One run whose interval spans them all",
+    )
 
     # Calls.
     INHERITED_EDITION: Final = EditionRule(

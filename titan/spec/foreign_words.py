@@ -104,6 +104,7 @@ TRIGGER_WORDS: Final[Mapping[str, str]] = {
     **_all("upstream", "after", "dependson", "needs", "pipelines", "waitfor", "upstreams"),
     **_all("previous_date", "dependsonpast", "previous"),
     **_all("deadline", "sla"),
+    **_all("offset", "executiondelta"),
     **_all("secret", "token", "secrets", "signature", "password"),
 }
 PROBE_WORDS: Final[Mapping[str, str]] = {

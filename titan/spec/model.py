@@ -452,9 +452,10 @@ class TriggerSpec(
     when: str = ""  # an expression; false: the event starts nothing
     parameters: dict[str, Scalar] = {}  # for the run; texts may hold expressions
     every_ms: int = 0  # files: how often they are looked for; 0: as is usual
-    upstream: Since8[tuple[str, ...]] = ()  # date: pipelines that must succeed for the same date
+    upstream: Since8[tuple[str, ...]] = ()  # date: pipelines that must succeed first
     previous_date: Since8[bool] = False  # date: the pipeline's own previous date must succeed
     deadline_ms: Since8[int] = 0  # date: from its scheduled time to its success
+    offset_ms: Since10[int] = 0  # date: moves the interval in which upstream runs must end
 
 
 class GitSource(msgspec.Struct, frozen=True):

@@ -20,6 +20,7 @@ from titan.limits import (
     NAME_CHARS_MAX,
     TRIGGER_LOOK_MS_MIN,
     TRIGGERS_PER_PIPELINE_MAX,
+    UPSTREAM_DAYS_BACK_MAX,
     UPSTREAMS_MAX,
 )
 from titan.spec import durations, foreign_words, templates, values
@@ -49,7 +50,7 @@ REJECTED: Final = "rejected"  # a webhook request that never became an event
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}", re.ASCII)
 _NO_COMMIT: Final = ("0" * 40, "0" * 64)  # `after` in a push that deletes a ref
-_KEYS: Final = (*SOURCES, *_OF_DATES, "secret", "every", "when", "with")
+_KEYS: Final = (*SOURCES, *_OF_DATES, "offset", "secret", "every", "when", "with")
 SCHEMA: Final[Mapping[str, Any]] = {
     "type": "object",
     "maxProperties": TRIGGERS_PER_PIPELINE_MAX,
@@ -77,7 +78,11 @@ SCHEMA: Final[Mapping[str, Any]] = {
             "upstream": {
                 "type": ["array", "string"],
                 "items": {"type": "string"},
-                "description": "Pipelines that must succeed for a date before this one runs for it.",
+                "description": "Pipelines that must succeed for a run's interval or date before it starts.",
+            },
+            "offset": {
+                "type": ["number", "string"],
+                "description": "Moves the interval in which upstream runs must end, such as 2h or -1d.",
             },
             "previous_date": {
                 "type": "boolean",
@@ -162,7 +167,17 @@ def _read_one(given: object) -> TriggerSpec:
         upstream=_upstream(given.get("upstream")),
         previous_date=_previous_date(given.get("previous_date")),
         deadline_ms=_duration(given, "deadline"),
+        offset_ms=_offset(given.get("offset")),
     )
+
+
+def _offset(value: object) -> int:
+    try:
+        if isinstance(value, str | int | float) and str(value).startswith("-"):
+            return -values.seconds(str(value)[1:])
+        return 0 if value is None else values.seconds(value)
+    except ValueError as error:
+        raise ValueError(f"offset: {error}") from None
 
 
 def _upstream(value: object) -> tuple[str, ...]:
@@ -210,7 +225,9 @@ def in_words(spec: TriggerSpec) -> str:
     if spec.on != DATE:
         return f"{spec.on} {redacted(spec.what)}"
     parts = (
-        spec.upstream and f"the same date of {', '.join(spec.upstream)}",
+        spec.upstream and f"upstream {', '.join(spec.upstream)}",
+        spec.offset_ms
+        and f"offset {'-' * (spec.offset_ms < 0)}{durations.in_words(abs(spec.offset_ms))}",
         spec.previous_date and "the previous date",
         spec.deadline_ms and f"deadline {durations.in_words(spec.deadline_ms)}",
     )
@@ -223,6 +240,7 @@ def written(triggers: Mapping[str, TriggerSpec]) -> dict[str, Any]:
         name: {
             **({spec.on: spec.what} if spec.on != DATE else {}),
             **({"upstream": list(spec.upstream)} if spec.upstream else {}),
+            **({"offset": spec.offset_ms / 1000} if spec.offset_ms else {}),
             **({"previous_date": True} if spec.previous_date else {}),
             **({"deadline": spec.deadline_ms / 1000} if spec.deadline_ms else {}),
             **({"secret": spec.secret} if spec.secret else {}),
@@ -255,6 +273,10 @@ def _why_not_one(spec: TriggerSpec) -> str:
         return msg("unknown event {}", quoted(spec.on[:100]))
     if problem := _why_not_dates(spec) if spec.on == DATE else _why_not_what(spec):
         return problem
+    if spec.offset_ms and not spec.upstream:
+        return "offset: applies only to upstream"
+    if abs(spec.offset_ms) > UPSTREAM_DAYS_BACK_MAX * 86_400_000:
+        return f"offset: can be at most {UPSTREAM_DAYS_BACK_MAX} days"
     if spec.secret and spec.on != WEBHOOK:
         return msg("secret: only webhooks are signed, not {}", spec.on)
     if spec.every_ms and (spec.on != FILES or spec.every_ms < TRIGGER_LOOK_MS_MIN):

@@ -134,6 +134,7 @@ def _conditions(state: State, live: list[Run], *, now_ms: int) -> Iterator[Findi
     yield from _pools(state)
     yield from _backups(state, now_ms=now_ms)
     yield from _deadlines(state, now_ms=now_ms)
+    yield from _stalled_dates(state, now_ms=now_ms)
 
 
 def _listed(found: list[Finding]) -> list[Finding]:
@@ -377,6 +378,24 @@ def _triggers(state: State) -> Iterator[Finding]:
             details = Details(name, cause, ("triggers", "get", name), _path("triggers", name))
             since_ms = trigger.last_error_ms
             yield _known(AttentionKind.TRIGGER, _namespace(state, key), since_ms, details)
+
+
+def _stalled_dates(state: State, *, now_ms: int) -> Iterator[Finding]:
+    for key, trigger in state.triggers.items():
+        holds_runs = trigger.spec.upstream or trigger.spec.previous_date
+        for view, reason in calendars.stalled(state, trigger) if holds_runs else ():
+            other, held = state.runs.get(reason.run), state.runs.get(view.run)
+            if (
+                other
+                and other.state is RunState.FAILED
+                and now_ms - other.ended_ms < ATTENTION_FAILURE_MS
+            ):
+                continue  # it is listed as a failure
+            cause = f"{view.date} waits for {reason.words}, which nothing will start"
+            details = Details(plain(key), cause, reason.remedy, _path("triggers", plain(key)))
+            since_ms = held.created_ms if held else trigger.set_ms
+            yield _known(AttentionKind.TRIGGER, _namespace(state, key), since_ms, details)
+            break
 
 
 def _deadlines(state: State, *, now_ms: int) -> Iterator[Finding]:

@@ -39,6 +39,7 @@ from titan.limits import (
 )
 from titan.spec import date_uses, dates
 from titan.spec.budgets import problem_of
+from titan.spec.edition_rules import Rule
 from titan.spec.inputs import as_typed, fill, why_not_input, with_date, with_truths, without_date
 from titan.spec.messages import msg
 from titan.spec.model import SCHEDULED_TIME, USES_SCHEDULED_TIME, JobSpec, Scalar
@@ -117,6 +118,7 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
         needs |= dict.fromkeys(blob.digest for blob in (job.call.blobs if job.call else ()))
     needs[source_file] = None
     savers = authors.of_command(state, at, by=cmd.owner)
+    edition = max((job.edition for job in cmd.jobs), default=0)
     return PipelineVersion(
         number=saved.next_version,
         jobs=_encoder.encode(cmd.jobs),
@@ -138,6 +140,7 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
         rules=rules_to_save(state),
         authors=savers,
         saved_at=at.index if savers else 0,
+        edition=edition if Rule.INTERVALS.applies(edition) else 0,
     )
 
 

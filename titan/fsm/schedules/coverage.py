@@ -31,15 +31,23 @@ class Part(NamedTuple):
     place: int | None
 
 
+def span_of(interval: Interval | None) -> tuple[int, int] | None:
+    """Return the ends of an interval in milliseconds."""
+    return None if interval is None else (ms_of(interval.start), ms_of(interval.end))
+
+
 def is_whole_day(interval: Interval | None) -> bool:
     """Whether it is that of a daily run, at whatever hour."""
     return interval is None or ms_of(interval.end) - ms_of(interval.start) >= _DAILY_MS
 
 
 def parts_of(
-    date: str, runs: Sequence[tuple[Interval | None, str]], *, is_daily: bool
+    date: str | None, runs: Sequence[tuple[Interval | None, str]], *, is_daily: bool
 ) -> list[Part]:
-    """All of time in order. `runs` has the interval and ending ("" if active) of each, oldest first."""
+    """All of time in order. `runs` has the interval and ending ("" if active) of each, oldest first.
+
+    Older editions judge one `date` at a time. Without one, each run covers exactly its interval.
+    """
     spans = [_span(date, interval, is_daily=is_daily) for interval, _ in runs]
     edges = sorted({EARLIEST_MS, LATEST_MS, *(edge for span in spans for edge in span)})
     ahead = sorted(range(len(spans)), key=lambda place: -spans[place][0])
@@ -57,11 +65,11 @@ def parts_of(
     return found
 
 
-def _span(date: str, interval: Interval | None, *, is_daily: bool) -> tuple[int, int]:
+def _span(date: str | None, interval: Interval | None, *, is_daily: bool) -> tuple[int, int]:
     """Where the first interval of a date begins is a matter of the date before."""
     if interval is None or (is_daily and is_whole_day(interval)):
         return EARLIEST_MS, LATEST_MS
-    is_first = interval.start[: len(date)] < date
+    is_first = date is not None and interval.start[: len(date)] < date
     return EARLIEST_MS if is_first else ms_of(interval.start), ms_of(interval.end)
 
 

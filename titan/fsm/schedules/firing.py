@@ -22,7 +22,7 @@ from titan.fsm.runs import cancel
 from titan.fsm.schedules.dates import scheduled_parameters
 from titan.fsm.security import authors
 from titan.fsm.state.model import State
-from titan.fsm.state.records import Backfill, Firing, ParameterSources, Schedule
+from titan.fsm.state.records import Firing, ParameterSources, Schedule
 from titan.ids import RunId, run_id_of
 from titan.limits import (
     ERROR_TEXT_BYTES_MAX,
@@ -30,10 +30,11 @@ from titan.limits import (
     SCHEDULE_FIRINGS_KEPT,
     SCHEDULE_QUEUE_MAX,
 )
-from titan.spec.dates import Interval
+from titan.spec.dates import Interval, ms_of, problem_of
 from titan.spec.messages import msg
 from titan.spec.model import SCHEDULED_TIME
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 
 @handles(FireSchedule)
@@ -51,8 +52,21 @@ def fire_schedule(state: State, cmd: FireSchedule, at: Stamp) -> Outcome:
     turn = Turn(state, at)
     forget_ended(state, schedule)
     firing = _fire(turn, schedule, cmd)
+    if firing is not None and state.version >= Since.JOINED_INTERVALS:
+        _note_interval(schedule, cmd, firing)
     turn.events.append(ScheduleChanged(cmd.name))
     return turn.done([firing.outcome, firing.run] if firing is not None else ["none", ""])
+
+
+def _note_interval(schedule: Schedule, cmd: FireSchedule, firing: Firing) -> None:
+    """Remember how far the schedule has come. A backfill counts only for the latest scheduled time."""
+    last, new = schedule.last_interval, cmd.interval
+    if new is None or firing.outcome == "queued" or problem_of(cmd.date, new):
+        return
+    is_current = cmd.nominal_ms <= firing.at_ms < cmd.following_ms
+    is_further = last is None or ms_of(last.end) < ms_of(new.end)
+    if cmd.kind != "backfill" or (is_current and is_further):
+        schedule.last_interval, schedule.following_ms = new, cmd.following_ms
 
 
 def _why_not_now(state: State, schedule: Schedule) -> Rejected | None:
@@ -84,16 +98,11 @@ def _why_not_queued(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejecte
 
 def _why_not_backfill(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejected | None:  # noqa: ARG001
     asked = schedule.backfill
-    if asked is None or (cmd.nominal_ms and not _is_left(asked, cmd.nominal_ms)):
+    if asked is None or (
+        cmd.nominal_ms and not asked.has_time_left(cmd.nominal_ms, cmd.nominal_ms)
+    ):
         return Rejected("already_fired", msg("{} is not part of a backfill", cmd.nominal_ms))
     return None
-
-
-def _is_left(asked: Backfill, at_ms: int) -> bool:
-    """A time may have been stopped since the leader chose it."""
-    return asked.done_ms < at_ms < asked.until_ms and (
-        not asked.times_ms or at_ms in asked.times_ms
-    )
 
 
 def _unknown_kind(schedule: Schedule, cmd: FireSchedule, at: Stamp) -> Rejected:  # noqa: ARG001

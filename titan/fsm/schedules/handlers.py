@@ -88,6 +88,10 @@ def apply_set(state: State, cmd: SetSchedule, at: Stamp) -> Applied:
     if is_new_time:  # nothing of the past is due by a timetable that did not exist then
         schedule.last_nominal_ms = max(fired_until_ms(schedule, at), at.time_of_day_ms)
         schedule.backfill = None
+        if schedule.last_interval is not None:
+            schedule.retimed_ms = schedule.last_nominal_ms
+            if schedule.is_paused and schedule.following_ms <= at.time_of_day_ms:
+                schedule.last_interval = None  # the next run must not claim the times of the pause
     state.schedules[cmd.name] = schedule
     turn.events.append(ScheduleChanged(cmd.name))
     return turn.done(at.index)

@@ -3,6 +3,7 @@ schedules, services and signals. Runs, jobs, attempts and workers are in `model.
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from typing import ClassVar, Final, NamedTuple
 
 import msgspec
@@ -10,6 +11,7 @@ import msgspec
 from titan.api.mutations import Fields
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.budgets import BudgetSpec
+from titan.spec.dates import Interval
 from titan.spec.manifest import Manifest
 from titan.spec.model import Concurrency, GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
@@ -262,6 +264,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     description: Since8[str] = ""
     authors: Since8[Authors] = ()  # who saved it
     saved_at: Since8[int] = 0  # the log index
+    edition: Since10[int] = 0  # of its jobs, from edition 3 on
 
     @property
     def size(self) -> int:
@@ -448,6 +451,13 @@ class Backfill(msgspec.Struct, frozen=True, array_like=True):
     done_ms: int  # nominal times up to here are done
     times_ms: Since8[tuple[int, ...]] = ()  # only these
 
+    def has_time_left(self, first_ms: int, last_ms: int) -> bool:
+        """Tell whether it has yet to start a time in this range, which begins with a scheduled time."""
+        first_ms, last_ms = max(first_ms, self.done_ms + 1), min(last_ms, self.until_ms - 1)
+        if not self.times_ms:
+            return first_ms <= last_ms
+        return bisect_left(self.times_ms, first_ms) < bisect_right(self.times_ms, last_ms)
+
 
 class ParameterSources(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Where the parameters of a run come from, by name. The others are defaults."""
@@ -485,6 +495,9 @@ class Schedule(msgspec.Struct, kw_only=True):
     from_file: Since7[bool] = False  # declared by its pipeline's file, and removed with that line
     has_expressions: Since8[bool] = False  # in its parameters; before version 8 they are text
     generation: Since8[int] = 0  # of `owner`
+    last_interval: Since10[Interval | None] = None  # of its newest firing, even a skipped one
+    following_ms: Since10[int] = 0  # the scheduled time after that, by the calendar that it had
+    retimed_ms: Since10[int] = 0  # when its cron expression or time zone last changed
 
 
 STARTING: Final = "starting"

@@ -10,9 +10,9 @@ import msgspec
 from titan.fsm.state.records import Authors, ParameterSources
 from titan.ids import RunId, run_id_of
 from titan.limits import TRIGGER_EVENTS_KEPT
-from titan.spec.dates import Interval
+from titan.spec.dates import Interval, Period
 from titan.spec.model import Scalar, TriggerSpec
-from titan.spec.versions import Since7, Since8
+from titan.spec.versions import Since7, Since8, Since10
 
 
 class Happened(msgspec.Struct, frozen=True, array_like=True):
@@ -97,6 +97,7 @@ class DatedRun(msgspec.Struct, kw_only=True, omit_defaults=True):
     is_first: bool = False  # it has begun without a previous date, and may do so again
     is_partly_replaced: bool = False  # the rest of its interval counts if the schedule still has it
     is_asked: bool = False  # it is outdated only because a backfill has asked for its date
+    reads: Since10[tuple[Period, ...]] = ()  # what it has waited for, if it depends by interval
 
 
 class DateRecord(msgspec.Struct, kw_only=True, omit_defaults=True):

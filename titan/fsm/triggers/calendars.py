@@ -6,11 +6,13 @@ This needs the calendars of schedules, and so time zone data. Apply never calls 
 from __future__ import annotations
 
 import functools
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from titan.api.triggers import AdvanceDate, DateView, Missing
 from titan.fsm.pauses.standing import EVERYTHING, key_of, pause_over, storage_key
@@ -18,7 +20,8 @@ from titan.fsm.schedules import coverage
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Backfill, Schedule
 from titan.fsm.state.triggers import DatedRun, DateRecord, Trigger
-from titan.fsm.triggers import needs
+from titan.fsm.triggers import needs, windows
+from titan.fsm.triggers.timeline import Timeline, calendar_of
 from titan.ids import RunId
 from titan.limits import DATE_RETRY_MS, DATE_RUNS_ACTIVE_MAX, DATES_SHOWN_MAX, DEADLINE_DAYS_MAX
 from titan.spec.cron import Calendar
@@ -32,18 +35,10 @@ _DAY_MS: Final = 86_400_000
 # --- scheduled times ------------------------------------------------------------------------------
 
 
-@functools.lru_cache(maxsize=1024)
-def _calendar(cron: str, timezone: str) -> Calendar | None:
-    try:
-        return Calendar(cron, timezone=timezone)
-    except ValueError:
-        return None
-
-
 @functools.lru_cache(maxsize=65_536)
 def _next_on(cron: str, timezone: str, day: str, after_ms: int) -> int:
     """The first scheduled time of that date after `after_ms`; 0 if there is none."""
-    calendar = _calendar(cron, timezone)
+    calendar = calendar_of(cron, timezone)
     if calendar is None:
         return 0
     midnight = datetime.combine(day_of(day), datetime.min.time(), calendar.moment(0).tzinfo)
@@ -67,8 +62,19 @@ def _unfinished(
     *,
     after_ms: int = coverage.EARLIEST_MS,
     until_ms: int = coverage.LATEST_MS,
+    line: Timeline | None = None,
 ) -> Iterator[tuple[int, DatedRun | None]]:
     """Scheduled times of the date that these results leave open, in order, each with its failed run."""
+    calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone)
+    if calendar is not None and needs.has_timeline(state, schedule.pipeline):
+        first_ms = _next(schedule, day, max(after_ms, 0))
+        last_ms = min(until_ms, windows.last_time_on(schedule, day))
+        if 0 < first_ms <= last_ms:
+            line = line or Timeline.of_ledger(
+                state, schedule, calendar, after_ms=first_ms, until_ms=last_ms
+            )
+            yield from line.unfinished(first_ms, last_ms)
+        return
     own = needs.results_for(state, schedule, runs)
     is_daily = not _next(schedule, day, _next(schedule, day))
     parts = coverage.parts_of(day, [(one.interval, one.state) for one in own], is_daily=is_daily)
@@ -91,25 +97,17 @@ def _is_backfilling(schedule: Schedule, day: str) -> bool:
     """Whether a backfill has yet to start a run for the date."""
     asked = schedule.backfill
     at_ms = 0 if asked is None else _next(schedule, day, asked.done_ms)
-    if asked is None or not 0 < at_ms < asked.until_ms:
-        return False
-    place = bisect_left(asked.times_ms, at_ms)
-    last_ms = _last_on(schedule.spec.cron, schedule.spec.timezone, day)
-    return not asked.times_ms or any(one <= last_ms for one in asked.times_ms[place : place + 1])
-
-
-def _no_run_for(schedule: Schedule, at_ms: int) -> str:
-    calendar = _calendar(schedule.spec.cron, schedule.spec.timezone)
-    assert calendar is not None
-    return (
-        f"{needs.NO_RUN} of schedule {plain(schedule.name)} for {calendar.moment(at_ms):%H:%M:%S}"
-    )
+    return bool(asked and at_ms and asked.has_time_left(at_ms, windows.last_time_on(schedule, day)))
 
 
 def missing(state: State, trigger: Trigger, day: str, own: DatedRun) -> list[Missing]:
-    """`needs.missing`, and upstream times of the date that have not run: some hours are not the day."""
+    """Return `needs.missing`, or else the upstream times of the interval or date that are not ready."""
     if found := needs.missing(state, trigger, day, own):
         return found
+    if needs.window_of(state, trigger, own):
+        return windows.upstream_needs(state, trigger, own)[1] + _lacking_before(
+            state, trigger, day, own
+        )
     for name in trigger.spec.upstream:
         key = needs.beside(trigger.pipeline, name)
         results = state.ledgers[key].dates[day].results
@@ -135,8 +133,8 @@ def _lacking(
         [*_unfinished(state, schedule, day, results, until_ms=until_ms)],
     )
     if failed := next((one for _, one in times if one), None):
-        return [Missing(name, day, f"is {failed.state}", failed.run)]
-    return [Missing(name, day, _no_run_for(schedule, at_ms)) for at_ms, _ in times[:1]]
+        return [Missing(name, day, needs.why_not_current(failed), failed.run)]
+    return [windows.no_run(schedule, at_ms) for at_ms, _ in times[:1]]
 
 
 def _lacking_before(state: State, trigger: Trigger, day: str, own: DatedRun) -> list[Missing]:
@@ -145,6 +143,16 @@ def _lacking_before(state: State, trigger: Trigger, day: str, own: DatedRun) -> 
     runs = needs.runs_before(state, trigger, day, own) if trigger.spec.previous_date else None
     if runs is None:
         return []
+    schedule = state.schedules.get(needs.beside(trigger.pipeline, own.schedule))
+    is_exact = needs.has_interval_rule(state, trigger.pipeline)
+    if (
+        is_exact
+        and schedule
+        and schedule.pipeline == trigger.pipeline
+        and own.interval
+        and (gap := windows.gap_before(state, schedule, ms_of(own.interval.start)))
+    ):
+        return gap
     dates = state.ledgers[trigger.pipeline].dates
     names = {one.schedule for one in runs if needs.is_partial_failure(one)}
     earlier = (one for other, record in dates.items() if other < day for one in record.runs)
@@ -200,7 +208,10 @@ def steps_due(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[Advanc
         if not must_wait and not missing(state, trigger, day, own):
             room -= 1
             verdict = judge(trigger.spec, Event({"date": day}))
+            reads = windows.upstream_needs(state, trigger, own)[0]
             yield AdvanceDate(
+                reads=reads,
+                checked_at=state.index if reads else 0,
                 name=trigger.name,
                 revision=trigger.revision,
                 date=day,
@@ -231,6 +242,7 @@ def _view(state: State, trigger: Trigger, day: str, own: DatedRun) -> DateView:
     record = state.ledgers[trigger.pipeline].dates[day]
     is_replaced = own.state and any(needs.overlap(own, one) for one in record.active)
     found = missing(state, trigger, day, own) if own.is_held or own not in record.active else []
+    found = [replace(reason, remedy=_remedy(state, trigger, reason)) for reason in found]
     if is_replaced:
         text = "another run is replacing it"
     elif found:
@@ -248,6 +260,48 @@ def _view(state: State, trigger: Trigger, day: str, own: DatedRun) -> DateView:
     return DateView(
         date=day, run=own.run, is_outdated=own.is_outdated, missing=tuple(found), text=text
     )
+
+
+def _remedy(state: State, trigger: Trigger, reason: Missing) -> tuple[str, ...]:
+    """Return the command that ends a wait, if no schedule, backfill or trigger is going to."""
+    pipeline, day = needs.beside(trigger.pipeline, reason.pipeline), reason.date
+    record = needs.record_of(state, pipeline, day) or DateRecord()
+    if reason.why == needs.NOT_SAVED:
+        return "triggers", "get", plain(trigger.name)
+    if reason.run:
+        run = next((run for run in reversed(record.runs) if run.run == reason.run), None)
+        is_final = run and run.state not in ("", needs.COMPLETED) and not run.is_outdated
+        return ("rerun", reason.run) if is_final else ()
+    if reason.at_ms or not reason.why.startswith(needs.NO_RUN):
+        return reason.remedy
+    sources = needs.sources_of(state, pipeline)
+    for source in sources:
+        is_unknown = needs.record_of(state, source[0].pipeline, day) is None
+        if is_unknown and not any(_next(schedule, day) for schedule in source):
+            return "pipelines", "run", plain(source[0].pipeline), "--date", day
+        for schedule in source:
+            runs = (needs.record_of(state, schedule.pipeline, day) or DateRecord()).runs
+            gaps = (at_ms for at_ms, run in _unfinished(state, schedule, day, runs) if run is None)
+            if at_ms := next(gaps, 0):
+                return windows.no_run(schedule, at_ms).remedy
+    if sources and not record.runs and needs.is_expected(state, pipeline, day):
+        return "schedules", "backfill", reason.pipeline, "--dates", day
+    return ()
+
+
+def stalled(state: State, trigger: Trigger) -> Iterator[tuple[DateView, Missing]]:
+    """Find the oldest dates that wait for something that nothing will start, each with that."""
+    dates = state.ledgers[trigger.pipeline].dates
+    waits = (
+        not record.runs or any(run.is_held or run.is_outdated for run in record.runs)
+        for record in dates.values()
+    )
+    for view in date_views(state, trigger) if not trigger.is_paused and any(waits) else ():
+        for reason in view.missing:
+            # The day on which an hourly schedule was deployed is incomplete, and nobody has asked for it.
+            is_first = not view.run and view.date == min(dates) and reason.why != needs.NOT_SAVED
+            if reason.remedy and not is_first:
+                yield view, reason
 
 
 def view_of_run(state: State, run: Run) -> DateView | None:
@@ -273,16 +327,26 @@ def overdue(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[Overdue]
     """Of the recent dates that were scheduled after the deadline was set, oldest first."""
     since_ms = max(trigger.deadline_set_ms, now_ms - DEADLINE_DAYS_MAX * _DAY_MS)
     schedules = needs.schedules_of(state, trigger.pipeline)
-    sources = _sources(state, trigger.pipeline)
+    sources = needs.sources_of(state, trigger.pipeline)
     day, last = _utc_day(since_ms - _DAY_MS), _utc_day(now_ms + _DAY_MS)
+    lines = {
+        name: Timeline.of_ledger(
+            state, schedule, calendar, after_ms=since_ms, until_ms=now_ms, has_active=False
+        )
+        for name, schedule in schedules.items()
+        if needs.has_timeline(state, trigger.pipeline)
+        and (calendar := calendar_of(schedule.spec.cron, schedule.spec.timezone))
+    }
     while day <= last:
         text, day = day.isoformat(), day + timedelta(days=1)
         record = needs.record_of(state, trigger.pipeline, text) or DateRecord()
         done = [one for one in record.results if one.state == needs.COMPLETED]
         if schedules:
             times = (
-                _unfinished(state, one, text, record.results, after_ms=since_ms)
-                for one in schedules.values()
+                _unfinished(
+                    state, one, text, record.results, after_ms=since_ms, line=lines.get(name)
+                )
+                for name, one in schedules.items()
             )
             at_ms = min((at_ms for each in times for at_ms, _ in islice(each, 1)), default=0)
         else:
@@ -295,37 +359,13 @@ def _utc_day(at_ms: int) -> date:
     return datetime.fromtimestamp(at_ms // 1000, UTC).date()
 
 
-def _sources(state: State, pipeline: str) -> list[list[Schedule]]:
-    """The schedules of each of the nearest scheduled pipelines above this one."""
-    found, queue = [], [pipeline]
-    for name in queue:
-        if schedules := needs.schedules_of(state, name):
-            found.append(list(schedules.values()))
-        elif (trigger := needs.date_trigger(state, name)) is not None:
-            above = (needs.beside(name, one) for one in trigger.spec.upstream)
-            queue += [one for one in above if one not in queue]
-    return found
-
-
 def _ready_ms(sources: list[list[Schedule]], day: str, *, since_ms: int) -> int:
     """When the last upstream run of the date is scheduled; 0 if the date is not expected."""
     if not sources:
         midnight = datetime.combine(day_of(day), datetime.min.time(), UTC)
         return _ms(midnight) if midnight.date() >= _utc_day(since_ms) else 0
-    lasts = [
-        max(_last_on(one.spec.cron, one.spec.timezone, day) for one in each) for each in sources
-    ]
+    lasts = [max(windows.last_time_on(one, day) for one in each) for each in sources]
     return max(lasts) if all(lasts) and max(lasts) > since_ms else 0
-
-
-@functools.lru_cache(maxsize=16_384)
-def _last_on(cron: str, timezone: str, day: str) -> int:
-    calendar, first_ms = _calendar(cron, timezone), _next_on(cron, timezone, day, 0)
-    if calendar is None or not first_ms:
-        return 0
-    tomorrow = day_of(day) + timedelta(days=1)
-    midnight = datetime.combine(tomorrow, datetime.min.time(), calendar.moment(0).tzinfo)
-    return calendar.last_before(_ms(midnight)) or first_ms
 
 
 def _why_late(state: State, trigger: Trigger, day: str, record: DateRecord) -> str:
@@ -334,7 +374,10 @@ def _why_late(state: State, trigger: Trigger, day: str, record: DateRecord) -> s
     runs = [one for one in record.runs if one.state != needs.COMPLETED]
     if runs:
         return f"run {runs[-1].run} is {runs[-1].state or 'active'}"
-    if above := needs.missing_upstream(state, trigger, day):
+    by_interval = needs.has_interval_rule(state, trigger.pipeline) and needs.schedules_of(
+        state, trigger.pipeline
+    )
+    if not by_interval and (above := needs.missing_upstream(state, trigger, day)):
         return f"waiting for {', '.join(one.words for one in above)}"
     if day in state.ledgers[trigger.pipeline].dates and not record.runs:
         return _view(state, trigger, day, DatedRun(run=RunId(""))).text

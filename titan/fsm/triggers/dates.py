@@ -36,12 +36,18 @@ def advance_date(state: State, cmd: AdvanceDate, at: Stamp) -> Outcome:
     own = None if record is None else _due(state, trigger, record, cmd.run)
     if not record or not own or trigger.is_paused or needs.missing(state, trigger, cmd.date, own):
         return Rejected("stale_event", msg("this event is no longer pending"))
+    upstream = (state.ledgers[needs.beside(trigger.name, name)] for name in trigger.spec.upstream)
+    if needs.window_of(state, trigger, own) and any(
+        above.changed > cmd.checked_at for above in upstream
+    ):
+        return Rejected("stale_event", "an upstream pipeline has changed since the leader looked")
     turn = Turn(state, at, [TriggerChanged(cmd.name)])
     ledger.changed(turn, trigger.pipeline)
     if not own.is_held:
         if not _start(turn, trigger, cmd, record, replaced=own):
             return turn.done("")
         own = record.active[-1]
+    own.reads = cmd.reads
     _release(turn, trigger, state.runs[own.run], own)
     return turn.done(own.run)
 

@@ -9,6 +9,7 @@ start runs (`dates.py`): since it compares states and not events, order and repe
 from __future__ import annotations
 
 import heapq
+from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Container, Iterable
 
@@ -29,6 +30,7 @@ from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import needs
 from titan.ids import RunId
 from titan.limits import DATE_RESULTS_MAX, LEDGER_RESULTS_MAX
+from titan.spec.dates import ms_of
 from titan.spec.model import Scalar
 from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.triggers import DATE, SKIPPED, Event, judge
@@ -119,7 +121,9 @@ def take_earlier(turn: Turn, pipeline: str, date: str, runs: list[Run]) -> None:
         elif one.run not in dropped or not any(
             _replaces(one, other, schedules) for other in record.results
         ):
-            record.results = _with_result(date, record.results, one, schedules)
+            record.results = _with_result(
+                _scope(state, pipeline, date), record.results, one, schedules
+            )
     if date not in ledger.dates and record.results:
         ledger.dates = {date: record, **ledger.dates}
 
@@ -209,7 +213,7 @@ def _take_late(turn: Turn, run: Run, *, schedule: str) -> None:
     results = [replace(one) for one in record.results if one.ended_ms < ended_ms]
     rest = (replace(one) for one in later if one.run != run.id or one.schedule in schedules)
     for one in (entry, *rest):
-        results = _with_result(run.date, results, one, schedules)
+        results = _with_result(_scope(state, pipeline, run.date), results, one, schedules)
     if any(one is entry for one in results):
         _touch(turn, pipeline, run.date).results = results
         if own is None:
@@ -365,6 +369,7 @@ def _entry(state: State, run: Run, record: DateRecord) -> DatedRun:
         has_begun=has_begun,
         is_outdated=is_replaced if own is None else own.is_outdated,
         is_first=any(one.is_first for one in record.results),
+        reads=own.reads if own else (),
     )
 
 
@@ -395,7 +400,8 @@ def _keep_result(
         # A cancelled rerun of an outdated result must replace it, or the trigger would start it again.
         is_wanted = entry.has_begun and any(one.is_outdated for one in replaced)
         if is_wanted or not (was_dropped and replaced):
-            record.results = _with_result(run.date, record.results, result, schedules)
+            scope = _scope(state, _pipeline(run), run.date)
+            record.results = _with_result(scope, record.results, result, schedules)
             is_kept = True
     return is_kept
 
@@ -414,8 +420,13 @@ def _replaces(entry: DatedRun, other: DatedRun, schedules: Container[str]) -> bo
     return is_alike and (other.run == entry.run or needs.overlap(other, entry))
 
 
+def _scope(state: State, pipeline: str, date: str) -> str | None:
+    """Return the date by which `coverage.parts_of` is to judge the pipeline's results, if any."""
+    return None if needs.has_timeline(state, pipeline) else date
+
+
 def _with_result(
-    date: str, results: list[DatedRun], entry: DatedRun, schedules: Container[str]
+    date: str | None, results: list[DatedRun], entry: DatedRun, schedules: Container[str]
 ) -> list[DatedRun]:
     """The results after one more has ended."""
     replaced = [one for one in results if _replaces(entry, one, schedules)]
@@ -428,7 +439,7 @@ def _with_result(
 
 
 def _partly_replaced(
-    date: str, results: list[DatedRun], entry: DatedRun, overlapped: list[DatedRun]
+    date: str | None, results: list[DatedRun], entry: DatedRun, overlapped: list[DatedRun]
 ) -> list[DatedRun]:
     """Those of the overlapped results that still stand for a part of their interval."""
     if all(one.interval == entry.interval for one in overlapped):
@@ -436,7 +447,8 @@ def _partly_replaced(
     own = [one for one in results if one.schedule == entry.schedule and one.run != entry.run]
     runs = [(one.interval, one.state) for one in (*own, entry)]
     standing = {part.place for part in coverage.parts_of(date, runs, is_daily=False)}
-    is_day = coverage.is_whole_day(entry.interval)  # a daily schedule may have moved its hour
+    # A daily schedule may have moved its hour.
+    is_day = date is not None and coverage.is_whole_day(entry.interval)
     return [
         one
         for place, one in enumerate(own)
@@ -511,20 +523,67 @@ def _outdate(turn: Turn, pipeline: str, date: str, changed: DatedRun) -> None:
         _mark(
             turn, pipeline, (one for one in later if needs.precedes(changed.interval, one.interval))
         )
-    todo = [(pipeline, {date: None})]
+    todo = [(pipeline, {date: None}, [(date, changed)])]
     while todo:
-        pipeline, dates = todo.pop()
+        pipeline, dates, redone = todo.pop()
         dates |= _outdate_later(turn, pipeline, dates)
         for name in state.ledgers[pipeline].downstream:
             below = needs.beside(pipeline, name)
             records = state.ledgers[below].dates
-            marked = {
-                one: None
-                for one in dates
-                if one in records and _mark(turn, below, records[one].runs)
-            }
-            if marked:
-                todo.append((below, marked))
+            if needs.has_interval_rule(state, below) and needs.schedules_of(state, below):
+                readers = _readers(state, below, upstream=pipeline, dates=dates, redone=redone)
+            else:
+                readers = {day: records[day].runs for day in dates if day in records}
+            if marked := {day: None for day, runs in readers.items() if _mark(turn, below, runs)}:
+                todo.append((below, marked, []))
+
+
+def _readers(
+    state: State,
+    pipeline: str,
+    *,
+    upstream: str,
+    dates: dict[str, None],
+    redone: list[tuple[str, DatedRun]],
+) -> dict[str, list[DatedRun]]:
+    """Find, by date, the runs that have read a redone upstream run, or an outdated one of these dates."""
+    trigger, above = needs.date_trigger(state, pipeline), state.ledgers[upstream].dates
+    assert trigger is not None
+    changes = redone + [(day, run) for day in dates for run in above[day].runs if run.is_outdated]
+    ends_ms = sorted(ms_of(run.interval.end) for _, run in changes if run.interval)
+    written = [(day, coverage.span_of(run.interval)) for day, run in changes]
+
+    def has_read(date: str, own: DatedRun) -> bool:
+        window = needs.window_of(state, trigger, own)
+        periods = [period for period in own.reads if period.pipeline == plain(upstream)]
+        if (
+            window is not None
+        ):  # a new run may have ended in it, or have become the latest earlier one
+            after_ms = min([window[0], *(period.until_ms for period in periods if period.until_ms)])
+            if bisect_right(ends_ms, after_ms) < bisect_right(ends_ms, window[1]):
+                return True
+        if periods:
+            return any(period.includes(*change) for period in periods for change in written)
+        return date in dates and not (window and ends_ms)
+
+    found = {
+        date: [run for run in record.runs if _is_current(run) and has_read(date, run)]
+        for date, record in state.ledgers[pipeline].dates.items()
+    }
+    for date, runs in found.items() if trigger.spec.previous_date else ():
+        others = state.ledgers[pipeline].dates[date].runs
+        runs.extend(
+            [
+                later
+                for later in others
+                if any(needs.precedes(run.interval, later.interval) for run in runs)
+            ]
+        )
+    return found
+
+
+def _is_current(run: DatedRun) -> bool:
+    return run.has_begun and (run.is_asked or not run.is_outdated)
 
 
 def _outdate_later(turn: Turn, pipeline: str, dates: dict[str, None]) -> dict[str, None]:
@@ -543,7 +602,7 @@ def _outdate_later(turn: Turn, pipeline: str, dates: dict[str, None]) -> dict[st
 
 def _mark(turn: Turn, pipeline: str, runs: Iterable[DatedRun]) -> bool:
     """Whether any of them was current until now."""
-    current = [one for one in runs if one.has_begun and (one.is_asked or not one.is_outdated)]
+    current = [one for one in runs if _is_current(one)]
     for one in current:
         one.is_outdated, one.is_asked = True, False
         if (run := read_only(turn.state.runs).get(one.run)) is not None:

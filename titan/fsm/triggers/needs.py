@@ -15,11 +15,13 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import DatedRun, DateRecord, Trigger
 from titan.ids import RunId
-from titan.spec.dates import Interval, day_of, time_of
+from titan.spec.dates import Interval, day_of, ms_of, time_of
+from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import namespace_of, plain, qualified
 
 COMPLETED: Final = RunState.COMPLETED.value
 NO_RUN: Final = "has no run"
+NOT_SAVED: Final = "is not a saved pipeline"
 
 
 def beside(key: str, name: str) -> str:
@@ -45,6 +47,18 @@ def starting_trigger(state: State, pipeline: str) -> Trigger | None:
     trigger = date_trigger(state, pipeline)
     is_started = trigger and trigger.spec.upstream and not schedules_of(state, pipeline)
     return trigger if is_started else None
+
+
+def sources_of(state: State, pipeline: str) -> list[list[Schedule]]:
+    """Return the schedules of the pipeline, or of each of the nearest scheduled pipelines above it."""
+    found, queue = [], [pipeline]
+    for name in queue:
+        if schedules := schedules_of(state, name):
+            found.append(list(schedules.values()))
+        elif (trigger := date_trigger(state, name)) is not None:
+            above = (beside(name, upstream) for upstream in trigger.spec.upstream)
+            queue += [upstream for upstream in above if upstream not in queue]
+    return found
 
 
 def is_expected(state: State, pipeline: str, date: str) -> bool:
@@ -83,6 +97,34 @@ def entry_of(state: State, run: Run) -> tuple[Trigger, DatedRun] | None:
 
 
 # --- intervals ------------------------------------------------------------------------------------
+
+
+def has_interval_rule(state: State, pipeline: str) -> bool:
+    """Tell whether the pipeline's latest version has an edition that depends by interval."""
+    saved = state.pipelines.get(pipeline)
+    return saved is not None and Rule.INTERVALS.applies(saved.latest.edition)
+
+
+def has_timeline(state: State, pipeline: str) -> bool:
+    """Tell whether the pipeline's results are judged across dates, as `timeline.py` does.
+
+    That includes an older pipeline above a new one, so that a backfill finds what the new one waits for.
+    """
+    ledger = state.ledgers.get(pipeline)
+    below = (beside(pipeline, name) for name in (ledger.downstream if ledger else ()))
+    return any(has_interval_rule(state, name) for name in (pipeline, *below))
+
+
+def window_of(state: State, trigger: Trigger, own: DatedRun) -> tuple[int, int] | None:
+    """Return the time in which the run's upstream runs end, or None if it depends on their date."""
+    if own.interval is None or not (
+        trigger.spec.upstream and has_interval_rule(state, trigger.pipeline)
+    ):
+        return None
+    if not (own.schedule or schedules_of(state, trigger.pipeline)):
+        return None  # its interval is that of the upstream runs of its date
+    offset_ms = trigger.spec.offset_ms
+    return ms_of(own.interval.start) + offset_ms, ms_of(own.interval.end) + offset_ms
 
 
 def overlap(one: DatedRun, other: DatedRun) -> bool:
@@ -153,7 +195,7 @@ def missing(state: State, trigger: Trigger, date: str, own: DatedRun) -> list[Mi
     for name in (plain(trigger.pipeline), *trigger.spec.upstream):
         if state.ledgers[beside(trigger.pipeline, name)].is_partial:
             return [Missing(name, date, "is being looked up in the archive")]
-    found = missing_upstream(state, trigger, date)
+    found = [] if window_of(state, trigger, own) else missing_upstream(state, trigger, date)
     if trigger.spec.previous_date:
         found += _missing_before(state, trigger, date, own)
     is_earlier = True
@@ -168,28 +210,32 @@ def missing(state: State, trigger: Trigger, date: str, own: DatedRun) -> list[Mi
 def missing_upstream(state: State, trigger: Trigger, date: str) -> list[Missing]:
     """The upstream pipelines that have no current success for the date."""
     keys = (beside(trigger.name, name) for name in trigger.spec.upstream)
-    return [one for key in keys for one in _lacking(state, key, date)]
+    return [one for key in keys for one in lacking(state, key, date)]
 
 
-def _lacking(
+def lacking(
     state: State, pipeline: str, date: str, runs: list[DatedRun] | None = None
 ) -> list[Missing]:
     """The one reason why the runs of the date, or these among them, are not a current success."""
     record, name = record_of(state, pipeline, date), plain(pipeline)
     if record is None:
-        why = NO_RUN if pipeline in state.pipelines else "is not a saved pipeline"
+        why = NO_RUN if pipeline in state.pipelines else NOT_SAVED
         return [Missing(name, date, why)]
     runs = record.runs if runs is None else runs
     if not runs:
         return [Missing(name, date, NO_RUN if record.runs else "is waiting")]
     for one in reversed(runs):  # active ones first, because they may put the others right
-        if not one.state:
-            return [Missing(name, date, "is waiting" if one.is_held else "is active", one.run)]
         is_for_calendar = is_partial_failure(one) and one.schedule in schedules_of(state, pipeline)
-        if one.is_outdated or (one.state != COMPLETED and not is_for_calendar):
-            why = "is outdated" if one.state == COMPLETED else f"is {one.state}"
+        if (why := why_not_current(one)) and (one.is_outdated or not is_for_calendar):
             return [Missing(name, date, why, one.run)]
     return []
+
+
+def why_not_current(run: DatedRun) -> str:
+    """Say why nothing can be made from the run yet, or return "" for a current success."""
+    if not run.state:
+        return "is waiting" if run.is_held else "is active"
+    return "is outdated" * run.is_outdated if run.state == COMPLETED else f"is {run.state}"
 
 
 def is_partial_failure(one: DatedRun) -> bool:
@@ -218,7 +264,7 @@ def _missing_before(state: State, trigger: Trigger, date: str, own: DatedRun) ->
         return []
     interval, name = interval_for(state, trigger, date, own), plain(trigger.pipeline)
     previous = previous_date(date, interval)
-    found = _lacking(state, trigger.pipeline, previous, runs)
+    found = lacking(state, trigger.pipeline, previous, runs)
     if found and found[0].run and interval and previous == date:  # or it seems to wait for itself
         return [Missing(name, date, f"{found[0].why} for {interval.start}", found[0].run)]
     same = [one.interval for one in runs if one.schedule == own.schedule and one.interval]
@@ -236,4 +282,6 @@ def held_words(state: State, run: Run) -> str:
         return "about to start"
     if found := missing(state, trigger, run.date, own):
         return f"waiting for {', '.join(one.words for one in found)}"
+    if window_of(state, trigger, own) and not trigger.is_paused:
+        return f"waiting for the runs of {', '.join(trigger.spec.upstream)} in its interval"
     return f"waiting for trigger {plain(trigger.name)} to {'resume' if trigger.is_paused else 'release it'}"

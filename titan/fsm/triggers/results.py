@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import NamedTuple
-
-from msgspec.structs import replace
 
 from titan.api.origins import parameter_words
 from titan.api.schedules import GetScheduledRuns, ScheduledRun
@@ -15,51 +12,76 @@ from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines.parameters import chosen_parameters
 from titan.fsm.schedules import coverage
-from titan.fsm.schedules.dates import counts_for, recency, scheduled_parameters
+from titan.fsm.schedules.dates import counts_for, recency, scheduled_parameters, starts
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
+from titan.fsm.state.triggers import DatedRun, Ledger
 from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
-from titan.ids import RunId
-from titan.spec.dates import Interval
+from titan.fsm.triggers.timeline import Timeline, begins_by, calendar_of, dates_around
+from titan.spec.cron import Calendar
 from titan.spec.inputs import date_parameter, fill, with_truths
 from titan.spec.model import SCHEDULED_TIME, Scalar
-from titan.spec.namespaces import qualified
+from titan.spec.namespaces import plain, qualified
 from titan.spec.shown_values import shown_parameters
-
-
-class _Counted(NamedTuple):
-    run: RunId
-    interval: Interval | None
-    state: str
-    is_over: bool
 
 
 def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
     """Answers `GetScheduledRuns`."""
     schedule = state.schedules.get(query.name)
     if schedule is None and needs.starting_trigger(state, query.name):
-        return [_with_marks(state, one) for one in _triggered_runs(state, query)]
+        return list(_triggered_runs(state, query))
     if schedule is None:
         raise NotFound(f"schedule '{query.name}' not found")
     times: dict[str, list[int]] = defaultdict(list)
     for at_ms, date in sorted(query.times):
         times[date].append(at_ms)
-    kept: dict[str, list[Run]] = defaultdict(list)
+    found: dict[int, DatedRun | None] = {}
+    calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone)
+    if times and calendar is not None and needs.has_timeline(state, schedule.pipeline):
+        first_ms, last_ms = min(query.times)[0], max(query.times)[0]
+        line = timeline_of(state, schedule, calendar, after_ms=first_ms, until_ms=last_ms)
+        for times_ms in times.values():
+            found.update(zip(times_ms, map(line.run_of, line.standing(times_ms)), strict=True))
+    else:
+        kept = _kept(state, schedule)
+        for date, times_ms in times.items():
+            found.update(_standing(date, times_ms, _counted(state, schedule, date, kept[date])))
+    return [_scheduled_run(state, at_ms, date, found[at_ms]) for at_ms, date in query.times]
+
+
+def timeline_of(
+    state: State, schedule: Schedule, calendar: Calendar, *, after_ms: int, until_ms: int
+) -> Timeline:
+    """Build the timeline of a period from the ledger, if there is one, and the runs that are kept."""
+    (first, last), kept = dates_around(calendar, after_ms, until_ms), _kept(state, schedule)
+    recorded = state.ledgers.get(schedule.pipeline, Ledger()).dates
+    runs = [
+        (date, run)
+        for date in dict.fromkeys((*kept, *recorded))
+        if date >= first
+        for run in _counted(state, schedule, date, kept[date])
+        if begins_by(last, date=date, interval=run.interval)
+    ]
+    return Timeline(calendar, runs)
+
+
+def _kept(state: State, schedule: Schedule) -> defaultdict[str, list[Run]]:
+    """Group the runs of the schedule's pipeline by date."""
+    kept, name = defaultdict(list), plain(schedule.pipeline)
     for run in read_only(state.runs).values():
-        if run.pipeline == schedule.pipeline and run.date in times and not run.skipped:
+        is_candidate = run.pipeline == name and run.date and not run.skipped
+        if is_candidate and starts(state, schedule, qualified(run.namespace, name)):
             kept[run.date].append(run)
-    found = {
-        (one.at_ms, date): one
-        for date, each in times.items()
-        for one in _standing(date, each, _counted(state, schedule, date, kept[date]))
-    }
-    return [_with_marks(state, found[at_ms, date]) for at_ms, date in query.times]
+    return kept
 
 
-def _with_marks(state: State, time: ScheduledRun) -> ScheduledRun:
-    run = state.runs.get(time.run)
-    return time if run is None else replace(time, marked=len(run.marks))
+def _scheduled_run(state: State, at_ms: int, date: str, run: DatedRun | None) -> ScheduledRun:
+    if run is None:
+        return ScheduledRun(at_ms, date)
+    shown = run.state or state.runs[run.run].state.value
+    marked = len(state.runs[run.run].marks) if run.run in state.runs else 0
+    return ScheduledRun(at_ms, date, run.run, shown, bool(run.state), marked=marked)
 
 
 def _triggered_runs(state: State, query: GetScheduledRuns) -> Iterator[ScheduledRun]:
@@ -68,15 +90,12 @@ def _triggered_runs(state: State, query: GetScheduledRuns) -> Iterator[Scheduled
     for at_ms, date in query.times:
         if needs.is_expected(state, pipeline, date):
             record = needs.record_of(state, pipeline, date)
-            if record is None or not record.runs:
-                yield ScheduledRun(at_ms, date)
-                continue
-            last = record.runs[-1]
-            found = last.state or state.runs[last.run].state.value
-            yield ScheduledRun(at_ms, date, last.run, found, bool(last.state))
+            yield _scheduled_run(
+                state, at_ms, date, record.runs[-1] if record and record.runs else None
+            )
 
 
-def _counted(state: State, schedule: Schedule, date: str, kept: list[Run]) -> list[_Counted]:
+def _counted(state: State, schedule: Schedule, date: str, kept: list[Run]) -> list[DatedRun]:
     """The runs in the order in which they take each other's place.
 
     The results are the ledger's. Without one, or if it has forgotten the date, they are those that a
@@ -92,27 +111,30 @@ def _counted(state: State, schedule: Schedule, date: str, kept: list[Run]) -> li
     runs.sort(
         key=lambda run: (not (run.ended_ms and ledger.is_dropped(run, run.state)), recency(run))
     )
-    return [
-        *(
-            _Counted(one.run, one.interval, one.state, True)
-            for one in results
-            if one.state != "SKIPPED"
-        ),
-        *(_Counted(run.id, run.interval, run.state.value, bool(run.ended_ms)) for run in runs),
-    ]
+    return [*(result for result in results if result.state != "SKIPPED"), *map(_as_dated, runs)]
 
 
-def _standing(date: str, times_ms: list[int], runs: list[_Counted]) -> Iterator[ScheduledRun]:
-    """Each time of the date with the run that stands for it; none if a part of its interval has none."""
-    endings = [(one.interval, one.state if one.is_over else "") for one in runs]
-    parts = coverage.parts_of(date, endings, is_daily=len(times_ms) == 1)
+def _as_dated(run: Run) -> DatedRun:
+    return DatedRun(
+        run=run.id,
+        interval=run.interval,
+        state=run.state.value if run.ended_ms else "",
+        ended_ms=run.ended_ms,
+        has_begun=not (run.ended_ms and ledger.is_dropped(run, run.state)),
+    )
+
+
+def _standing(
+    date: str, times_ms: list[int], runs: list[DatedRun]
+) -> Iterator[tuple[int, DatedRun | None]]:
+    """Pair each time of the date with the run that stands for it, as older editions judge that."""
+    parts = coverage.parts_of(
+        date, [(run.interval, run.state) for run in runs], is_daily=len(times_ms) == 1
+    )
     for start_ms, at_ms in pairwise((coverage.EARLIEST_MS, *times_ms)):
         inside = coverage.between(parts, start_ms, at_ms)
-        if (place := coverage.deciding(inside).place if inside else None) is None:
-            yield ScheduledRun(at_ms, date)
-        else:
-            one = runs[place]
-            yield ScheduledRun(at_ms, date, one.run, one.state, one.is_over)
+        place = coverage.deciding(inside).place if inside else None
+        yield at_ms, None if place is None else runs[place]
 
 
 def why_not_counted(state: State, run: Run) -> str:

@@ -97,7 +97,10 @@ class CronScheduler(LeaderService):
         if state.version < Since.RUN_DATES or calendar is None or not at_ms:
             return command
         date = date_at(calendar, at_ms)
-        interval = joined(state, schedule, calendar, date, interval_to(calendar, at_ms))
+        regular, is_due = interval_to(calendar, at_ms), command.kind != "backfill"
+        interval = joined(state, schedule, calendar, date, regular, is_due=is_due)
+        if state.version >= Since.JOINED_INTERVALS:
+            command = msgspec.structs.replace(command, following_ms=calendar.next_after(at_ms) or 0)
         return msgspec.structs.replace(command, date=date, interval=interval)
 
     def _due(self, state: State, schedule: Schedule, *, now_ms: int) -> Iterator[FireSchedule]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shlex
+
 from titan.api.attempts import begun
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.pauses import PauseView, how_to_end, pause_words
@@ -16,7 +18,6 @@ from titan.fsm.services.deployments import is_held, is_own_job
 from titan.fsm.services.lifecycle import shown_health
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers.calendars import view_of_run
-from titan.fsm.triggers.needs import NO_RUN
 from titan.fsm.volumes.placement import keys_of, obstacle, way_out
 from titan.fsm.waits.loans import QUOTA, why_not_back
 from titan.fsm.workers import lost_after
@@ -101,8 +102,8 @@ def _binding(state: State, run: Run, job: Job, blocker: Blocker, *, now_ms: int)
 
 def _date(view: DateView) -> Binding:
     steps = (
-        f"titan pipelines run {one.pipeline} --date {one.date}"
-        if one.why == NO_RUN
+        shlex.join(("titan", *one.remedy))
+        if one.remedy
         else f"success of {one.pipeline} for {one.date}"
         for one in view.missing
     )

@@ -169,6 +169,7 @@ Schedules and triggers:
   DATE_RUNS_ACTIVE_MAX: Active runs at which a date trigger starts no more
   DATE_RETRY_MS: Delay before a date trigger retries a failed start
   DATES_SHOWN_MAX: Waiting dates shown per trigger
+  UPSTREAM_DAYS_BACK_MAX: Days of a trigger's `offset`, and of the search for an earlier upstream date
   DEADLINE_DAYS_MAX: Days for which a missed deadline is listed
   TRIGGER_FILES_MAX: Files watched per trigger
   TRIGGER_LISTING_BYTES_MAX: File listing per trigger
