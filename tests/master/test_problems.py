@@ -220,3 +220,9 @@ async def test_a_lost_master_and_a_lost_quorum_are_named(cluster):
         with pytest.raises(NotLeader, match=second.address) as refused:
             await client.list_runs()
     assert "titan cluster restore" in refused.value.hint
+
+
+def test_an_overloaded_leader_is_a_problem():
+    assert problems_of(MachineDriver(), lag_share=lambda: 0.3).look() == []
+    (problem,) = problems_of(MachineDriver(), lag_share=lambda: 0.8).look()
+    assert (problem.kind, problem.subject) == ("master", "m1")

@@ -33,7 +33,7 @@ async def test_a_listener_that_closes_while_it_accepts_leaves_no_socket(iteratio
         caller.setblocking(False)
         for _ in range(iterations):
             await asyncio.sleep(0)
-        await listener.aclose()
+        listener.close()
         with contextlib.suppress(ConnectionResetError):
             assert await asyncio.wait_for(loop.sock_recv(caller, 1), 30) == b""
     await listener.wait_closed()

@@ -6,7 +6,7 @@ from titan.ids import WorkerId
 from titan.sched.workers.liveness import LeaseConfig, Leases
 
 A, B = WorkerId("a"), WorkerId("b")
-CONFIG = LeaseConfig(silence_ms=6000, closed_ms=2000, grace_ms=8000, stall_ms=10**9)
+CONFIG = LeaseConfig(silence_ms=6000, closed_ms=2000, grace_ms=8000, step_ms=10**9)
 
 
 @pytest.fixture
@@ -70,11 +70,36 @@ def test_a_heartbeat_of_an_unknown_worker_is_no_lease(leases: Leases) -> None:
     assert leases.expired(10**6) == []
 
 
-def test_nobody_expires_because_the_leader_stood_still() -> None:
-    leases = Leases([A], now_ms=0, config=LeaseConfig())
-    assert leases.expired(60_000) == []
-    assert leases.expired(61_999) == []
-    assert leases.expired(62_000) == [A]
+def first_expiry_ms(leases: Leases, *, since_ms: int) -> int:
+    """Return how long a leader that runs on time from `since_ms` takes to expire a worker."""
+    return next(ms for ms in range(0, 60_000, 50) if leases.expired(since_ms + ms))
+
+
+@pytest.mark.parametrize("stalls_ms", [[3_600_000], [4000, 1500, 1500, 1500, 1500], [500] * 30])
+def test_nobody_expires_because_the_leader_stood_still(stalls_ms: list[int]) -> None:
+    leases, now_ms = Leases([], now_ms=0), 0
+    leases.opened(A, now_ms=0)
+    for stall_ms in stalls_ms:
+        now_ms += stall_ms
+        leases.closed(A, now_ms=now_ms)  # the worker has given up on the leader
+        assert leases.expired(now_ms) == []
+    assert 3000 < first_expiry_ms(leases, since_ms=now_ms) <= 8000
+
+
+def test_leases_shrink_again_when_the_lag_is_over() -> None:
+    leases = Leases([], now_ms=0)
+    for now_ms in range(60_000, 90_001, 50):
+        leases.expired(now_ms)
+    leases.opened(A, now_ms=90_000)
+    assert first_expiry_ms(leases, since_ms=90_000) == 6000
+
+
+def test_a_leader_that_stays_slow_knows_it_and_still_expires_a_dead_worker() -> None:
+    leases, expired = Leases([A, B], now_ms=0), set()
+    for now_ms in range(0, 180_000, 1000):
+        leases.heard(A, now_ms=now_ms)
+        expired.update(leases.expired(now_ms))
+    assert (expired, round(leases.lag_share, 1)) == ({B}, 0.8)
 
 
 def test_heartbeats_do_not_grow_the_table(leases: Leases) -> None:

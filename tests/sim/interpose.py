@@ -33,10 +33,12 @@ import titan.master.leader.last_inputs
 import titan.master.watch.watcher
 import titan.sdk.graph.projects
 import titan.sdk.transport.retry
+import titan.wire.endpoint
 from tests.sim.children import Executions, SimWarden
 from tests.sim.loop import LIFE, SimLoop
 from tests.sim.rollouts import probe
 from tests.sim.routes import SimProxy
+from tests.sim.tls import SimDoor
 from titan import limits
 from titan.exec.python.interpreters import Interpreter
 from titan.wire.connection import Connection
@@ -80,6 +82,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     """Replace time, chance, threads and the warden for the rest of this process's life."""
     entropy = random.Random(f"entropy {seed}")
     random.seed(f"product {seed}")
+    titan.wire.endpoint.Door = SimDoor
     titan.sdk.transport.retry.jitter = random
     os.urandom = entropy.randbytes
     time.monotonic = loop.time

@@ -5,17 +5,32 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Coroutine
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from tests.sim.loop import Life, SimLoop
 from tests.sim.network import Network
+from tests.sim.tls import SimDoor
 from titan.errors import ConnectionLost, TimedOut
+from titan.exec.config import WorkerConfig
+from titan.exec.leader.session import LeaderSession
 from titan.wire.connection import Connection
 from titan.wire.endpoint import Listener, dial, listen
 from titan.wire.handler import Refusing
-from titan.wire.messages import ROLE_CLIENT, Hello, Message, Ok, Welcome
+from titan.wire.messages import (
+    ROLE_CLIENT,
+    ROLE_WORKER,
+    Heartbeat,
+    Hello,
+    Message,
+    Ok,
+    Register,
+    Registered,
+    Welcome,
+)
 
 
 class Server(Refusing):
@@ -76,7 +91,8 @@ class Two:
 
 
 @pytest.fixture
-def two() -> Two:
+def two(monkeypatch: pytest.MonkeyPatch) -> Two:
+    monkeypatch.setattr("titan.wire.endpoint.Door", SimDoor)
     return Two()
 
 
@@ -168,6 +184,43 @@ def test_a_process_that_waits_for_its_disk_is_late_for_everything(two: Two) -> N
     assert not answers
     two.loop.run(two.loop.now + 0.2)
     assert answers == [Ok()]
+
+
+def test_a_stalled_process_does_not_give_up_a_peer_that_has_waited_for_it(two: Two) -> None:
+    connection = two.connected()
+    connection.patience_s = 60
+    two.network.block("c", "s")  # so that the server's watchdog runs before it reads
+    two.loop.busy(two.server, 5.0)
+    two.loop.later(5.2, two.network.unblock, "c", "s")
+    two.loop.run(two.loop.now + 10)
+    assert not connection.is_closed
+
+
+def test_a_worker_registers_with_a_master_whose_every_turn_takes_seconds(two: Two) -> None:
+    two.handler.on_call = lambda *_: Registered(epoch=1, live=(), heartbeat_ms=1000, masters=())
+    two.handler.on_note = lambda *_: None
+    two.run(two.server, two.serve())
+    for turn in range(20):
+        two.loop.later(turn * 3.5, two.loop.busy, two.server, 3.4999)
+    config = WorkerConfig(masters=("s:1",), data_dir=Path(), advertise="c")
+    session = LeaderSession(config, hello=Hello(role=ROLE_WORKER, id="w"))
+    owner = SimpleNamespace(
+        registration=lambda: Register(
+            worker="w",
+            incarnation=1,
+            name="w",
+            slots=1,
+            capabilities=(),
+            resources={},
+            holds=(),
+            epoch_seen=0,
+            version="",
+        ),
+        heartbeat=Heartbeat,
+        on_registered=lambda _: session.close(),
+    )
+    assert two.run(two.client, session.run(owner), seconds=60) is None
+    assert session.presence.registrations == 1
 
 
 def test_a_spinning_callback_is_an_error(two: Two) -> None:

@@ -36,15 +36,19 @@ async def connect(
 
 
 class SimDoor:
-    """Stands for `titan.wire.endpoint.Door`, which needs sockets. All callers speak TLS."""
+    """Stands for `titan.wire.endpoint.Door`, which needs sockets. With `tls`, all callers speak it."""
 
-    def __init__(self, accept: Callable[[], Any], *, tls: ssl.SSLContext, has_room: Any) -> None:
+    def __init__(
+        self, accept: Callable[[], Any], *, tls: ssl.SSLContext | None, has_room: Any
+    ) -> None:
         self._loop: Any = asyncio.get_running_loop()
-        self._let_in = lambda: _Secured(self._loop, accept(), tls, None, server_side=True)
+        self._let_in = lambda: (
+            _Secured(self._loop, accept(), tls, None, server_side=True) if tls else accept()
+        )
 
     def open(self, host: str, port: int, *, backlog: int) -> int:
         self._server = self._loop.network.serve(self._loop.current, self._let_in, host, port)
-        return port
+        return self._server.sockets[0].getsockname()[1]
 
     def close(self) -> None:
         self._server.close()

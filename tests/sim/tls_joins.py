@@ -25,12 +25,10 @@ from typing import Any, Final
 import msgspec
 
 import titan.atomic_files
-import titan.wire.endpoint
 from tests.sim.hosts import PORT, MasterHost
 from tests.sim.loop import EPOCH_S, Life, ProcessGone
 from tests.sim.network import DATA, Endpoint
 from tests.sim.runner import preload, reexec
-from tests.sim.tls import SimDoor
 from tests.sim.world import World
 from titan.api.security import AddJoinToken
 from titan.errors import TitanError
@@ -79,7 +77,6 @@ class Join(World):
         super().__init__(1, folder=folder)
         self.network.rng = _Lengthless(step)
         self.faults.restart_later = lambda host: self.loop.later(HARDSHIP_S, host.start)
-        titan.wire.endpoint.Door = SimDoor
         titan.atomic_files.sync_file = self._before(titan.atomic_files.sync_file)
 
     def _make_hosts(self) -> None:

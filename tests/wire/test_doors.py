@@ -7,8 +7,10 @@ import socket
 import ssl
 
 import pytest
+import uvloop
 
-from titan.wire.endpoint import Door
+from titan.config import split_address
+from titan.wire.endpoint import Door, listen
 
 
 @pytest.mark.parametrize("turns", range(6))
@@ -45,3 +47,20 @@ async def test_an_accepted_connection_sends_small_writes_without_delay():
         transport.close()
         door.close()
     assert option
+
+
+def test_a_crowd_is_accepted_in_a_few_turns_of_the_loop():
+    async def count_turns():
+        listener, turns = await listen("127.0.0.1:0", None), 0
+        with contextlib.ExitStack() as callers:
+            for _ in range(100):
+                caller = socket.create_connection(split_address(listener.address))
+                callers.enter_context(caller).send(b"\0")
+            while len(listener.connections) < 100:
+                turns += 1
+                await asyncio.sleep(0)
+            listener.close()
+            await listener.wait_closed()
+        return turns
+
+    assert uvloop.run(count_turns()) < 25

@@ -96,7 +96,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
     if security is not None:
         await security.prepare()
     listener = await _bound(connections.listen(config.bound(config.listen)), config.listen)
-    stack.push_async_callback(listener.aclose)
+    stack.callback(listener.close)
     save_identity(config.data_dir, member.identity)
     if split_address(config.listen)[0] in EVERYWHERE:
         log.warning(

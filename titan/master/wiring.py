@@ -284,6 +284,7 @@ class Master:
             storage=self.storage.views,
             storage_users=self.storage.warnings,
             service_errors=self.leadership.service_errors,
+            lag_share=lambda: term.leases.lag_share if term.leases else 0.0,
             captured=term.sessions.captured,
             history=lambda: (("", archiver.problem), *self.history.problems()),
         )

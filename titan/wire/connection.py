@@ -52,7 +52,8 @@ class Connection(asyncio.Protocol):
     hello: Hello
     welcome: Welcome
 
-    def __init__(self, *, is_dialler: bool) -> None:
+    def __init__(self, *, is_dialler: bool, patience_s: float = 0.0) -> None:
+        self.patience_s = patience_s  # the peer may be silent for so much longer than usual
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._decoder = FrameDecoder()
@@ -74,6 +75,7 @@ class Connection(asyncio.Protocol):
         self._gone = asyncio.Event()  # after `_closed`: the transport has nothing left to do
         self._error: TitanError = ConnectionLost("closed")
         self._heard_s = self._loop.time()
+        self._silent_looks = 0  # of the watchdog, in a row
         self._has_sent = False  # since the watchdog last looked
         self._heard_bytes = 0  # the same
         self._watchdog: asyncio.TimerHandle | None = None
@@ -355,7 +357,9 @@ class Connection(asyncio.Protocol):
 
     def _watch(self) -> None:
         silent_s = self._loop.time() - self._heard_s
-        if silent_s > SILENCE_S:
+        self._silent_looks = self._silent_looks + 1 if silent_s >= PING_AFTER_S else 0
+        # After a stall of this process, the peer's data may be waiting unread. It gets a ping first.
+        if silent_s > SILENCE_S + self.patience_s and self._silent_looks > 1:
             self.close(ConnectionLost(f"{self.remote} has been silent for {SILENCE_S:.0f} s"))
             return
         if self.is_backed_up:

@@ -9,6 +9,7 @@ once.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import logging
 import socket
 import ssl
@@ -47,6 +48,7 @@ from titan.wire.tls_errors import explained, is_about_time
 log = logging.getLogger(__name__)
 
 BACKLOG = 1024  # connections that wait to be accepted; all workers may come at once
+ACCEPTS_PER_TURN: Final = 32  # a slow loop must still admit a crowd before its members give up
 
 _JOINS_AS: Final = {  # role of a greeting → for whom a new token would be
     ROLE_CLIENT: "admin",
@@ -65,20 +67,25 @@ async def dial(
     *,
     timeout_s: float = 5.0,
     tls: ssl.SSLContext | None = None,
+    patience_s: float = 0.0,
 ) -> Connection:
-    """Connect to `address` ("host:port") and be welcomed.
+    """Connect to `address` ("host:port") and be welcomed. `patience_s` extends the silence that is allowed.
 
     Raises `ConnectionLost` when nobody listens, `TimedOut`, or whatever the other side refuses with.
     """
     if isinstance(tls, LatestContext) and tls.may_be_plain:
         try:
-            return await _dial(address, hello, handler, timeout_s=timeout_s, tls=None)
+            return await _dial(
+                address, hello, handler, timeout_s=timeout_s, tls=None, patience_s=patience_s
+            )
         except AccessDenied as error:
             if error.reason != "no_tls":
                 raise
     for may_learn in (True, False):
         try:
-            return await _dial(address, hello, handler, timeout_s=timeout_s, tls=tls)
+            return await _dial(
+                address, hello, handler, timeout_s=timeout_s, tls=tls, patience_s=patience_s
+            )
         except ssl.SSLError as error:
             latest = tls if may_learn and isinstance(tls, LatestContext) else None
             if latest is None or not await latest.learns(error, address):
@@ -141,6 +148,7 @@ async def _dial(
     *,
     timeout_s: float,
     tls: ssl.SSLContext | None,
+    patience_s: float = 0.0,
 ) -> Connection:
     host, port = split_address(address)
     loop = asyncio.get_running_loop()
@@ -149,7 +157,7 @@ async def _dial(
     try:
         async with asyncio.timeout(timeout_s):
             _, connection = await loop.create_connection(
-                lambda: Connection(is_dialler=True), host, port, ssl=tls
+                lambda: Connection(is_dialler=True, patience_s=patience_s), host, port, ssl=tls
             )
             connection.hello = hello
             connection.send_frame(Kind.HELLO, 0, encode(hello))
@@ -211,7 +219,7 @@ class Listener:
 
     def __init__(self, on_hello: OnHello) -> None:
         self._on_hello = on_hello
-        self._server: asyncio.Server | Door | None = None
+        self._server: Door | None = None
         self._connections: set[Connection] = set()
         self._greeters: set[asyncio.Task[None]] = set()
         self._room = room().cluster
@@ -220,17 +228,12 @@ class Listener:
     async def open(self, address: str, *, tls: ssl.SSLContext | None) -> None:
         """Bind. Raises `OSError` when the port is taken."""
         host, port = split_address(address)
-        if tls is not None:
-            door = self._server = Door(
-                self._accept,
-                tls=tls,
-                has_room=lambda silent: silent + len(self._connections) < self._room,
-            )
-            self.address = join_address(host, door.open(host, port, backlog=BACKLOG))
-            return
-        loop = asyncio.get_running_loop()
-        server = self._server = await loop.create_server(self._accept, host, port, backlog=BACKLOG)
-        self.address = join_address(host, server.sockets[0].getsockname()[1])
+        door = self._server = Door(
+            self._accept,
+            tls=tls,
+            has_room=lambda silent: silent + len(self._connections) < self._room,
+        )
+        self.address = join_address(host, door.open(host, port, backlog=BACKLOG))
 
     def _accept(self) -> asyncio.Protocol:
         if len(self._connections) >= self._room:
@@ -288,14 +291,6 @@ class Listener:
         for greeter in tuple(self._greeters):
             greeter.cancel()
 
-    async def aclose(self) -> None:
-        """Like `close`, and also ends the connections that are being accepted."""
-        try:
-            if self._server is not None and not isinstance(self._server, Door):
-                await stop_accepting(self._server)
-        finally:
-            self.close()
-
     async def wait_closed(self) -> None:
         """Until the greeters of the last connections are gone."""
         await asyncio.gather(*self._greeters, return_exceptions=True)
@@ -328,7 +323,7 @@ class Door:
         self,
         accept: Callable[[], asyncio.Protocol],
         *,
-        tls: ssl.SSLContext,
+        tls: ssl.SSLContext | None,
         has_room: Callable[[int], bool],
     ) -> None:
         self._accept = accept
@@ -340,8 +335,8 @@ class Door:
 
     def open(self, host: str, port: int, *, backlog: int) -> int:
         """Bind; answers the port. Raises `OSError`."""
-        family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        info = socket.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)[0]
+        infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        info = next((info for info in infos if info[0] == socket.AF_INET), infos[0])
         self._socket = socket.create_server(info[4][:2], family=info[0], backlog=backlog)
         self._socket.setblocking(False)
         self._spawn(self._serve(self._socket), name="door")
@@ -349,7 +344,7 @@ class Door:
         return found
 
     async def _serve(self, listening: socket.socket) -> None:
-        while True:
+        for count in itertools.count(1):
             try:  # not `sock_accept`: cancelled at the wrong moment, it drops what it has accepted
                 came, _ = listening.accept()
             except BlockingIOError:
@@ -363,7 +358,8 @@ class Door:
                 self._spawn(self._let_in(came), name="door, first byte")
             else:
                 came.close()
-            await asyncio.sleep(0)  # a crowd at the door does not hold up the loop
+            if count % ACCEPTS_PER_TURN == 0:
+                await asyncio.sleep(0)  # a crowd at the door does not hold up the loop
 
     async def _let_in(self, came: socket.socket) -> None:
         loop = asyncio.get_running_loop()

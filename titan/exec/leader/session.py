@@ -53,6 +53,10 @@ log = logging.getLogger(__name__)
 _DIAL_TIMEOUT_S: Final = 2.0
 _REGISTER_TIMEOUT_S: Final = 3.0  # a leader without a quorum never answers
 _BACKOFF_S: Final = Backoff(0.02, cap=1.0)
+_PATIENCE_STEP_S: Final = 2.0  # added to both timeouts each time that a master was too slow
+_PATIENCE_S_MAX: Final = (
+    6.0  # a hung master must not keep a worker for the next leader's grace period
+)
 _EAGER_TRIES: Final = 40  # of a new worker, before it backs off: its masters may be starting too
 _REDIRECTS_MAX: Final = 3  # followed at once; more of them are masters that disagree
 _CONFLICTS_MAX: Final = 20  # over ten seconds: a dead connection counts as live for about five
@@ -101,6 +105,7 @@ class LeaderSession:
         self._hint: str | None = None
         self._unreachable = ""  # the leader that did not answer last: others pass on to it
         self._checked: tuple[str, int] | None = None  # the cluster that had no rival in the list
+        self._patience_s: dict[str, float] = {}  # by address, since the last registration
         self._link: _Link | None = None
         self.presence = LeaderPresence()
         self._is_closing = False
@@ -154,6 +159,7 @@ class LeaderSession:
         )  # masters that start, or are gone, are no news each second
         while not self._is_closing:
             was_named, address = self._hint is not None, self._choose()
+            began_s = asyncio.get_running_loop().time()
             try:
                 await self._serve(address)
                 failures = redirects = conflicts = 0
@@ -182,11 +188,18 @@ class LeaderSession:
                     ) from error
                 if was_named and isinstance(error, ConnectionLost | TimedOut):
                     self._unreachable = address
+                self._note_slowness(address, began_s=began_s)
                 known = (address, str(error)) in told
                 told.add((address, str(error)))
                 _tell(address, error, is_known=known)
             await asyncio.sleep(_BACKOFF_S.jittered(max(failures, 0), draw=random.random()))
             failures += 1
+
+    def _note_slowness(self, address: str, *, began_s: float) -> None:
+        """Wait longer for a slow master. Otherwise it spends its time on connections that were given up."""
+        if asyncio.get_running_loop().time() - began_s > _DIAL_TIMEOUT_S / 2:
+            patience_s = self._patience_s.get(address, 0.0) + _PATIENCE_STEP_S
+            self._patience_s[address] = min(patience_s, _PATIENCE_S_MAX)
 
     def _choose(self) -> str:
         """The address that somebody named as the leader's, else the masters in turn."""
@@ -200,7 +213,15 @@ class LeaderSession:
         """One connection from greeting to end. Raises when it does not get as far as registering."""
         link = _Link(self._owner, learn=self._learn)
         hello = msgspec.structs.replace(self._hello, unreachable=self._unreachable)
-        link.connection = await dial(address, hello, link, timeout_s=_DIAL_TIMEOUT_S, tls=self._tls)
+        patience_s = self._patience_s.get(address, 0.0)
+        link.connection = await dial(
+            address,
+            hello,
+            link,
+            timeout_s=_DIAL_TIMEOUT_S + patience_s,
+            tls=self._tls,
+            patience_s=patience_s,
+        )
         self._link = link
         try:
             await self._refuse_mixed(address, link.connection.welcome)
@@ -209,10 +230,14 @@ class LeaderSession:
                 found_host = await _own_host(link.connection)
                 registration = msgspec.structs.replace(registration, found_host=found_host)
             _check_policy_support(registration, link.connection)
-            reply = await link.connection.call(registration, timeout_s=_REGISTER_TIMEOUT_S)
+            reply = await link.connection.call(
+                registration, timeout_s=_REGISTER_TIMEOUT_S + patience_s
+            )
             if not isinstance(reply, Registered):
                 raise ProtocolError(f"unexpected response from {address}: {type(reply).__name__}")
             log.info("registered with %s, epoch %d", address, reply.epoch)
+            self._patience_s.clear()
+            link.connection.patience_s = 0.0
             self._learn(reply.masters)
             self.presence.registrations += 1
             self.presence.set()

@@ -376,9 +376,10 @@ class Leadership:
         """A worker's connection ended; it has a moment to come back."""
         if self.is_on and self.planner is not None and self.leases is not None:
             self.planner.session_down(worker)
-            self.leases.closed(worker, now_ms=self._now_ms())
+            now_ms = self._now_ms()
+            self.leases.closed(worker, now_ms=now_ms)
             if restart_ms:
-                self.leases.defer(worker, until_ms=self._now_ms() + restart_ms)
+                self.leases.defer(worker, until_ms=now_ms + restart_ms, now_ms=now_ms)
 
     def on_heartbeat(self, worker: WorkerId, *, started: Iterable[AttemptId]) -> None:
         """A worker lives."""
@@ -418,7 +419,9 @@ class Leadership:
             elif (
                 not known.online and (due_ms := lost_after.next_due_ms(self.state, known)) > now_ms
             ):
-                self.leases.defer(worker, until_ms=min(due_ms, now_ms + DISCONNECTED_CHECK_MS))
+                self.leases.defer(
+                    worker, until_ms=min(due_ms, now_ms + DISCONNECTED_CHECK_MS), now_ms=now_ms
+                )
             else:
                 about = {"worker": worker}
                 log.warning(

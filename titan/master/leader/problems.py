@@ -35,6 +35,7 @@ CAPTURED_WORDS: Final = (
 )
 MASTERS_PERIOD_S: Final = 10.0  # of questions to all masters
 _LAG_MS_MAX: Final = 10_000  # a voter that lacks older writes cannot stand in for another
+_LAG_SHARE_MAX: Final = 0.5  # of its time that a leader may be late before it counts as overloaded
 _STATUS: Final = ("cluster", "status")
 _CA: Final = ("cluster", "ca")
 _STORAGE: Final = ("cluster", "storage")
@@ -93,6 +94,7 @@ class ClusterProblems:
     captured: Callable[[], Iterable[str]] = tuple
     history: Callable[[], Iterable[tuple[str, str]]] = tuple  # of the archive: namespace and cause
     original: Callable[[], str] = str  # the address of the original that this copy holds runs for
+    lag_share: Callable[[], float] = float
     masters: list[MasterInfo] | None = None  # until they have been asked
     rival: Welcome | None = None  # a master on the other side of a split
     _since_ms: dict[tuple[AttentionKind, str], int] = field(default_factory=dict)
@@ -185,6 +187,11 @@ class ClusterProblems:
                 "file triggers start no runs here until they are set or deployed again"
             )
             yield Problem(AttentionKind.MASTER, RESTORED_COPY, cause, _STATUS)
+        if self.lag_share() > _LAG_SHARE_MAX:
+            cause = (
+                "overloaded: stalled for most of the last minute; check its CPU, memory and disk"
+            )
+            yield Problem(AttentionKind.MASTER, self.address, cause, _STATUS)
         if errors := self.service_errors():
             cause = f"internal error, see its log: {', '.join(errors)}"
             yield Problem(AttentionKind.MASTER, self.address, cause, _STATUS)

@@ -2,6 +2,8 @@
 
 Owns deadlines, knows no connection and no clock. The leader proposes `DisconnectWorker` for what `expired`
 answers; until that is applied and `forget` is called, the worker is answered again from time to time.
+
+Leases run only while the leader does. Time by which it was late counts against no worker.
 """
 
 from __future__ import annotations
@@ -23,7 +25,11 @@ class LeaseConfig(msgspec.Struct, frozen=True, kw_only=True):
     grace_ms: int = (
         12_000  # after an election: a worker notices a silent leader, then looks for the new
     )
-    stall_ms: int = 2000  # not asked for so long: this leader stood still, nobody is to blame
+    step_ms: int = (
+        150  # the rest of a longer time between two calls of `expired` is the leader's lag
+    )
+    recovery_ms_max: int = 10_000  # added after lag, for workers that gave up to connect again
+    lag_window_ms: int = 60_000  # over which `lag_share` is averaged
 
 
 class Leases:
@@ -41,42 +47,39 @@ class Leases:
         self._deadline_ms: dict[WorkerId, int] = {}
         self._heap: list[tuple[int, WorkerId]] = []
         self._asked_ms = now_ms
+        self._lag_ms = 0  # in total; deadlines are kept on a clock that leaves it out
+        self._recovery_ms = 0
+        self.lag_share = 0.0  # of the recent time
         for worker in workers:
             self._extend(worker, until_ms=now_ms + self._config.grace_ms)
 
     def opened(self, worker: WorkerId, *, now_ms: int) -> None:
         """The worker registered on a connection to this leader."""
-        self._set(worker, until_ms=now_ms + self._config.silence_ms)
+        self._set(worker, until_ms=self._own_ms(now_ms) + self._config.silence_ms)
 
     def heard(self, worker: WorkerId, *, now_ms: int) -> None:
         """A heartbeat, or anything else that the worker said. Ignored for a worker without a lease."""
         if worker in self._deadline_ms:
-            self._extend(worker, until_ms=now_ms + self._config.silence_ms)
+            self._extend(worker, until_ms=self._own_ms(now_ms) + self._config.silence_ms)
 
     def closed(self, worker: WorkerId, *, now_ms: int) -> None:
         """The worker's only connection ended."""
         deadline = self._deadline_ms.get(worker)
         if deadline is not None:
-            self._set(worker, until_ms=min(deadline, now_ms + self._config.closed_ms))
+            self._set(worker, until_ms=min(deadline, self._own_ms(now_ms) + self._config.closed_ms))
 
-    def defer(self, worker: WorkerId, *, until_ms: int) -> None:
+    def defer(self, worker: WorkerId, *, until_ms: int, now_ms: int) -> None:
         """Report a worker that has no connection at this time instead."""
-        self._set(worker, until_ms=until_ms)
+        self._set(worker, until_ms=self._own_ms(now_ms) + until_ms - now_ms)
 
     def forget(self, worker: WorkerId) -> None:
         """The worker has expired or left: it has no lease until it registers again."""
         self._deadline_ms.pop(worker, None)
 
     def expired(self, now_ms: int) -> list[WorkerId]:
-        """Workers whose lease has run out, the longest overdue first.
-
-        After a stall of the caller nobody is expired: what workers said meanwhile waits to be read.
-        """
-        stalled = now_ms - self._asked_ms > self._config.stall_ms
-        self._asked_ms = now_ms
-        if stalled:
-            for worker in self._deadline_ms:
-                self._extend(worker, until_ms=now_ms + self._config.closed_ms)
+        """Workers whose lease has run out, the longest overdue first. Call it within every `step_ms`."""
+        self._count_lag(now_ms)
+        now_ms = self._own_ms(now_ms) - self._recovery_ms
         overdue = []
         while self._heap and self._heap[0][0] <= now_ms:
             _, worker = heapq.heappop(self._heap)
@@ -93,7 +96,21 @@ class Leases:
     @property
     def next_due_ms(self) -> int | None:
         """No lease runs out before this; None without leases. May be early, is never late."""
-        return self._heap[0][0] if self._heap else None
+        return self._heap[0][0] + self._lag_ms if self._heap else None
+
+    def _own_ms(self, now_ms: int) -> int:
+        return min(now_ms, self._asked_ms + self._config.step_ms) - self._lag_ms
+
+    def _count_lag(self, now_ms: int) -> None:
+        config, passed_ms = self._config, max(1, now_ms - self._asked_ms)
+        lag_ms = max(0, passed_ms - config.step_ms)
+        self._asked_ms = now_ms
+        self._lag_ms += lag_ms
+        recovery_ms = self._recovery_ms + lag_ms - (passed_ms - lag_ms) // 2
+        self._recovery_ms = max(0, min(recovery_ms, config.recovery_ms_max))
+        # A single long pause, as of a suspended machine, is not an overload.
+        weight = min(passed_ms / config.lag_window_ms, 0.1)
+        self.lag_share += weight * (lag_ms / passed_ms - self.lag_share)
 
     def _extend(self, worker: WorkerId, *, until_ms: int) -> None:
         """Move a deadline back. Its heap entry stays and is corrected when it comes up."""
