@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from tests.fsm.driver import START_MS, MachineDriver, chain
+from tests.sched.world import World
 from tests.sizes import LONG
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun
 from titan.api.schedules import BackfillSchedule, FireSchedule, PauseSchedule, SetSchedule
 from titan.limits import BACKFILLS_RUNNING_MAX
+from titan.master.leader import due_schedules
 from titan.master.leader.due_schedules import CronScheduler, choose
+from titan.master.leader.leadership import Leadership
 from titan.spec.model import ScheduleSpec
 
 MINUTE = 60_000
@@ -36,6 +40,8 @@ class Leader:
     @property
     def state(self) -> Any:
         return self.machine.state
+
+    propose_together = Leadership.propose_together
 
     async def propose(self, command: FireSchedule) -> None:
         self.proposed.append(command)
@@ -185,3 +191,54 @@ async def test_a_backfill_beyond_the_calendar_stops_no_schedule(leader: Leader) 
     await leader.pass_time(MINUTE)
     assert leader.state.schedules["s"].backfill is None
     assert len(leader.state.runs) == 1
+
+
+async def test_a_jitter_of_several_minutes_misses_no_firing(leader: Leader) -> None:
+    declare(leader, cron="*/10 * * * *", jitter_ms=5 * MINUTE)
+    await leader.pass_time(60 * MINUTE, looks=360)
+    assert {outcome for _, outcome in leader.fired()} == {"started"}
+
+
+class SlowLog(World):
+    """Commits the proposals of one turn of the loop as one entry, which takes `commit_ms`."""
+
+    def __init__(self, crons: list[str], *, commit_ms: int = 0) -> None:
+        super().__init__()
+        self.commit_ms, self.entries, self._waiting = commit_ms, 0, []
+        self.must(SavePipeline(name="p", jobs=chain("a")))
+        for number, cron in enumerate(crons):
+            self.must(SetSchedule(name=f"s{number}", spec=ScheduleSpec(cron=cron), pipeline="p"))
+        self.timetable = CronScheduler(self, now_ms=lambda: self.now_ms)  # type: ignore[arg-type]
+
+    propose_together = Leadership.propose_together
+
+    async def propose(self, command: FireSchedule) -> None:  # type: ignore[override]
+        self._waiting.append(command)
+        await asyncio.sleep(0)
+        if self._waiting:
+            self.apply_entry(*self._waiting, observed=False)
+            self._waiting.clear()
+            self.entries += 1
+            self.now_ms += self.commit_ms
+
+
+async def test_schedules_fire_in_batches_and_none_is_missed_behind_the_others() -> None:
+    log = SlowLog(["1 * * * *"] * 500 + ["2 * * * *"], commit_ms=30_000)
+    log.now_ms = MINUTE
+    await log.timetable.tick()
+    await log.timetable.tick()
+    assert log.now_ms > 4 * MINUTE
+    assert (len(log.state.runs), log.entries) == (501, 9)
+
+
+async def test_a_schedule_fires_on_time_though_the_sweep_is_elsewhere(monkeypatch) -> None:
+    monkeypatch.setattr(due_schedules, "SCHEDULES_SWEPT_PER_TICK", 1)
+    log = SlowLog(["@daily"] * 20 + ["* * * * *"])
+    for log.now_ms in range(MINUTE // 2, 3 * MINUTE + 1, MINUTE // 2):
+        await log.timetable.tick()
+        assert len(log.state.runs) == log.now_ms // MINUTE
+    log.must(SetSchedule(name="s0", spec=ScheduleSpec(cron="1 3 * * * *"), pipeline="p"))
+    log.now_ms += 1000
+    for _ in log.state.schedules:
+        await log.timetable.tick()
+    assert len(log.state.runs) == 4

@@ -94,6 +94,10 @@ class Dated:
     async def propose(self, command):
         return self.machine.apply(command)
 
+    async def propose_together(self, commands):
+        for command in commands:
+            await self.propose(command)
+
     def send(self, command):
         return self.machine.apply(command, namespace=self.namespace)
 

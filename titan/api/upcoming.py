@@ -5,14 +5,14 @@ The calendar is that of whoever asks; when something really fires is the leader'
 
 from __future__ import annotations
 
-from itertools import islice, pairwise
+from itertools import chain, islice, pairwise
 from typing import Final
 
 import msgspec
 
 from titan.api.schedules import ScheduleView
 from titan.limits import SCHEDULE_AHEAD_MS
-from titan.spec.cron import Calendar
+from titan.spec.cron import Calendar, shared_calendar
 
 UPCOMING: Final = 10  # times that are shown of one schedule
 
@@ -37,11 +37,13 @@ class Scheduled(msgspec.Struct, frozen=True):
 def scheduled(view: ScheduleView, *, count: int, now_ms: int) -> Scheduled:
     """The schedule with its next times. A zone that this master does not know has none."""
     try:
-        calendar = Calendar(view.spec.cron, timezone=view.spec.timezone)
+        calendar = shared_calendar(view.spec.cron, timezone=view.spec.timezone)
     except ValueError as why:
         return Scheduled(view, str(why), None, [])
     after_ms = fires_after_ms(view, now_ms=now_ms)
-    times = nominals(calendar, list(islice(calendar.firings(after_ms), count)))
+    first_ms = calendar.next_from(after_ms)
+    firings = () if first_ms is None else chain([first_ms], calendar.firings(first_ms))
+    times = nominals(calendar, list(islice(firings, count)))
     next_ms = times[0].at_ms if times and not view.is_paused else None
     return Scheduled(view, calendar.words(), next_ms, times)
 
@@ -54,7 +56,7 @@ def fires_after_ms(view: ScheduleView, *, now_ms: int) -> int:
 
 def nominals(calendar: Calendar, times: list[int]) -> list[Nominal]:
     """With a note where the clocks change between two of them."""
-    offsets = [calendar.offset(at) for at in times]
+    offsets = [calendar.offset(at) for at in times] if len(times) > 1 else []
     notes = [""] + [
         f"clocks change: {before} → {now}" if before != now else ""
         for before, now in pairwise(offsets)

@@ -9,6 +9,7 @@ its answers enter the log.
 
 from __future__ import annotations
 
+import functools
 import re
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
@@ -17,7 +18,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 from cronsim import CronSim, CronSimError
 
-from titan.limits import CRON_CHARS_MAX
+from titan.limits import CALENDARS_KEPT, CRON_CHARS_MAX
 from titan.spec.problems import did_you_mean
 
 _FIELDS: Final = 5  # without seconds
@@ -76,10 +77,21 @@ class Calendar:
         """Raises `ValueError` that says what is wrong with either."""
         self._fields = _checked(expression)
         self._zone = zone_of(timezone)
+        self._words = ""
+        self._quiet = range(0)  # a time without firings, which ends with one
 
     def next_after(self, after_ms: int) -> int | None:
         """The first firing later than `after_ms`; None when there is none within 50 years."""
         return next(self.firings(after_ms), None)
+
+    def next_from(self, now_ms: int) -> int | None:
+        """Return `next_after` the present, which is computed only once until that firing."""
+        quiet = self._quiet
+        if now_ms not in quiet:
+            if (next_ms := self.next_after(now_ms)) is None:
+                return None
+            quiet = self._quiet = range(now_ms, next_ms)
+        return quiet.stop
 
     def last_before(self, before_ms: int) -> int | None:
         """The last firing earlier than `before_ms`; None when there is none within 50 years.
@@ -137,7 +149,9 @@ class Calendar:
 
     def words(self) -> str:
         """The expression in words, for people."""
-        return CronSim(self._fields, datetime(2024, 1, 1, tzinfo=UTC)).explain()
+        if not self._words:
+            self._words = CronSim(self._fields, datetime(2024, 1, 1, tzinfo=UTC)).explain()
+        return self._words
 
     def moment(self, at_ms: int) -> datetime:
         """That moment on the zone's clocks, to the second."""
@@ -166,6 +180,12 @@ class Calendar:
     def local(self, at_ms: int) -> str:
         """The moment in the zone's own time, with its offset."""
         return self.moment(at_ms).strftime("%a %Y-%m-%d %H:%M:%S %Z (%z)")
+
+
+@functools.lru_cache(maxsize=CALENDARS_KEPT)
+def shared_calendar(expression: str, *, timezone: str) -> Calendar:
+    """Return a calendar that is parsed once for all who ask repeatedly. Raises `ValueError`."""
+    return Calendar(expression, timezone=timezone)
 
 
 def cron_every(period_ms: int) -> str:

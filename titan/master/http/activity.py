@@ -46,7 +46,7 @@ from titan.master.history.deleted import start_of
 from titan.master.http.api import Api
 from titan.master.http.derived import reads
 from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
-from titan.spec.cron import Calendar
+from titan.spec.cron import shared_calendar
 
 
 class SearchQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -170,7 +170,11 @@ async def get_timeline(api: Api, call: Call) -> Timeline:
     now_ms, back_ms = time.time_ns() // 1_000_000, call.query.back_ms
     step_ms = back_ms // TIMELINE_STEPS
     past = await api.history.answer(GetTimeline(since_ms=now_ms - back_ms, step_ms=step_ms))
-    schedules = api.read(ListSchedules(limit=LIST_PAGE_MAX))
+    schedules, after = api.page(ListSchedules(limit=LIST_PAGE_MAX))
+    while after is not None:
+        await asyncio.sleep(0)
+        more, after = api.page(ListSchedules(limit=LIST_PAGE_MAX, after=after))
+        schedules += more
     ahead = range(now_ms, now_ms + back_ms // 4, step_ms)
     return await asyncio.to_thread(with_firings, past, schedules=schedules, ahead=ahead)
 
@@ -195,10 +199,10 @@ def _firings(schedule: ScheduleView, ahead: range) -> Iterator[TimelineFiring]:
     if schedule.is_paused:
         return
     try:
-        calendar = Calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
+        calendar = shared_calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
     except ValueError:  # a zone that this master does not know
         return
-    at_ms = calendar.next_after(fires_after_ms(schedule, now_ms=ahead.start))
+    at_ms = calendar.next_from(fires_after_ms(schedule, now_ms=ahead.start))
     while at_ms is not None and at_ms < ahead.stop:
         yield TimelineFiring(at_ms, schedule.name)
         at_ms = calendar.next_after(at_ms + ahead.step - 1)

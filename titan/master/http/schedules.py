@@ -22,15 +22,17 @@ from titan.api.schedules import (
     ListSchedules,
     PauseSchedule,
     ScheduledRun,
+    ScheduleView,
     SetSchedule,
     TriggerSchedule,
 )
 from titan.api.upcoming import UPCOMING, Nominal, Scheduled, nominals, scheduled
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.ids import RunId
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import CALENDARS_PER_TURN, LIST_PAGE_MAX
 from titan.master.http.api import Api, Done
 from titan.master.http.endpoint import Call, ChangeReason, Endpoint, Page, ReadQuery
+from titan.master.slices import in_slices
 from titan.spec.cron import Calendar
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar, ScheduleSpec
@@ -154,8 +156,17 @@ async def list_schedules(api: Api, call: Call) -> Page[Scheduled]:
     """By name, each with its last firing and its next time."""
     query: SchedulesQuery = call.query
     found, cursor = api.page(ListSchedules(limit=query.limit, after=query.after))
-    items = [scheduled(one, count=1, now_ms=_now_ms()) for one in found]
-    return Page(items, cursor)
+    return Page(await with_next_times(found), cursor)
+
+
+async def with_next_times(schedules: list[ScheduleView]) -> list[Scheduled]:
+    """Add the next time to each schedule, without holding up the event loop."""
+    now_ms = _now_ms()
+    return [
+        scheduled(schedule, count=1, now_ms=now_ms)
+        async for part in in_slices(schedules, size=CALENDARS_PER_TURN)
+        for schedule in part
+    ]
 
 
 async def get_schedule(api: Api, call: Call) -> Scheduled:

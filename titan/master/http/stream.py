@@ -37,6 +37,7 @@ from titan.limits import FACTS_PER_PUSH_MAX, HTTP_PAGE_BYTES_MAX, LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.events import newest
+from titan.master.http.schedules import with_next_times
 from titan.master.watch.feed import EVERYTHING, FACT, INDEX, Follower, Id, Interest
 
 PUSH_INTERVAL_S: Final = 0.05  # between two batches: what changes faster than that is merged
@@ -224,11 +225,8 @@ class _Stream:
     async def _send_schedules(self) -> None:
         after = ""
         while page := self._api.page(ListSchedules(after=after))[0]:
-            await self._send(
-                "schedules", [scheduled(one, count=1, now_ms=_now_ms()) for one in page]
-            )
+            await self._send("schedules", await with_next_times(page))
             after = page[-1].name
-            await asyncio.sleep(0)  # calendars take their time
 
     async def _send_triggers(self) -> None:
         after = ""

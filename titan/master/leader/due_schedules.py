@@ -2,11 +2,15 @@
 
 Computes nominal times from the state and proposes them; the state machine takes each once. Forgetting
 everything here costs nothing: the next leader computes the same from the same state.
+
+A tick looks at the schedules whose time has come, at those with a queue or a backfill, and in turn at some
+of the others, which may have been added or changed.
 """
 
 from __future__ import annotations
 
 import asyncio
+import heapq
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -24,12 +28,17 @@ from titan.fsm.triggers.calendars import backfill_times
 from titan.fsm.triggers.seams import joined
 from titan.limits import (
     BACKFILLS_RUNNING_MAX,
+    CALENDARS_PER_TURN,
     CATCHUP_FIRINGS_MAX,
+    FIRED_JOBS_PER_ENTRY_MAX,
+    FIRINGS_PER_ENTRY_MAX,
     SCHEDULE_AHEAD_MS,
     SCHEDULE_LATE_MS,
+    SCHEDULES_SWEPT_PER_TICK,
 )
 from titan.master.leader.services import LeaderService
-from titan.spec.cron import Calendar
+from titan.master.slices import in_slices
+from titan.spec.cron import Calendar, shared_calendar
 from titan.spec.namespaces import spelt
 from titan.spec.timetable import date_at, interval_to
 from titan.spec.version_gates import Since
@@ -37,7 +46,10 @@ from titan.spec.version_gates import Since
 log = logging.getLogger(__name__)
 
 SCAN_STEPS: Final = 500  # times looked at in one go: ten milliseconds
+_DATED_PER_TURN: Final = 8  # finding the interval of a firing takes about a millisecond
 _NEVER: Final = 2**62
+
+_Firings = tuple[Schedule, Iterator[FireSchedule]]
 
 
 class _Scan:
@@ -68,7 +80,14 @@ class CronScheduler(LeaderService):
     is_held: Callable[[int], bool] = lambda _revision: False
 
     def __post_init__(self) -> None:
-        self._calendars: dict[tuple[str, str], Calendar | None] = {}
+        self._unreadable: set[tuple[str, str]] = set()  # expressions and zones
+        self._alarms: list[
+            tuple[int, str]
+        ] = []  # a heap of the times in `_next`, and outdated ones
+        self._busy: list[str] = []  # had something to do at the last tick
+        self._unswept: list[str] = []
+        self._last_tick: range | None = None  # from its start to its end, unless it failed
+        self._noticed_ms = 0  # the time by which a firing is judged to be on time or missed
         self._scans: dict[str, _Scan] = {}
         self._next: dict[str, tuple[tuple[int, int], int]] = {}  # name → computed from, next time
         self._anew: dict[
@@ -77,20 +96,64 @@ class CronScheduler(LeaderService):
 
     async def tick(self) -> None:
         """Fire every schedule that is due."""
-        state, now_ms = self.term.state, self.now_ms()
-        for name in [name for name in self._next if name not in state.schedules]:
+        now_ms, last, self._last_tick = self.now_ms(), self._last_tick, None
+        # What came due while this leader was busy firing is late, but was not missed.
+        if last is not None and 0 <= now_ms - last.stop <= SCHEDULE_LATE_MS:
+            self._noticed_ms, names = now_ms - len(last), self._names_to_check(now_ms)
+        else:
+            self._noticed_ms, names = now_ms, list(self.term.state.schedules)
+        state, waiting = self.term.state, deque[_Firings]()
+        async for part in in_slices(names, size=CALENDARS_PER_TURN):
+            for schedule in filter(None, map(state.schedules.get, part)):
+                if self._has_work(schedule, now_ms=now_ms):
+                    waiting.append((schedule, self._due(state, schedule, now_ms=now_ms)))
+        self._busy = [schedule.name for schedule, _ in waiting]
+        is_steady = True
+        while waiting:
+            began_ms = self.now_ms()
+            await self.term.propose_together(await self._next_batch(state, waiting))
+            is_steady &= self.now_ms() - began_ms <= SCHEDULE_LATE_MS  # longer is an outage
+        self._last_tick = range(now_ms, self.now_ms()) if is_steady else None
+
+    def _names_to_check(self, now_ms: int) -> list[str]:
+        if not self._unswept:
+            self._begin_sweep()
+        names = self._unswept[:SCHEDULES_SWEPT_PER_TICK] + self._busy
+        del self._unswept[:SCHEDULES_SWEPT_PER_TICK]
+        while self._alarms and self._alarms[0][0] <= now_ms:
+            names.append(heapq.heappop(self._alarms)[1])
+        return list(dict.fromkeys(names))
+
+    def _begin_sweep(self) -> None:
+        schedules = self.term.state.schedules
+        self._unswept = list(schedules)
+        for name in self._next.keys() - schedules.keys():
             del self._next[name]
             self._scans.pop(name, None)
             self._anew.pop(name, None)
-        for schedule in tuple(state.schedules.values()):
-            if self.is_held(schedule.revision):
-                continue
-            if schedule.name in self._scans or not (
-                schedule.is_paused or schedule.name in self._next
-            ):
-                await asyncio.sleep(0)  # calendar arithmetic follows
-            for command in self._due(state, schedule, now_ms=now_ms):
-                await self.term.propose(self._dated(state, schedule, command))
+        if len(self._alarms) > 2 * len(self._next):
+            self._alarms = sorted((due_ms, name) for name, (_, due_ms) in self._next.items())
+
+    def _has_work(self, schedule: Schedule, *, now_ms: int) -> bool:
+        is_due = not schedule.is_paused and self._next_ms(schedule) <= now_ms
+        has_more = bool(schedule.queue) or schedule.backfill is not None
+        return (is_due or has_more) and not self.is_held(schedule.revision)
+
+    async def _next_batch(self, state: State, waiting: deque[_Firings]) -> list[FireSchedule]:
+        """Take the firings of one log entry. A schedule has at most one, as its next depends on it."""
+        batch, jobs = list[FireSchedule](), 0
+        for count in range(1, len(waiting) + 1):
+            schedule, commands = waiting.popleft()
+            if (command := next(commands, None)) is not None:
+                batch.append(self._dated(state, schedule, command))
+                waiting.append((schedule, commands))
+                if (saved := state.pipelines.get(schedule.pipeline)) is not None:
+                    jobs += saved.versions.get(schedule.version, saved.latest).count
+            if len(batch) >= FIRINGS_PER_ENTRY_MAX or jobs >= FIRED_JOBS_PER_ENTRY_MAX:
+                break
+            if count % _DATED_PER_TURN == 0 or schedule.name in self._scans:
+                await asyncio.sleep(0)
+        return batch
 
     def _dated(self, state: State, schedule: Schedule, command: FireSchedule) -> FireSchedule:
         calendar, at_ms = self._calendar(schedule), command.nominal_ms
@@ -134,6 +197,7 @@ class CronScheduler(LeaderService):
             nominal_ms = calendar.next_after(basis[1]) if calendar else None
             due_ms = _NEVER if nominal_ms is None else nominal_ms + jitter_of(schedule, nominal_ms)
             known = self._next[schedule.name] = (basis, due_ms)
+            heapq.heappush(self._alarms, (due_ms, schedule.name))
         return known[1]
 
     def _catch_up(self, schedule: Schedule, *, now_ms: int) -> Iterator[FireSchedule]:
@@ -152,7 +216,8 @@ class CronScheduler(LeaderService):
         due = list(scan.newest)
         if not due:
             return
-        chosen, missed = choose(due, catchup=schedule.spec.catchup, now_ms=now_ms)
+        noticed_ms = self._noticed_ms - schedule.spec.jitter_ms  # its own delay misses nothing
+        chosen, missed = choose(due, catchup=schedule.spec.catchup, now_ms=noticed_ms)
         missed += scan.count - len(due)
         if not chosen:
             yield _fire(schedule, due[-1], kind="missed", missed=missed)
@@ -175,15 +240,15 @@ class CronScheduler(LeaderService):
     def _calendar(self, schedule: Schedule) -> Calendar | None:
         """None when this machine cannot read the expression, which the one that set it could."""
         key = (schedule.spec.cron, schedule.spec.timezone)
-        if key not in self._calendars:
+        if key not in self._unreadable:
             try:
-                self._calendars[key] = Calendar(key[0], timezone=key[1])
+                return shared_calendar(key[0], timezone=key[1])
             except ValueError as error:
                 log.warning(
                     "schedule %s cannot fire on this master: %s", spelt(schedule.name), error
                 )
-                self._calendars[key] = None
-        return self._calendars[key]
+                self._unreadable.add(key)
+        return None
 
 
 def choose(due: list[int], *, catchup: str, now_ms: int) -> tuple[list[int], int]:

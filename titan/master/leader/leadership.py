@@ -186,6 +186,10 @@ class Leadership:
         """Propose and wait for the outcome."""
         return await self.submit(command)
 
+    async def propose_together(self, commands: Iterable[Command]) -> None:
+        """Propose the commands in one turn of the loop, so that they share an entry, and wait for all."""
+        await asyncio.gather(*map(self.propose, commands))
+
     # --- events (flow 5) ----------------------------------------------------------------------
 
     def on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:

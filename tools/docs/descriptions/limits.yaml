@@ -644,6 +644,11 @@ Scheduler internals:
   REFUSED_REST_MS: Backoff after a rejected assignment
   RETRACTION_TIMEOUT_MS: Timeout for retracting an attempt
   RETRACTIONS_MAX: Pending retractions
+  SCHEDULES_SWEPT_PER_TICK: Schedules that the leader checks for changes, five times a second
+  FIRINGS_PER_ENTRY_MAX: Firings of schedules that share a log entry
+  FIRED_JOBS_PER_ENTRY_MAX: Jobs after which no more firings join that entry
+  CALENDARS_KEPT: Parsed cron expressions in memory
+  CALENDARS_PER_TURN: Schedules whose next time is computed without a pause
   RESERVATIONS_MAX: Jobs with reserved workers
   RESERVATION_TRIES_MAX: Waiting jobs that may reserve a worker each time a later job is placed
   RESERVATION_REVIEW_WORK_MAX: Steps of one review of reservations
