@@ -32,6 +32,18 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "unshared_memory": "Arrays that shared memory arrive as separate copies.",
     },
     "Steps and agents": {
+        "step_inputs": "A retry could not match a step's inputs with a record, or compared them in part.",
+        "repeated_step": "A retry runs a step again that an earlier attempt had finished or given up.",
+        "repeated_call": "A retried task makes calls again.",
+        "kept_outcome": "A retried task keeps a call's earlier failure or outdated result.",
+        "earlier_call_runs": "A retried task waits for a call of an earlier attempt.",
+        "earlier_warnings": "An earlier attempt had warnings while it replayed steps.",
+        "lost_signals": "A retry does not get signals that an earlier attempt consumed.",
+        "not_suspended": "A waiting task keeps its process, because it could not be replayed.",
+        "unsent_files": "Nested calls do not get some of the files that their task has written.",
+        "changing_folder": "A task's folder has changed before many of its submissions.",
+        "unrestored_file": "A retry cannot restore what a step wrote or read (editions 1 and 2).",
+        "unrepeated_change": "A replayed step had changed a variable (editions 1 and 2).",
         "skipped_steps": "A retry left out steps that an earlier attempt had recorded.",
     },
     "Clients": {

@@ -93,7 +93,7 @@ def changed(way: str):
 @task(retries=1)
 def kept(way: str):
     number, logged = current().number, []
-    logging.getLogger("titan.sdk.task.call_order").filters = [logged.append]
+    logging.getLogger("titan.user_log").filters = [logged.append]
     submit = TitanExecutor().submit if way == "executor" else TitanClient().submit
     submit(write, "new" if number == 2 and way != "same" else "old").result()
     submit(count, "behind").result()
@@ -389,9 +389,13 @@ STEP_RACES = {
     "streams": lambda: asyncio.run(first_stream()),
     "signals": signalled,
     "undone": lambda: compensated(False),
-    "undone-raises": lambda: compensated(True),
+    "undone-raises": lambda: compensated(True, "refund"),
     "alerts": lambda: compensated(True, "alert").replace("slow", "fast"),
     "releases": lambda: compensated(True, "release"),
+    **{
+        name: lambda name=name: compensated(True, name).replace("slow", "fast")
+        for name in ("cleanup", "rollback", "notify_release")
+    },
     "asks-again": asks_again,
     "batch": batch,
 }
@@ -686,7 +690,8 @@ async def test_so_does_a_script_but_it_retries_errors_that_no_step_has_handled(t
         run = await client.submit_job(TitanJob("script", script_content=script, retries=1))
         return await run.get_output("script") if await run.wait() == "COMPLETED" else "FAILED"
 
-    expected = {way: ["fast", "fast "] for way in (*STEP_RACES, "batch", "alerts", "asks-again")}
+    retried = "batch", "alerts", "asks-again", "cleanup", "rollback", "notify_release"
+    expected = {way: ["fast", "fast "] for way in (*STEP_RACES, *retried)}
     expected = {**expected, "undone-raises": "FAILED", "releases": "FAILED"}
     async with AsyncClient() as client:
         found = await asyncio.gather(*map(outcome, expected))

@@ -498,11 +498,6 @@ def viewed(_case):
     return durable(graph.compile()).invoke({})["all"].tolist()
 
 
-def interpreted(case):
-    code = "1 + 1" if "plain" in case else "import csv; csv.field_size_limit(9)"
-    return ["exec" in one for one in warnings_of(lambda: step("a", lambda: exec(code, {})))]
-
-
 def travelled(case):
     """Runs again from an older checkpoint, and is killed before or after its subgraph."""
     inner = StateGraph(MessagesState).add_node("a", lambda _: {}).set_entry_point("a")
@@ -584,7 +579,6 @@ RIGHT = {
     exhausted: {"tool": 2, "output": 2, "error": 1},
     travelled: {"plain": [], "stateful": REFUSED, "inside": REFUSED},
     viewed: {"row": [[0, 9], [2, 3]]},
-    interpreted: {"plain": [], "setting": [True]},
     chosen: {one: ["done", 1] for one in ("choice", "text", "tool")},
     limited: {"anew": [True]},
     dated: {"old": 1000},

@@ -430,7 +430,7 @@ def called(case):
 
 def plenty(case):
     limit("integrations.agent_work.TOOL_EVENTS_MAX", 3)
-    limit("sdk.task.files.recorder.LOST_FILES_MAX", 3)
+    limit("compat.steps.recorder.LOST_FILES_MAX", 3)
     limit("integrations.langgraph.process_state.GRAPH_CHANGE_STEPS_MAX", 3)
 
     async def emit(ctx: RunContext):

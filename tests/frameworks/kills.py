@@ -22,10 +22,11 @@ from typing import Any
 from tests.sizes import LONG
 from titan.api.coordination import KvDelete
 from titan.api.steps import STEP_ENTRY
+from titan.compat.steps import steps  # noqa: F401 - once, before the forks
+from titan.compat.steps.history import OlderHistory
 from titan.errors import Conflict
 from titan.sdk import AsyncClient, TitanJob, step
 from titan.sdk.task import async_context  # noqa: F401 - once, before the forks
-from titan.sdk.task.history import History
 from titan.sdk.task.turns import _LATEST, Turns
 
 Agent = Callable[[str], Any]  # gets a name that is unique to the case, and returns its answer
@@ -112,7 +113,7 @@ def attempt(
             _enter_new_folders()
             _forget_other_cases()
             if not _WAS_KILLED.get(case):
-                History.error_before_kill = lambda *_, **__: None
+                OlderHistory.error_before_kill = lambda *_, **__: None
             _die_at(point, is_before=is_before, count=count)
             answer = step(case, key=0)(lambda: json.loads(json.dumps(agent(case), default=repr)))
         except Conflict as error:

@@ -134,6 +134,8 @@ from titan.integrations.pydantic_ai import TitanDurability
 number = os.environ["TITAN_ATTEMPT_NUMBER"]
 
 def stop(ctx: RunContext[None]) -> None:
+    if number == "1" and os.environ["EFFECTS"].endswith("unfinished"):
+        os.kill(os.getpid(), 9)
     open(os.environ["EFFECTS"], "a").write(number)
     ctx.cancel()
 
@@ -147,7 +149,7 @@ else:
 """
 
 
-async def test_other_instructions_repeat_an_agent_only_after_its_own_failure(
+async def test_other_instructions_repeat_a_finished_tool_only_after_the_agents_own_failure(
     shared: Cluster, tmp_path: Path
 ) -> None:
     async def outcome(way: str) -> tuple[str, str]:
@@ -158,8 +160,8 @@ async def test_other_instructions_repeat_an_agent_only_after_its_own_failure(
         assert "has other instructions" in await run.logs("agent")
         return state, (tmp_path / way).read_text()
 
-    found = await asyncio.gather(outcome("fails"), outcome("killed"))
-    assert found == [("COMPLETED", "12"), ("FAILED", "1")]
+    found = await asyncio.gather(outcome("fails"), outcome("killed"), outcome("unfinished"))
+    assert found == [("COMPLETED", "12"), ("FAILED", "1"), ("COMPLETED", "2")]
 
 
 async def test_a_job_warns_if_another_prompt_has_repeated_a_run(shared, tmp_path):

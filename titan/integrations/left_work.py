@@ -36,7 +36,7 @@ from titan.singletons import singleton
 
 HINT: Final = "wait for that work before returning, or start it outside the agent"
 _PASSING: Final = (
-    *(__name__, "titan.sdk.task.files.threads", "langchain_core.runnables.config"),
+    *(__name__, "titan.compat.steps.threads", "langchain_core.runnables.config"),
     *("asyncio.", "concurrent.futures."),
 )
 _LOOPS: Final = ("asyncio.events", "asyncio.runners")  # their callers have only started the loop

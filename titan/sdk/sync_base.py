@@ -182,7 +182,7 @@ class TaskBase(TaskFacts):
 
         order = current_order() if self.number > 1 else None  # only a retry has loaded its history
         has_futures = order is not None and order.history.is_strict
-        return has_futures or self._call(self._there().steps.is_of_strict_edition())
+        return has_futures or self._call(cast("Any", self._there().steps).is_of_strict_edition())
 
     def _is_in_adapter(self) -> bool:
         """Whether the innermost step around this code is a framework adapter's."""
@@ -211,13 +211,15 @@ class TaskBase(TaskFacts):
         if (order := current_order()) is None:
             return None
         try:
-            kept = order.history.begin_adapters_call(key, name)
+            kept = cast("Any", order.history).begin_adapters_call(key, name)
         except Exception as error:  # the next attempt would take it for the program's own failure
             note_if_refusal(error)
             raise
         if kept is not None:
             return kept
-        if (kept := order.history.error_before_kill(key, name, is_strict=is_strict)) is not None:
+        if (
+            kept := cast("Any", order.history).error_before_kill(key, name, is_strict=is_strict)
+        ) is not None:
             self._call(order.history.flush(self.client._there()))
         return kept
 
@@ -236,7 +238,7 @@ class TaskBase(TaskFacts):
         from titan.sdk.task.call_order import current_order
 
         if (order := current_order()) is not None:
-            order.history.note_stage(key, stage, is_urgent=is_urgent)
+            cast("Any", order.history).note_stage(key, stage, is_urgent=is_urgent)
             if is_urgent:
                 self._call(order.history.flush(self.client._there()))
 
@@ -250,7 +252,7 @@ class TaskBase(TaskFacts):
         from titan.sdk.task.call_order import current_order
 
         if (order := current_order()) is not None:
-            order.history.note_agent_run(key)
+            cast("Any", order.history).note_agent_run(key)
 
     def _note_failed_call(self, key: str, error: Exception, *, is_raised: bool = True) -> None:
         """`_begin_call` of a replay returns the error if the task goes on from it.
@@ -262,14 +264,16 @@ class TaskBase(TaskFacts):
         if (order := current_order()) is not None:
             order.history.note_error(key, error, place=b"", is_refused=self._holds_secret)
             if is_raised:
-                order.history.keep_if_killed(key)
+                cast("Any", order.history).keep_if_killed(key)
                 self._call(order.history.flush(self.client._there()))
 
     def _note_cancelled_call(self) -> None:
         """For an adapter. If the task is killed next, its replay waits for the same cancellation."""
         from titan.sdk.task.call_order import current_order
 
-        if (order := current_order()) is not None and order.history.keep_cancellations():
+        if (order := current_order()) is not None and cast(
+            "Any", order.history
+        ).keep_cancellations():
             self._call(order.history.flush(self.client._there()))
 
     def _first_value(self, key: str, value: bytes) -> bytes:
@@ -317,11 +321,11 @@ class TaskBase(TaskFacts):
         return current_step.get()
 
     def _recorded_by(self, function: str) -> bytes:
-        return self._call(self._there().steps.recorded_by(function))
+        return self._call(cast("Any", self._there().steps).recorded_by(function))
 
     def _check_replayed(self, *paths: str) -> None:
         if self.number > 1:
-            self._call(self._there().steps.check_replayed(paths))
+            self._call(cast("Any", self._there().steps).check_replayed(paths))
 
     def _end_step(self, doing: Doing, value: Any) -> Any:
         from titan.sdk.task.step_streams import is_stream, recording

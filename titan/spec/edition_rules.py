@@ -254,6 +254,41 @@ class Rule:
     )
 
     # Steps.
+    UNDOING_WORDS: Final = EditionRule(
+        2,
+        "Steps",
+        case="The name by which a script's step counts as undoing others, until edition 3",
+        now="It contains a word such as `undo`, `rollback`, `delete` or `clean`",
+        before="It begins with `cancel`, `refund` or `release`",
+    )
+    DECLARED_UNDOING: Final = EditionRule(
+        3,
+        "Steps",
+        case="A step in an error handler",
+        now="It undoes the steps that it names in `undoes`",
+        before="Its name decides in a script; in a task, it always counts as undoing",
+    )
+    DECLARED_STEP_FILES: Final = EditionRule(
+        3,
+        "Steps",
+        case="What a replayed step restores besides its result",
+        now="The paths in its `files`",
+        before="Observed files, the output, working directory, standard input and random seeds",
+    )
+    KEPT_ERRORS: Final = EditionRule(
+        3,
+        "Steps",
+        case="A script has caught an error, gone on to another step, and then failed otherwise",
+        now="The retry gets the same error",
+        before="The retry runs the failed step again",
+    )
+    REPLAYED_SIGNALS: Final = EditionRule(
+        3,
+        "Steps",
+        case="A failed script has consumed a signal that no step has followed",
+        now="The retry gets the signal again",
+        before="The retry waits for a new one",
+    )
 
     # Agents.
     STRICT_AGENT_REPLAY: Final = EditionRule(

@@ -38,10 +38,9 @@ from titan.sdk.task import step_streams
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.commit import Commit, as_list
 from titan.sdk.task.context import Identity, TaskFacts, attempt_id, identity, shared_by
-from titan.sdk.task.files.attempt import note_output
 from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key
-from titan.sdk.task.steps import Doing, Steps, count_units
+from titan.sdk.task.steps import Doing, count_units, steps_of
 from titan.sdk.task.waiting import Waiting
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.version_gates import Since
@@ -65,7 +64,7 @@ class AsyncTaskContext(TaskFacts):
     def __init__(self, client: AsyncClient, me: Identity | None = None) -> None:
         super().__init__(me or identity())
         self.client = client
-        self.steps = Steps(client, me or identity())
+        self.steps = steps_of(client, me or identity())
         self._newest: ReportProgress | None = None  # waits for its turn
         self._reporting: asyncio.Task[None] | None = None
         self._trouble: TitanError | None = None  # with a report that nobody waited for
@@ -92,7 +91,7 @@ class AsyncTaskContext(TaskFacts):
         data = json_bytes(value, what="an output")
         if len(data) <= OUTPUT_BYTES_MAX:
             await self._write(SetOutput(value=data))
-            _note_output(data)
+            self._note_output(data)
             return
         if len(data) > OUTPUT_BLOB_BYTES_MAX:
             raise LimitExceeded(
@@ -203,7 +202,7 @@ class AsyncTaskContext(TaskFacts):
             collected.settle(await self._write(command))
             for effect in command.effects:
                 if isinstance(effect, SetOutput):
-                    _note_output(effect.value)
+                    self._note_output(effect.value)
 
     async def submit_saved_dag(self, name: str, **how: Any) -> AsyncRunHandle:
         """Runs a saved pipeline. See `AsyncClient.submit_saved_dag`.
@@ -290,13 +289,12 @@ class AsyncTaskContext(TaskFacts):
         """Acknowledges a signal. Returns False if it was already consumed."""
         return bool(await self._write(AckSignal(seq=signal.seq)))
 
+    def _note_output(self, data: bytes) -> None:
+        shared_by(attempt_id(os.environ)).has_set_output = True
+        self.steps.note_output(data)
+
     async def _write(self, command: Any) -> Any:
         return await self.client._write(command, attempt=AttemptId(self.attempt))
-
-
-def _note_output(data: bytes) -> None:
-    shared_by(attempt_id(os.environ)).has_set_output = True
-    note_output(data)
 
 
 def _signal(view: SignalView) -> Signal:

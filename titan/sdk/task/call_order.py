@@ -39,21 +39,23 @@ from titan.api.calls import EarlierCalls, GetEarlierCalls
 from titan.api.runs import AddJobs
 from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, RecordStep
 from titan.api.waits import Wait
-from titan.errors import Conflict, TimedOut
+from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
+from titan.project.edition import follows_contract
 from titan.sdk.graph.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
-from titan.sdk.task.history import UNDONE, History
+from titan.sdk.task.history import UNDONE, History, error_chain
+from titan.sdk.task.retried_errors import ContractHistory
+from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.graph.pipeline import Pipeline
     from titan.sdk.runs import RunsApi
 
 R = TypeVar("R")
-_log = UserLog(__name__)
 _REFUSALS: Final = ("step_not_replayable", "replay_diverged", "step_changed")
 _HANDLED_MAX: Final = 8
 
@@ -67,7 +69,9 @@ class CallOrder:
     def __init__(self) -> None:
         self._number, self._shared = identity().number, shared_by(identity().attempt)
         self._lock = threading.RLock()
-        self.history = History()
+        self._is_declared = follows_contract()  # steps say what they undo
+        self.history = ContractHistory() if self._is_declared else _older_history()
+        self._watches_exit = False
         self.looks: Counter[str] = Counter()  # equal ones so far: see `looks.py`
         self.in_steps: dict[str, list[Any]] = {}  # the futures of each step that is under way
         self.is_function = False  # its end is checked by whatever has called it
@@ -105,7 +109,13 @@ class CallOrder:
 
         A framework's adapter may record an error in a step, which undoes nothing.
         """
-        error = self._note_handling() if is_users else None
+        if self._is_declared:
+            error = sys.exception()
+            if not self._watches_exit and FOLDER_VARIABLE not in os.environ:
+                self._watches_exit = True
+                atexit.register(self._note_script_error)
+        else:
+            error = self._note_handling() if is_users else None
         if not self._steps_for[1:] and not _is_among(error, self._steps_for):
             self._steps_for.append(error)
         return self._has_read_failure
@@ -117,23 +127,34 @@ class CallOrder:
 
     def note_raised(self, error: BaseException) -> None:
         """The task's function has raised it. Records if steps or calls have cleaned up after it."""
-        causes = [error] if self._steps_for or self.kept else []
-        for one in causes:
-            group = one.exceptions if isinstance(one, BaseExceptionGroup) else ()
-            more = (one.__cause__, one.__context__, *group)
-            causes += [it for it in more if it is not None and not _is_among(it, causes)]
-        if any(_is_among(one, causes) for one in self._handled):
-            is_alone = not (self.kept or self._steps_for[1:])
-            is_alone = is_alone and _is_among(self._steps_for[0], causes)
+        causes = error_chain(error, with_context=True) if self._steps_for or self.kept else []
+        is_alone = not self.kept and len(self._steps_for) == 1
+        is_alone = is_alone and _is_among(self._steps_for[0], causes)
+        if self._has_handled(causes) or (is_alone and self._has_calls):
             if is_alone and not self._has_calls:
                 return  # there is nothing that it could have undone
             key = CLEANUP_ALONE if is_alone else CLEANUP_AFTER_STEPS
             name = f"cleanup after {type(error).__name__[:100]}"
             _blocking(functools.partial(_record, RecordStep(key=key, name=name, work=__name__)))
         else:
-            self.history.note_unhandled(causes)
-            if self.history.must_flush:
-                _blocking(self.history.flush)
+            self._record_unhandled(causes)
+
+    def _has_handled(self, causes: list[BaseException]) -> bool:
+        return any(_is_among(error, causes) for error in self._handled)
+
+    def _record_unhandled(self, causes: list[BaseException]) -> None:
+        self.history.note_unhandled(causes)
+        if self.history.must_flush:
+            _blocking(self.history.flush)
+
+    def _note_script_error(self) -> None:
+        """At exit, record the exception that has ended a script. If that fails, its errors are kept."""
+        error = getattr(sys, "last_value", None)
+        if error is not None and current_order() is self and not self.history.is_in_child():
+            causes = error_chain(error, with_context=True)
+            if not self._has_handled(causes):
+                with contextlib.suppress(TitanError, RuntimeError):  # no thread may start now
+                    self._record_unhandled(causes)
 
     def note_made(self, job: str) -> None:
         """The task has made the call, in any way."""
@@ -286,7 +307,7 @@ class CallOrder:
             self._has_warned = True
             name = self._shared.direct_call if earlier.has_steps else ""
             cause = f"the direct call of {name}" if name else "a call or a step before it"
-            _log.warning("titan: call %s runs again, because %s has", latest, cause)
+            warn("repeated_call", f"call {latest} runs again, because {cause} has", once=False)
         return following
 
     async def name_graph(self, client: RunsApi, graph: Pipeline) -> None:
@@ -305,7 +326,10 @@ class CallOrder:
 
     async def load(self, client: RunsApi) -> EarlierCalls:
         """Reads what earlier attempts have left, once."""
-        found = self._earlier or await read_earlier(client)
+        if (loaded := self._earlier) is not None:
+            return loaded
+        found = await read_earlier(client)
+        await self.history.prepare(client, found)
         with self._lock:
             if self._earlier is None:
                 self.history.load(found)
@@ -315,12 +339,17 @@ class CallOrder:
                 calls = found.calls if found.has_futures else {}
                 self._live = {job: call.attempt for job, call in calls.items() if call.is_live}
                 if calls and found.first_attempt == self._number:
-                    _log.warning("titan: attempt %d of the task makes its calls anew", self._number)
+                    warn(
+                        "repeated_call",
+                        f"attempt {self._number} of the task makes its calls anew",
+                        once=False,
+                    )
                 if found.kept_failure and not found.cleanup:
-                    _log.warning(
-                        "titan: call %s keeps its failure, because the task has gone on from it; only "
-                        "a new run repeats it",
-                        found.kept_failure,
+                    warn(
+                        "kept_outcome",
+                        f"call {found.kept_failure} keeps its failure, because the task has gone "
+                        "on from it; only a new run repeats it",
+                        once=False,
                     )
             return self._earlier
 
@@ -341,7 +370,11 @@ class CallOrder:
         earlier, run = await self.load(client), RunId(identity().run)
         if not (jobs := self._replaced()):
             return earlier
-        _log.warning("titan: waiting for %s, which an earlier attempt has submitted", jobs[0])
+        warn(
+            "earlier_call_runs",
+            f"waiting for {jobs[0]}, which an earlier attempt has submitted",
+            once=False,
+        )
         deadline = asyncio.get_running_loop().time() + REPLACED_CALLS_WAIT_S
         for job in map(JobId, reversed(jobs)):
             await _await_end(client, run, job, deadline=deadline)
@@ -374,13 +407,25 @@ class CallOrder:
             known = earlier.calls.get(JobId(job))
             if known is not None and not known.runs_again and known.attempt < newest:
                 self._has_warned = True
-                _log.warning(
-                    "titan: call %s keeps its result of attempt %d, although a call before it has run "
-                    "since. If it reads what that one writes, pass it that result or use task.submit",
-                    job,
-                    known.attempt,
+                warn(
+                    "kept_outcome",
+                    f"call {job} keeps its result of attempt {known.attempt}, although a call "
+                    "before it has run since. If it reads what that one writes, pass it that "
+                    "result or use task.submit",
+                    once=False,
                 )
                 return
+
+
+def _older_history() -> History:
+    from titan.compat.steps.history import OlderHistory
+
+    return OlderHistory()
+
+
+def moved(recorded: R) -> R:
+    """Return a recorded value with this attempt's folders in place of earlier ones."""
+    return order.history.move(recorded) if (order := current_order()) else recorded
 
 
 def _is_among(error: BaseException | None, errors: Iterable[BaseException | None]) -> bool:

@@ -20,8 +20,8 @@ from titan.errors import UserError
 from titan.singletons import singleton
 
 if TYPE_CHECKING:
+    from titan.compat.steps.attempt import WrittenFiles
     from titan.sdk.sync_client import TaskContext
-    from titan.sdk.task.files.attempt import WrittenFiles
     from titan.spec.durations import Duration
 
 # Inherited by asyncio tasks and by calls of the client, not by new threads.
@@ -170,19 +170,19 @@ class TaskFacts:
 
     def _written_files(self, **how: Any) -> WrittenFiles:
         """For an adapter: those of a tool or node that is about to run, or to be skipped."""
-        from titan.sdk.task.files.attempt import WrittenFiles
+        from titan.compat.steps.attempt import WrittenFiles
 
         return WrittenFiles(is_tool=True, **how)
 
     def _moved(self, recorded: Any) -> Any:
         """For an adapter: the value with this attempt's folders in place of earlier ones."""
-        from titan.sdk.task.files.attempt import moved
+        from titan.sdk.task.call_order import moved
 
         return moved(recorded)
 
     def _step_must_follow(self, path: str, **how: Any) -> None:
         """For an adapter: see `step_must_follow`."""
-        from titan.sdk.task.steps import step_must_follow
+        from titan.compat.steps.steps import step_must_follow
 
         step_must_follow(path, **how)
 

@@ -32,9 +32,8 @@ from titan.singletons import singleton
 from titan.spec.call_marks import FOLDER_VARIABLE, GIVEN_VARIABLE, LOADED_VARIABLE, STARTED_VARIABLE
 from titan.spec.file_names import readable
 from titan.spec.secret_forms import forms_of
-from titan.user_log import UserLog
+from titan.user_log import warn
 
-_log = UserLog(__name__)
 _WALKED_MAX: Final = 16
 _OWN: Final = f"{SCRIPT_MODULE}.py"
 
@@ -181,25 +180,32 @@ class _Folder:
                 elif stat.S_ISDIR(status.mode):
                     found.append(Entry(name))
                 elif name in self._changed and status.size and _has_any(path, secrets):
-                    _log.warning("titan: calls do not get %s, which has a secret", readable(name))
+                    warn(
+                        "unsent_files",
+                        f"calls do not get {readable(name)}, which has a secret",
+                        once=False,
+                    )
                 elif stat.S_ISREG(status.mode):
                     found.append(Entry(name, path, status.size, bool(status.mode & 0o111)))
             except FileNotFoundError:
                 raise changed(path) from None
         self._packs += 1
         if self._packs == PROJECT_CHANGES_QUIET_MAX + 1:
-            _log.warning(
-                "titan: the task's directory has changed before %d submissions. Each change is "
-                "uploaded and starts new processes; put files that calls do not read in $TMPDIR",
-                self._packs,
+            warn(
+                "changing_folder",
+                f"the task's directory has changed before {self._packs} submissions. Each change "
+                "is uploaded and starts new processes; put files that calls do not read in "
+                "$TMPDIR",
+                once=False,
             )
         try:
             return _bundled(found)
         except LimitExceeded as error:  # a call that needs a new file fails, and the others work
-            _log.warning(
-                "titan: calls do not get the files that this task has created, because %s; put "
+            warn(
+                "unsent_files",
+                f"calls do not get the files that this task has created, because {error}; put "
                 "scratch files in $TMPDIR",
-                error,
+                once=False,
             )
             return _bundled(
                 [one for one in found if one.name in given or one.name not in self._changed]

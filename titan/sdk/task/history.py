@@ -9,9 +9,8 @@ Whatever else differs in a replay shows in its effects. It has *left the path* i
 reached a recorded effect, or if its main line of code starts a new effect before that. Code inside a step
 is free to differ.
 
-Released programs, which have no futures, may take another path, and retry their mishaps after they have
-failed. A step that has answered a mishap may be an alert, which they are free to leave out, or may have
-undone something. Only its name can tell, so any other than those of `_UNDOES` gets a warning.
+A script without futures may take another path, because a command can run several scripts. Which mishaps
+a retry forgets depends on the edition: see `retried_errors.py` and `titan/compat/steps/history.py`.
 """
 
 from __future__ import annotations
@@ -19,8 +18,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-import re
-import signal
 import sys
 import threading
 import weakref
@@ -41,37 +38,27 @@ from titan.calls import exceptions
 from titan.errors import Conflict
 from titan.ids import AttemptId
 from titan.sdk.task.context import current_part, current_step, identity, shared_by
+from titan.sdk.task.files.places import Move, places
 from titan.sdk.task.turns import CANCELLED, Turns, is_main_coroutine
+from titan.spec.file_names import readable
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog, listeners
+from titan.user_log import listeners, warn
 
 if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi
+    from titan.sdk.task.steps import Doing
 
-_log = UserLog(__name__)
 _ERROR: Final = "e "
 _TIMEOUTS: Final = "w "  # how many equal waits in a row
 _MISHAPS: Final = (_ERROR, _TIMEOUTS, CANCELLED)  # without a value, it is retried
 _HANDLING: Final = "h "  # before the key of a mishap or step: a step ran while an error was handled
 _KEPT: Final = "kept "  # before the key of a timeout: see `begin_wait`
-_FORK: Final = "fork "  # before the path at which a replay was refused: see `note_fork`
-_LAST_ERROR: Final = "last "  # before the key of an adapter's call: see `keep_if_killed`
 _WARNED: Final = "said "  # before a digest of a replay's warning, whose text may hold a secret
+_PLACE: Final = "place "  # before the path of a folder; the value is its label
 _WARNINGS_MAX: Final = 32
-_AGENT_RUN: Final = "agent "
-_OPEN: Final = "open "  # before the key of an adapter's call; no value once that has succeeded
-_STAGES: Final = {"needed": b"!", "open": b"?", "done": b""}
 _UNDONE: Final = UNDOING_ENTRY + "!"  # the attempt that made such a call while it handled an error
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = "start a new run; get times, random values and data that may change from a step"
-_COMPENSATES: Final = re.compile(
-    r"cancel|undo|refund|compensat|roll_?back|revert|revers|revoke|void|unbook|restore",
-    re.IGNORECASE,
-)
-# A `finally` block may have the further ones too, so they do not keep an error from being retried.
-_UNDOES: Final = re.compile(
-    _COMPENSATES.pattern + "|release|delete|remove|drop|destroy|tear_?down|clean", re.IGNORECASE
-)
 UNDONE: Final = "its answer to an error may have undone calls with after=[], which never run again"
 _UNRECORDED: Final = b"?"  # an error that cannot be raised again
 
@@ -101,26 +88,22 @@ class History:
         self._calls_by_name: dict[str, list[str]] = {}
         self._raised_beside: dict[str, BaseException] = {}
         self._left = ""  # why it is no longer on the path
-        self._may_fork = False  # a released program has failed by itself
         self._needed: set[str] | None = None  # effects that it has to reach; None: all
         self._signals: dict[str, deque[bytes]] = {}  # of earlier attempts, by name and step
         self._lost_signals = ""  # why it does not get them
         self._dropped_signals = Counter[str]()  # that it has failed with, before another step
         self._waits: dict[str, _EqualWaits] = {}
-        self._agent_runs: set[str] = set()  # that this attempt has begun
-        self._open: dict[str, bytes] = {}  # adapters' calls that it has yet to continue
         self._new_steps: set[str] = set()  # of a replay, named as in `_unreached`
         self._warned: set[str] = set()
         self.turns = Turns()
         self.has_effects = False  # in this process
-        self.check_files: Callable[[], object] = bool  # raises `Conflict` if some are missing
+        self.earlier_places: dict[str, str] = {}  # earlier attempts' folders, with this one's
+        self.move = Move({})  # replaces those folders in a recorded value
+        self._has_places = False
 
     def load(self, earlier: EarlierCalls) -> None:
         """Before anything else in a later attempt."""
         self.recorded = earlier.history
-        own = _open_prefix()
-        self._open = {key: one for key, one in self.recorded.items() if one and key.startswith(own)}
-        self.has_effects |= bool(self._open)
         listeners[:] = [self._note_warning] if earlier.has_steps else []
         if HISTORY_FULL in self.recorded and earlier.has_futures:
             self._left = "its history was too long to record"
@@ -135,7 +118,8 @@ class History:
             if key in self._unreached and value.startswith(_MAIN) and earlier.has_futures:
                 self._unreached_main[key] = None
         if not earlier.has_futures:
-            self._loosen(has_failed=earlier.has_failed)
+            self._needed = set()
+        self._apply_edition(earlier)
         for key, value in self.recorded.items():
             if key.startswith(SIGNAL_ENTRY) and value:
                 self._signals.setdefault(key.rpartition(" ")[0], deque()).append(value)
@@ -143,43 +127,35 @@ class History:
         self.turns.load(self.recorded, effects=self._unreached, steps={"", *again})
         self.turns.is_loose = not earlier.has_futures or earlier.has_checkpoint
         for key, value in self.recorded.items():
-            if key.startswith(_LAST_ERROR) and value and earlier.has_failed:
-                self.recorded[key] = self._due[key] = b""
-            elif key == _UNDONE and value:
+            if key == _UNDONE and value:
                 self.has_undone = int(value) < earlier.first_attempt
             elif key.startswith(UNDOING_ENTRY) and value:
                 name = value.decode()
                 self._unreached[key] = f"{name}, which may have undone calls with after=[],"
-        has_steps = earlier.has_steps or any(key.startswith(STEP_ENTRY) for key in self.recorded)
         if earlier.has_checkpoint:
             self._lost_signals = "resumes from a checkpoint"
-        elif not (earlier.has_futures or has_steps or _imports_step()):
-            self._lost_signals = "has no steps"
 
-    def _loosen(self, *, has_failed: bool) -> None:
-        """Applies the rules for released programs."""
-        self._needed, recorded, self._may_fork = set(), self.recorded, has_failed
-        plain = {key for key in self._unreached if _HANDLING + key not in recorded}
-        last = {key.rpartition("-")[0]: at for at, key in enumerate(recorded) if key in plain}
-        handling = (name for key, name in self._unreached.items() if key not in plain)
-        is_saga = bool(plain) and any(map(_COMPENSATES.search, handling))
-        follows_plain = follows_retried = False
-        end = max(last.values(), default=0)
-        for at, (key, value) in enumerate(recorded.items()):
-            if key.startswith(SIGNAL_ENTRY) and value and has_failed and at >= end:
-                recorded[key] = self._due[key] = b""  # the retry may be meant to get another answer
-                self._dropped_signals[key.rpartition(" ")[0]] += 1
-            elif key.startswith(_MISHAPS):
-                equal = STEP_ENTRY + key[len(_ERROR) :].rpartition("-")[0]
-                is_answered = (is_saga and _HANDLING + key in recorded) or last.get(equal, 0) > at
-                is_answered |= _KEPT + key in recorded and _HANDLING + key not in recorded
-                if value and has_failed and not is_answered:
-                    recorded[key] = self._due[key] = b""
-                follows_retried |= bool(plain) and not recorded[key]
-            elif key in self._unreached:
-                if follows_retried or (follows_plain and key not in plain):
-                    self._needed.add(key)
-                follows_plain |= key in plain
+    async def prepare(self, client: RunsApi, earlier: EarlierCalls) -> None:
+        """Read from the cluster what `load` needs besides `earlier`."""
+
+    def _apply_edition(self, earlier: EarlierCalls) -> None:
+        """Decide which recorded mishaps are retried, and which effects a replay must reach."""
+        raise NotImplementedError
+
+    def note_places(self) -> None:
+        """Record this attempt's folders, so that a later one can replace them in results."""
+        with self._lock:
+            if self._has_places:
+                return
+            own, self._has_places = places(), True
+            self.earlier_places = {
+                key.removeprefix(_PLACE): own[label.decode()]
+                for key, label in self.recorded.items()
+                if key.startswith(_PLACE) and label.decode() in own
+            }
+            self.move = Move(self.earlier_places)
+            for label, root in own.items():
+                self.keep(_PLACE + readable(root), label.encode())
 
     @property
     def is_strict(self) -> bool:
@@ -219,110 +195,20 @@ class History:
             self._must_flush |= bool(found)
             self._due |= found
 
-    def note_adapters_step(self, *, is_awaited: bool) -> None:
-        """An adapter also records steps while an error or a cancellation passes."""
-        self.commit(but=(_ERROR,) if is_awaited else (_ERROR, CANCELLED))
-
-    def begin_adapters_call(self, key: str, name: str) -> BaseException | None:
-        """An agent run or a graph call is an effect. Returns an error that the task has gone on from."""
-        with self._lock:
-            self.commit()
-            if not (error := self.recorded.get(_ERROR + key)):
-                return None
-            if (again := restored(error)) is None:
-                self.leave(f"{name} had failed with an error that could not be recorded")
-            again.add_note(f"{name} keeps this error, since the task has gone on from it")
-            self._raised_beside[_ERROR + key] = again
-            return again
-
-    def keep_if_killed(self, key: str) -> None:
-        """An adapter's call has failed. No effect may follow, although the task catches the error.
-
-        A handler of SIGTERM may have caused it, and the retry must then finish the call.
-        """
-        has_handler = callable(signal.getsignal(signal.SIGTERM))
-        with self._lock:
-            error = _UNRECORDED if has_handler else self._seen.get(_ERROR + key, b"")
-            self._due[_LAST_ERROR + key] = error
-            self._must_flush = True
-
-    def error_before_kill(self, key: str, name: str, *, is_strict: bool) -> BaseException | None:
-        """It is raised only once more, because an exit code such as 255 also looks like a kill."""
-        with self._lock:
-            if not (data := self.recorded.get(_LAST_ERROR + key)):
-                return None
-            again = restored(data) if is_strict else None
-            if again is None:
-                self._due[_LAST_ERROR + key] = b""
-                _log.warning(
-                    "titan: %s had failed before an earlier attempt was killed, and its failed part "
-                    "runs again; to keep the error, follow it with a step",
-                    name,
-                )
-            else:
-                self._seen[_ERROR + key], self._raised_beside[_ERROR + key] = data, again
-                self._due[_LAST_ERROR + key], self._must_flush = _UNRECORDED, True
-            return again
-
-    def keep_cancellations(self) -> bool:
-        """As `keep_if_killed`, for the steps that were cancelled since the last effect, if any."""
-        has_handler = callable(signal.getsignal(signal.SIGTERM))
-        with self._lock:
-            found = [key for key in self._seen if key.startswith(CANCELLED)]
-            for key in found:
-                is_repeated = has_handler or self.recorded.get(_LAST_ERROR + key)
-                self._due[_LAST_ERROR + key] = _UNRECORDED if is_repeated else self._seen[key]
-            self._must_flush |= bool(found)
-            return bool(found)
-
-    def cancellation_before_kill(self, key: str) -> bytes | None:
-        """When the await had begun and was cancelled; empty if a replay does not wait for that."""
-        found = self.recorded.get(_LAST_ERROR + CANCELLED + key)
-        return b"" if found == _UNRECORDED else found or None
-
-    def note_agent_run(self, key: str) -> None:
-        """Its prompt and `deps` have given it `key`. A replay may skip one inside a step."""
-        if not current_step.get():
-            with self._lock:
-                self._agent_runs.add(entry := _AGENT_RUN + key[:12])
-                self.has_effects = True
-                if entry not in self.recorded:
-                    self._due[entry] = b""
-
-    def note_stage(self, key: str, stage: str, *, is_urgent: bool) -> None:
-        """Of an adapter's call. A replay that leaves it out fails if it is needed, and warns if open."""
-        with self._lock:
-            self._open.pop(entry := _open_prefix() + key[:12], None)
-            if not self.is_in_child() and self.recorded.get(entry) != b"":
-                self._due[entry] = _STAGES[stage]
-                self._must_flush |= is_urgent
-
-    def _check_open(self) -> None:
-        if not self._open:
-            return
-        why = "it has not continued an agent run or graph call that an earlier attempt left unfinished"
-        hint = "put what selects or claims its work into a step, and times and random values too"
-        is_needed = _STAGES["needed"] in self._open.values() and HISTORY_FULL not in self.recorded
-        if is_needed and not self.may_skip:
-            self.leave(why, hint=f"{hint}; check its effects before you start a new run")
-        _log.warning("titan: the task may lack some effects: %s; %s", why, hint)
+    def cancellation_before_kill(self, _key: str, /) -> bytes | None:
+        """Return a cancellation that no effect has followed. Only older adapters record those."""
+        return None
 
     def _warn_of_replaced(self) -> None:
         """No refusal: a program may also skip work that its own records show as done."""
         steps = self._new_steps.intersection(self._unreached.values())
         if steps and not (self.may_skip or self.is_strict):
-            _log.warning(
-                "titan: %s has run with other inputs than in an earlier attempt, so its effects may "
-                "have happened twice; get times and random values from a step, or give it a key",
-                min(steps),
-            )
-        earlier = {key for key in self.recorded if key.startswith(_AGENT_RUN)}
-        if earlier - self._agent_runs and self._agent_runs - earlier and not self.may_skip:
-            _log.warning(
-                "titan: this attempt has left out %d agent run(s) of an earlier one, and started "
-                "others. If they differ only in the prompt or deps, their tools have run twice; "
-                "get times and random values from a step",
-                len(earlier - self._agent_runs),
+            warn(
+                "repeated_step",
+                f"{min(steps)} has run with other inputs than in an earlier attempt, so its "
+                "effects may have happened twice; get times and random values from a step, or "
+                "give it a key",
+                once=False,
             )
 
     def _note_warning(self, text: str) -> None:
@@ -335,9 +221,11 @@ class History:
         """Users see the last attempt's log, and the result rests on the earlier replays too."""
         keys = {key for key in self.recorded if key.startswith(_WARNED)} - self._warned
         for number in sorted({int(self.recorded[key]) for key in keys}):
-            _log.warning(
-                "titan: attempt %d had warnings that may affect this result; see titan logs --attempt %d",
-                *(number, number),
+            warn(
+                "earlier_warnings",
+                f"attempt {number} had warnings that may affect this result; see titan logs "
+                f"--attempt {number}",
+                once=False,
             )
 
     def begin_wait(self, what: str, *, is_kept: bool = False) -> Callable[[], None]:
@@ -373,10 +261,12 @@ class History:
                 lost += len(found)
                 found.clear()
             if lost:
-                _log.warning(
-                    "titan: earlier attempts have consumed %d signal(s) %r, which a job that %s does "
-                    "not get again; see wait_signal(ack=False)",
-                    *(lost, name, self._lost_signals or "has failed before its next step"),
+                why = self._lost_signals or "has failed before its next step"
+                warn(
+                    "lost_signals",
+                    f"earlier attempts have consumed {lost} signal(s) {name!r}, which a job that "
+                    f"{why} does not get again; see wait_signal(ack=False)",
+                    once=False,
                 )
             if found is not None and not self._lost_signals and HISTORY_FULL in self.recorded:
                 self.leave("its history was too long to record")
@@ -420,10 +310,9 @@ class History:
             if place:
                 self._due[key] = place + job.rpartition(".")[2].encode()
 
-    def note_step(
-        self, key: str, name: str, *, place: bytes, is_known: bool, may_undo: bool
-    ) -> None:
+    def note_step(self, doing: Doing, name: str, *, is_known: bool) -> None:
         """It is replayed or about to run. Raises the error that it had, or `Conflict` off the path."""
+        key, place, may_undo = doing.key, doing.place or b"", doing.handled is not None
         with self._lock:
             self._reach(STEP_ENTRY + key)
             if is_known:
@@ -485,25 +374,18 @@ class History:
             if place != _MAIN:
                 self._raised_beside[_ERROR + key] = error
 
+    def note_failure(self, doing: Doing, error: Exception) -> None:
+        """Follow `note_error` with the step itself. Only edition 3 needs that."""
+
+    def check_compensations(self, above: str) -> None:
+        """Raise `Conflict` if the step with this key must not end yet. Only edition 3 does."""
+
     def note_unhandled(self, causes: list[BaseException]) -> None:
         """The task fails with these errors. Effects that merely ran beside them do not fix them."""
         with self._lock:
             for key, error in self._raised_beside.items():
                 if key not in self._seen and any(error is one for one in causes):
                     self._due[key], self._must_flush = b"", True
-
-    async def note_fork(self, client: RunsApi, path: str, why: str) -> None:
-        """An agent is about to repeat its recorded steps. Raises `Conflict`, unless it is free to.
-
-        The refusal is recorded, or the next attempt would take it for the program's own failure.
-        """
-        if self._may_fork and _FORK + path not in self.recorded:
-            _log.warning("titan: %s, so the agent's later steps run again", why)
-            return
-        with self._lock:
-            self._due[_FORK + path], self._must_flush = b"", True
-        await self.flush(client)
-        self.leave(why)
 
     def _check_new(self, key: str, what: str, place: bytes) -> None:
         is_new = place == _MAIN and key not in self.recorded
@@ -517,22 +399,26 @@ class History:
 
     def finish(self) -> None:
         """The task is about to complete. Raises `Conflict` if it has left the path."""
-        self.check_files()
         with self._lock:
             self._warn_of_replaced()
             self._recall_warnings()
-            self._check_open()
             needed = self._unreached if self._needed is None else self._needed
             missing = [name for key, name in self._unreached.items() if key in needed]
-            if self._needed is not None and missing and not any(map(_UNDOES.search, missing)):
-                _log.warning(
-                    "titan: this attempt has left out %s, with which an earlier one handled an error. "
-                    "If that has undone other steps, they have not run again: start a new run",
-                    missing[0],
+            if self._needed is not None and missing and not self._may_have_undone(missing):
+                warn(
+                    "skipped_steps",
+                    f"this attempt has left out {missing[0]}, with which an earlier one handled an"
+                    " error. If that has undone other steps, they have not run again: start a new"
+                    " run",
+                    once=False,
                 )
                 missing = []
             if self._left or (missing and not self.may_skip):
                 self.leave(f"it ends without {next(iter(missing), '')} of an earlier attempt")
+
+    def _may_have_undone(self, _steps: list[str], /) -> bool:
+        """Tell whether a script must fail, since it has left out these steps that followed an error."""
+        return True
 
     def leave(self, why: str, *, hint: str = _HINT) -> NoReturn:
         """Raises `Conflict`, and so does every later effect, since the task may catch it."""
@@ -594,19 +480,6 @@ class History:
             yield value.decode()
 
 
-def _open_prefix() -> str:
-    """A command can run several scripts, and each continues only its own calls."""
-    given = [] if "TITAN_CALL_FOLDER" in os.environ else sys.orig_argv[1:]
-    words = [one.rpartition("/")[2] for one in given]
-    return f"{_OPEN}{hashlib.sha256(ascii(words).encode()).hexdigest()[:6]} "
-
-
-def _imports_step() -> bool:
-    """Whether the script is written for replays, even if it has not got to its first step."""
-    step = getattr(sys.modules.get("__main__"), "step", None)
-    return getattr(step, "__module__", "") == "titan.sdk.task.step_function"
-
-
 def _scoped(kind: str, name: str) -> str:
     """A replay skips what happened inside a finished step."""
     both = f"{current_step.get()}{current_part.get()} {name}".encode(errors="replace")
@@ -622,3 +495,15 @@ def restored(data: bytes) -> BaseException | None:
     if raised.cause:
         setattr(error, "__context__" if raised.is_context else "__cause__", restored(raised.cause))
     return error if raised.classes[0][1] in names else None
+
+
+def error_chain(error: BaseException, *, with_context: bool) -> list[BaseException]:
+    """Return the error, followed by its causes and the members of its groups."""
+    found, seen = [error], {id(error)}
+    for link in found:
+        group = link.exceptions if isinstance(link, BaseExceptionGroup) else ()
+        for cause in (link.__cause__, link.__context__ if with_context else None, *group):
+            if cause is not None and id(cause) not in seen:
+                seen.add(id(cause))
+                found.append(cause)
+    return found

@@ -29,6 +29,7 @@ from titan.limits import (
 from titan.sdk.task.context import shared_by
 from titan.sdk.task.foreground import is_foreground
 from titan.spec.version_gates import Since
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi
@@ -159,17 +160,19 @@ class Lender:
         client = cast("RunsApi", self._client)
         if self._shared.has_raced and not self._stays and (await read_earlier(client)).has_futures:
             self._stays = True
-            _log.warning(
-                "titan: not suspended, since it has passed other futures than those of calls to "
-                "wait or as_completed, which may give other answers when it resumes"
+            warn(
+                "not_suspended",
+                "not suspended, since it has passed other futures than those of calls to wait or "
+                "as_completed, which may give other answers when it resumes",
+                once=False,
             )
         if name and not self._stays and (await read_earlier(client)).has_futures:
             self._stays = True
-            _log.warning(
-                "titan: not suspended, since it would repeat the direct call of %s and the calls after "
-                "it. Use %s.submit(…).result(), or a step",
-                name,
-                name,
+            warn(
+                "not_suspended",
+                f"not suspended, since it would repeat the direct call of {name} and the calls "
+                f"after it. Use {name}.submit(…).result(), or a step",
+                once=False,
             )
         return self._stays
 

@@ -4,32 +4,52 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from titan.sdk.task.context import STAND_IN, attempt_id, current
-from titan.sdk.task.step_keys import Keyed, split_key, unwrapped
+from titan.sdk.task.step_keys import NO_KEY, Keyed, split_key, unwrapped
 
 P = ParamSpec("P")
 T = TypeVar("T")
+Paths = str | os.PathLike[str] | Iterable[str | os.PathLike[str]]
 
 _NO_WORK: Final = object()
 
 
 class KeyedStep:
-    """What `step(name, key=…)` returns. Call it with the function and its arguments."""
+    """What `step` returns for a name and options. Call it with the function and its arguments."""
 
-    def __init__(self, name: str, key: object) -> None:
+    # An instance that release 0.4.0 has pickled lacks these.
+    _files: tuple[str, ...] = ()
+    _undoes: tuple[str, ...] = ()
+
+    def __init__(
+        self,
+        name: str,
+        key: object = NO_KEY,
+        *,
+        files: Paths = (),
+        undoes: str | Iterable[str] = (),
+    ) -> None:
         self._name = name
         self._key = key
+        paths = [files] if isinstance(files, str | os.PathLike) else files
+        self._files = tuple(os.fsdecode(path) for path in paths)
+        self._undoes = (undoes,) if isinstance(undoes, str) else tuple(undoes)
+        if not all(isinstance(undone, str) for undone in self._undoes):
+            raise TypeError("undoes= takes the names of steps")
 
     def __call__(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Runs `work(*args, **kwargs)` as a durable step with this name and key."""
-        return cast("T", step(self._name, Keyed(work, self._key), *args, **kwargs))
+        """Runs `work(*args, **kwargs)` as a durable step with this name and these options."""
+        declared = Keyed(work, self._key, files=self._files, undoes=self._undoes)
+        return cast("T", step(self._name, declared, *args, **kwargs))
 
 
 @overload
-def step(name: str, /, *, key: object) -> KeyedStep: ...
+def step(
+    name: str, /, *, key: object = ..., files: Paths = ..., undoes: str | Iterable[str] = ...
+) -> KeyedStep: ...
 @overload
 def step(name: str, work: Callable[..., T], /, *args: Any, key: object, **kwargs: Any) -> T: ...
 @overload
@@ -44,13 +64,23 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
     have been read. Outside a task, this simply calls `work`. Raises `Conflict` if the attempt has been
     superseded.
 
-    `key` identifies the step instead of its inputs: `step(name, key=turn)(work, *args)`. The short form
-    `step(name, work, *args, key=turn)` passes `key` on if `work` accepts it, as `sorted` does.
+    Options come before the function: `step(name, key=turn)(work, *args)`.
+
+    - `key` identifies the step instead of its inputs.
+    - `files` names the files and folders that it writes in the job's folder. They are recorded with
+      its result, and a replay restores them. It needs edition 3.
+    - `undoes` names the steps whose effects it reverses. Once it has begun, no retry gets past the
+      error that led to it. It needs edition 3.
+
+    Keyword arguments after the function are passed on to it. The one exception is `key`, which
+    identifies the step if `work` does not accept it.
     """
     if work is _NO_WORK:
-        if list(kwargs) != ["key"]:
-            raise TypeError("step() takes a name and a function, or a name and key=")
-        return KeyedStep(name, kwargs["key"])
+        if not kwargs or kwargs.keys() - {"key", "files", "undoes"}:
+            raise TypeError(
+                "step() takes a name and a function, or a name and key=, files= or undoes="
+            )
+        return KeyedStep(name, **kwargs)
     work, kwargs = split_key(work, kwargs)
     if STAND_IN.task is not None:
         return STAND_IN.task.step(name, work, *args, **kwargs)

@@ -1,19 +1,36 @@
-"""`key=` of a step, which identifies it instead of its arguments."""
+"""The options of a step: `key`, which identifies it instead of its inputs, `files` and `undoes`."""
 
 from __future__ import annotations
 
+import enum
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
+
+
+class _Missing(enum.Enum):
+    KEY = enum.auto()  # a member stays the same object when a script's globals are pickled
+
+
+NO_KEY: Final = _Missing.KEY
 
 
 class Keyed:
-    """A step's function with its explicit key. Calling it calls the function."""
+    """A step's function with its options. Calling it calls the function."""
 
-    def __init__(self, work: Callable[..., Any], key: object) -> None:
+    def __init__(
+        self,
+        work: Callable[..., Any],
+        key: object,
+        *,
+        files: tuple[str, ...] = (),
+        undoes: tuple[str, ...] = (),
+    ) -> None:
         self.work = work
         self.key = key
+        self.files = files
+        self.undoes = undoes
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         """Calls the function."""

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Self
 from titan.calls import pickles
 from titan.errors import LimitExceeded
 from titan.limits import OUTPUT_BLOB_BYTES_MAX
-from titan.sdk.task.files.attempt import moved
+from titan.sdk.task.call_order import moved
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:

@@ -12,23 +12,16 @@ from __future__ import annotations
 import ast
 import asyncio
 import contextlib
-import dataclasses
-import datetime
-import decimal
-import enum
 import functools
 import hashlib
 import inspect
-import json
 import os
 import pickle
-import re
 import sys
 import textwrap
 import threading
 import time
 import typing
-import uuid
 from collections import Counter
 from collections.abc import (
     AsyncIterator,
@@ -42,7 +35,7 @@ from collections.abc import (
 from contextvars import ContextVar
 from io import BytesIO
 from itertools import islice
-from pathlib import Path, PurePath
+from pathlib import Path
 from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
@@ -66,30 +59,30 @@ from titan.limits import (
     STEP_PREVIEW_BYTES_MAX,
     STEPS_BYTES_PER_JOB_MAX,
 )
+from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
-from titan.sdk.task.call_order import CallOrder, current_order, note_if_refusal
-from titan.sdk.task.context import current, current_part, current_step, shared_by
-from titan.sdk.task.files.attempt import moved, start_files
+from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
+from titan.sdk.task.context import current_part, current_step, shared_by
+from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
-from titan.sdk.task.step_effects import Effects, StepEffects
+from titan.sdk.task.step_effects import Effects, InferredEffects
 from titan.sdk.task.step_inputs import StepInputs
-from titan.sdk.task.step_keys import Keyed, all_arguments, unwrapped
+from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
+from titan.sdk.task.step_previews import preview_of_call, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
 from titan.spec.call_values import CannotTravel
-from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.secret_forms import forms_of
 from titan.spec.secrets import values_in
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.task.context import Identity
 
-_log = UserLog(__name__)
 _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part of", default=None)
 _KEY_CHARS: Final = 24
 _KEYED: Final = "step key"  # no parameter has this name
@@ -120,8 +113,13 @@ class Doing:
         self.above = above
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
-        self.is_known = self.follows_failure = self.may_undo = self.is_awaited = False
-        self.path = ""  # see `step_must_follow`
+        self.is_known = self.follows_failure = self.is_awaited = False
+        self.handled = sys.exception()  # the error that its caller is handling
+        self.around = _DOING.get()
+        self.files: set[str] = set()  # that it declares, relative to the job's folder
+        self.inner_files: set[str] = set()  # that the steps inside it declare
+        self.undoes: tuple[str, ...] = ()
+        self.path = ""  # where an older adapter's step is in its conversation
         self.steps: Steps | None = None  # from its recall on
         self.was_cancelled = False  # by an earlier attempt, which has gone on from that
         self.turn_key = ""  # if its end has a place in the history
@@ -132,10 +130,17 @@ class Doing:
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
         self.is_in_main = threading.current_thread() is threading.main_thread()
+        self.is_sequential = self.is_in_main and is_main_coroutine()
         self._began_s = time.monotonic()
-        self.effects: StepEffects | None = None  # only of a user's step
+        self.effects: InferredEffects | None = None  # only in editions 1 and 2
         self.earlier: Effects | None = None  # if it is replayed, with its value or its error
         self._watch = contextlib.ExitStack()
+
+    def lineage(self) -> Iterator[Doing]:
+        """Yield this step and the steps around it, from the inside out."""
+        yield self
+        if self.around is not None:
+            yield from self.around.lineage()
 
     def __enter__(self) -> None:
         if self.effects is not None:
@@ -181,13 +186,15 @@ class Doing:
                     was_cancelled = await turn.resume(is_known=self.is_known)
                 if (was_cancelled or turn.was_cancelled_last) and not self.is_known:
                     self.was_cancelled = was_cancelled
-                    _log.warning(
-                        "titan: step %r runs again: an earlier attempt cancelled it, and this one "
-                        "has not. Decide to cancel in a step, or by a timeout",
-                        self.name,
+                    warn(
+                        "repeated_step",
+                        f"step {self.name!r} runs again: an earlier attempt cancelled it, and this"
+                        " one has not. Decide to cancel in a step, or by a timeout",
+                        once=False,
                     )
                 yield
         except asyncio.CancelledError:
+            self.close()
             turn.note_cancelled()
             if history is not None:
                 history.reach_step(self.key)
@@ -213,6 +220,7 @@ class Doing:
         if self.order and self.secrets and self.place is not None and isinstance(error, Exception):
             is_refused = bool if may_lose_failure else self.secrets.found_in
             self.order.history.note_error(self.key, error, place=self.place, is_refused=is_refused)
+            self.order.history.note_failure(self, error)
             data, entry = self.effects and self.effects.before_error(), _BEFORE_ERROR + self.key
             if data or entry in self.order.history.recorded:
                 self.order.history.observe(entry, data or b"")
@@ -232,6 +240,8 @@ class Doing:
     def close(self) -> None:
         """It has failed or is committed: the end of the process would lose nothing of it."""
         self._under_way.discard(self)
+        if self.files and self.steps is not None:
+            self.steps.files.release(self.key)
 
     @property
     def duration_ms(self) -> int:
@@ -253,18 +263,6 @@ def spend_with_step(units: Mapping[str, int]) -> None:
     doing.due.update(units)
 
 
-def step_must_follow(path: str, *, inputs: str, after: Iterable[str] = ()) -> None:
-    """For an adapter's step that this code is part of: only one step can follow `path`.
-
-    Raises `Conflict` if an earlier attempt has recorded another. `inputs`: what may differ.
-    `after`: other paths, whose recorded steps must have been replayed. "" stands for those without one.
-    """
-    if (doing := _DOING.get()) is not None and (steps := doing.steps) is not None:
-        doing.path = path
-        if steps._known and any(steps._has_unclaimed(doing, one) for one in (path, *after)):
-            current()._call(steps._note_fork(doing, inputs=inputs))
-
-
 def digest_of_inputs(args: Sequence[Any], *, job: str) -> str:
     """Compares them as the arguments of a step."""
     objects = StepInputs(_by_key, args, {}, job=job).digest
@@ -283,8 +281,7 @@ class Steps:
         self._asked: Counter[str] = Counter() if asked is None else asked
         self._numbering = threading.Lock()
         self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
-        self._on_paths: dict[str, list[str]] = {}  # recorded label → keys
-        self._following: dict[str, list[str]] = {}  # a path, up to and with its "/" → keys
+        self.files = DeclaredFiles()
         self._warned: set[str] = set()
         self._secrets: OwnSecrets | None = None
         self._spec: JobSpec | None = None
@@ -306,19 +303,28 @@ class Steps:
     ) -> Doing:
         """The step with its key. Equal calls are numbered in the order in which they come here."""
         doing = self._named(name, work, args, kwargs)
-        if doing.place is not None:
-            doing.effects = StepEffects(name, doing.key, doing.work, doing.call)
+        if isinstance(work, Keyed):
+            doing.files, doing.undoes = declared_paths(work.files), work.undoes
         return doing
+
+    def _is_users(self, _work: Callable[..., Any], /) -> bool:
+        """Tell whether the history records this function's steps. Older adapters keep their own."""
+        return True
+
+    def note_output(self, data: bytes) -> None:
+        """Note that the running code has set the job's output. Older editions replay that."""
 
     def _named(
         self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> Doing:
         if isinstance(work, functools.partial):
             return self._named(name, work.func, (*work.args, *args), {**work.keywords, **kwargs})
+        if isinstance(work, Keyed) and work.key is NO_KEY:
+            return self._named(name, work.work, args, kwargs)
         if isinstance(work, Keyed):
             doing = self._named(name, _by_key, (), {_KEYED: work.key})
             doing.work, doing.call = unwrapped(work), all_arguments(work, args, kwargs)
-            if name_of(doing.work).startswith("titan."):
+            if not self._is_users(doing.work):
                 doing.place = None
             return doing
         around = _DOING.get()
@@ -339,10 +345,9 @@ class Steps:
         )
         doing.call = args, kwargs
         if name_of(work) != WAIT_WORK and (order := current_order()) is not None:
-            is_users = not name_of(work).startswith("titan.") or work is _by_key
+            is_users = self._is_users(work) or work is _by_key
             doing.order, doing.follows_failure = order, order.note_step(is_users=is_users)
             doing.place = order.history.place() if is_users else None
-            doing.may_undo = sys.exception() is not None
             is_replayed = around is None or (around.turn_key and around.place is not None)
             if is_replayed and not order.history.is_in_child():  # a framework may skip its nodes
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
@@ -358,6 +363,8 @@ class Steps:
             await self._follow_history(doing, doing.order, is_known=known is not None)
         if known is None:
             await self._preview_input(doing)
+            if doing.files:
+                self.files.claim(doing.files, [step.key for step in doing.lineage()])
             return doing
         _refuse_changed(doing, made_by=known.work)
         self._unclaimed[known.key[:_KEY_CHARS]].pop(known.key, None)
@@ -372,26 +379,46 @@ class Steps:
             )
         doing.is_known = True
         self._has_reused |= known.work != WAIT_WORK
-        doing.value, doing.earlier = await self._loaded(doing, known.value, known.blob)
+        doing.value, beside = await self._loaded(doing, known.value, known.blob)
+        if isinstance(beside, Effects):
+            doing.earlier = beside
+        if doing.files or isinstance(beside, WithFiles):
+            await self._restore_files(doing, beside if isinstance(beside, WithFiles) else None)
         return doing
+
+    async def _restore_files(self, doing: Doing, record: WithFiles | None) -> None:
+        try:
+            if record is None or not doing.files <= record.changes.keys():
+                raise Conflict(
+                    f"step {doing.name!r} declares other files than in an earlier attempt",
+                    hint="declare the same paths in every attempt, and start a new run",
+                    reason="step_changed",
+                )
+            await self.files.restore(doing.key, record, read=self._files_of)
+        except Conflict as error:
+            note_if_refusal(error)
+            raise
+        _pass_files_up(doing, record.changes)
+
+    async def _files_of(self, key: str) -> WithFiles:
+        step = (await self._all())[key]
+        record: WithFiles = pickles.load_result(
+            step.value or await self._client._fetched(step.blob)
+        )
+        return record
 
     async def _follow_history(self, doing: Doing, order: CallOrder, *, is_known: bool) -> None:
         await order.load(self._client)
-        holds_secret, spec = (await self.secrets()).found_in, await self._job_spec()
-        start_files(order.history, holds_secret=holds_secret, artifacts=spec.artifacts_out)
+        order.history.note_places()
         if doing.place is not None:
             doing.secrets = secrets = None if is_known else await self.secrets()
             name = secrets.masked(doing.name) if secrets else ""
             try:
-                order.history.note_step(
-                    doing.key, name, place=doing.place, is_known=is_known, may_undo=doing.may_undo
-                )
+                order.history.note_step(doing, name, is_known=is_known)
             except Exception:
                 data = order.history.recorded.get(_BEFORE_ERROR + doing.key)
                 doing.earlier = pickle.loads(data) if data else Effects()  # noqa: S301 - its own
                 raise
-        elif not is_known:
-            order.history.note_adapters_step(is_awaited=doing.is_awaited)
         if not is_known:
             await order.flush(self._client)
 
@@ -436,35 +463,14 @@ class Steps:
             )
 
     async def _check_path(self, doing: Doing) -> None:
-        """Only once it has succeeded: this attempt may still cancel it."""
-        if doing.was_cancelled and doing.place is None and doing.order is not None:
-            why = f"step '{doing.name}' has finished, and an earlier attempt had cancelled it"
-            await doing.order.history.note_fork(self._client, doing.key, why)
-
-    async def check_replayed(self, paths: Sequence[str]) -> None:
-        """Raises `Conflict` if a recorded step on one is unused. "a/" stands for all that begin so."""
-        keys = (key for path in paths for key in self._following.get(path, ()))
-        if any(it in self._unclaimed[it[:_KEY_CHARS]] for it in keys) and (
-            order := current_order()
-        ):
-            why = (
-                "an agent has left out a tool call or request that an earlier attempt had finished"
-            )
-            await order.history.note_fork(self._client, paths[0], why)
-
-    def _has_unclaimed(self, doing: Doing, path: str) -> bool:
-        keys = self._on_paths.get(_recorded_label(doing, path), [])
-        return any(it in self._unclaimed[it[:_KEY_CHARS]] for it in (keys[-1:] if path else keys))
-
-    async def _note_fork(self, doing: Doing, *, inputs: str) -> None:
+        """Raise `Conflict` if a step that has succeeded must not be recorded."""
         if doing.order is not None:
-            why = f"step '{doing.name}' has other {inputs} than in an earlier attempt"
-            await doing.order.history.note_fork(self._client, doing.path, why)
+            doing.order.history.check_compensations(doing.key)
 
     def _warn(self, doing: Doing, text: str) -> None:
         if text not in self._warned:
             self._warned.add(text)
-            _log.warning("titan: step %r %s", doing.name, text)
+            warn("step_inputs", f"step {doing.name!r} {text}", once=False)
 
     async def end(self, doing: Doing, value: Any, *, together: Effect | None = None) -> Any:
         """Commit the value under the attempt's fence; answers it, or what another thread's equal step has
@@ -490,6 +496,9 @@ class Steps:
                 for cost in costs:  # the work was done, although it is refused
                     await self._client._write(cost, attempt=attempt)
                 raise
+            if first is None:
+                self.files.confirm(doing.key)
+            _pass_files_up(doing, doing.files | doing.inner_files)
         if doing.order is not None:
             doing.order.history.confirm(step.history)
         return value if first is None else (await self._loaded(doing, *first))[0]
@@ -507,6 +516,11 @@ class Steps:
             )
         if doing.effects is not None and any(effects := doing.effects.made(value)):
             data = pickles.dump_result(effects._replace(result=data))
+        if paths := doing.files | doing.inner_files:
+            record = await self.files.record(
+                doing.key, paths, attempt=self._me.attempt, find_secret=secrets.found_in
+            )
+            data = pickles.dump_result(record._replace(result=data))
         blob = Digest("")
         if len(data) <= min(OUTPUT_BYTES_MAX, _INLINE_BYTES_MAX - self._inline_bytes):
             self._inline_bytes += len(data)
@@ -541,20 +555,11 @@ class Steps:
             self._secrets = OwnSecrets((await self._job_spec()).secrets)
         return self._secrets
 
-    async def is_of_strict_edition(self) -> bool:
-        """Whether the job's pipeline has chosen the current defaults."""
-        return Rule.STRICT_AGENT_REPLAY.applies((await self._job_spec()).edition)
-
     async def _job_spec(self) -> JobSpec:
         if self._spec is None:
             query = GetJobSpec(run=RunId(self._me.run), job=JobId(self._me.job))
             self._spec = await self._client._read(query, JobSpec)
         return self._spec
-
-    async def recorded_by(self, function: str) -> bytes:
-        """The encoded results of the steps whose function has this in its name, for a search."""
-        found = [one for one in (await self._all()).values() if function in one.work]
-        return b" ".join([one.value or await self._client._fetched(one.blob) for one in found])
 
     async def _all(self) -> dict[str, StepValue]:
         if self._known is None:
@@ -566,18 +571,35 @@ class Steps:
             if self._known is None:  # another step may have asked meanwhile
                 self._known = found
                 for key, step in found.items():
-                    self._unclaimed.setdefault(key[:_KEY_CHARS], {})[key] = step.work
-                    self._on_paths.setdefault(step.work, []).append(key)
-                    start = "".join(step.work.partition("@")[2].partition("/")[:2])
-                    self._following.setdefault(start, []).append(key)
+                    self._index(key, step)
                 self._inline_bytes = sum(len(step.value) for step in found.values())
         return self._known
 
-    async def _loaded(self, doing: Doing, value: bytes, blob: str) -> tuple[Any, Effects]:
+    def _index(self, key: str, step: StepValue) -> None:
+        self._unclaimed.setdefault(key[:_KEY_CHARS], {})[key] = step.work
+
+    async def _loaded(
+        self, doing: Doing, value: bytes, blob: str
+    ) -> tuple[Any, Effects | WithFiles]:
         found = _decoded(await self._client._fetched(Digest(blob)) if blob else value, doing)
-        if isinstance(found, Effects):
+        if isinstance(found, Effects | WithFiles):
             return moved(_decoded(found.result, doing)), found
         return moved(found), Effects()
+
+
+def steps_of(client: AsyncClient, me: Identity) -> Steps:
+    """Return the steps of a task, with the rules of this program's edition."""
+    if follows_contract():
+        return Steps(client, me)
+    from titan.compat.steps.steps import OlderSteps
+
+    return OlderSteps(client, me)
+
+
+def _pass_files_up(doing: Doing, paths: Iterable[str]) -> None:
+    """A replay of an enclosing step skips this one, so its record needs these files too."""
+    for step in doing.lineage():
+        step.inner_files.update(paths)
 
 
 def _call_parts(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[bytes]:
@@ -746,107 +768,3 @@ class OwnSecrets:
         for form in self._longest_first:
             text = text.replace(form, "***")
         return text
-
-
-# The beginning of a step's input and result, as text for the dashboard.
-#
-# Everyone who can view the run reads it. So it shows only data: other objects appear as their class,
-# because a `repr` may contain credentials.
-
-
-Mask = Callable[[str], str]
-
-_SENSITIVE: Final = re.compile(
-    r"(secret|passw(or)?d|token|(api|access|private|secret)[-_]?key|authorization|credentials?|cookie)$",
-    re.IGNORECASE,
-)
-_PRINTABLE: Final = (
-    datetime.date,
-    datetime.timedelta,
-    decimal.Decimal,
-    enum.Enum,
-    uuid.UUID,
-    PurePath,
-)
-_DEPTH_MAX: Final = 12
-_CUT: Final = "…"
-
-
-def preview_of_call(
-    args: Sequence[Any], kwargs: Mapping[str, Any], *, names: Sequence[str], mask: Mask
-) -> str:
-    """The arguments as they would be written. `names`: those of the positional parameters."""
-    given = [
-        ("", "***" if n < len(names) and _SENSITIVE.search(names[n]) else one)
-        for n, one in enumerate(args)
-    ]
-    return _text(_entries([*given, *kwargs.items()], "=", mask, 0), mask)
-
-
-def preview_of_value(value: Any, *, mask: Mask) -> str:
-    """The value as it would be written."""
-    return _text(_pieces(value, mask, 0), mask)
-
-
-def _text(pieces: Iterator[str], mask: Mask) -> str:
-    """Reads only as many pieces as fit. Each is masked before it is cut."""
-    data = b""
-    try:
-        for piece in pieces:
-            data += mask(piece).encode(errors="replace")
-            if len(data) > STEP_PREVIEW_BYTES_MAX:
-                break
-        else:
-            return data.decode()
-    except Exception:  # noqa: S110 - proxies and lazy objects raise anything; the step still counts
-        pass
-    return data[: STEP_PREVIEW_BYTES_MAX - len(_CUT.encode())].decode(errors="ignore") + _CUT
-
-
-def _pieces(value: Any, mask: Mask, depth: int) -> Iterator[str]:
-    kind = type(value)
-    if isinstance(value, str):
-        yield json.dumps(mask(value)[:STEP_PREVIEW_BYTES_MAX], ensure_ascii=False)
-    elif value is None or isinstance(value, (int, float, *_PRINTABLE)):
-        yield str(value)
-    elif isinstance(value, bytes | bytearray):
-        yield f"<{len(value)} bytes>"
-    elif depth >= _DEPTH_MAX:
-        yield _CUT
-    elif isinstance(value, dict):
-        yield "{"
-        yield from _entries(value.items(), ": ", mask, depth + 1)
-        yield "}"
-    elif (fields := _field_names(value)) is not None:
-        yield f"{kind.__name__}("
-        named = ((name, getattr(value, name)) for name in fields if not name.startswith("_"))
-        yield from _entries((pair for pair in named if pair[1] is not None), "=", mask, depth + 1)
-        yield ")"
-    elif isinstance(value, list | tuple | set | frozenset):
-        yield "["
-        yield from _entries((("", one) for one in value), "", mask, depth + 1)
-        yield "]"
-    else:
-        yield f"<{kind.__name__}>"
-
-
-def _entries(pairs: Iterable[tuple[Any, Any]], sign: str, mask: Mask, depth: int) -> Iterator[str]:
-    for place, (name, value) in enumerate(pairs):
-        yield ", " if place else ""
-        if sign == ": ":
-            yield from _pieces(name, mask, depth)
-            yield sign
-        elif name:
-            yield name + sign
-        is_sensitive = isinstance(name, str) and _SENSITIVE.search(name)
-        yield from _pieces("***" if is_sensitive else value, mask, depth)
-
-
-def _field_names(value: Any) -> Iterable[str] | None:
-    """Of data classes, pydantic models, msgspec structs and named tuples; `repr=False` hides one."""
-    kind = type(value)
-    if dataclasses.is_dataclass(kind):
-        return [one.name for one in dataclasses.fields(kind) if one.repr]
-    if isinstance(fields := getattr(kind, "model_fields", None), dict):
-        return [name for name, one in fields.items() if one.repr]
-    return getattr(kind, "__struct_fields__", getattr(kind, "_fields", None))

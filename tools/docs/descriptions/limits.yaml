@@ -61,8 +61,9 @@ Runs:
   STEPS_PER_JOB_MAX: Durable steps per job
   HISTORY_BYTES_MAX: Record of what a job has observed, such as signals and errors, for its replay
   STEPS_BYTES_PER_JOB_MAX: Inline step results per job
-  STEP_FILES_BYTES_MAX: Files that a step records at once
-  JOB_STEP_FILES_BYTES_MAX: Files that all steps of an attempt record
+  DECLARED_FILES_BYTES_MAX: A file or folder that a step declares
+  STEP_FILES_BYTES_MAX: Files that a step records at once, in editions 1 and 2
+  JOB_STEP_FILES_BYTES_MAX: Files that all steps of an attempt record, in editions 1 and 2
   LOST_FILES_MAX: Files that an attempt's steps can write without recording their content; with more, a retry fails
   TOOL_EVENTS_MAX: Events of an agent's tool that a replay emits again
   TOOL_EVENTS_BYTES_MAX: Size of a tool's events that a replay emits again

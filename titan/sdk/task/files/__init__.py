@@ -1,1 +1,1 @@
-"""The files that steps write in the job's folder, which a retry starts without."""
+"""The files of steps: those that a step declares, and the folders that differ between attempts."""

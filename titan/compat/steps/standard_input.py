@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 _UNKNOWN: Final = 2**48  # in place of a count: reads of the stream's `buffer` cannot be counted
 
@@ -64,7 +64,8 @@ def pass_over(count: int) -> None:
             stream = sys.stdin._stream if type(sys.stdin) is _ByLine else sys.stdin
             type(stream).read(stream, count)
             return
-    warn_once(
+    warn(
+        "unrestored_file",
         "a replayed call had read from standard input, and later code may now get that text; "
-        "redirect the input from a file, and read it as text"
+        "redirect the input from a file, and read it as text",
     )

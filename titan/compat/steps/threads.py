@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import Any, Final
 
-from titan.sdk.task.files.recorder import Call
+from titan.compat.steps.recorder import Call
 
 _CALL: Final = ContextVar[Call | None]("the call that this code is in")
 _STARTERS: Final = weakref.WeakKeyDictionary[threading.Thread, Call | None]()

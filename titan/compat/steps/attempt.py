@@ -12,26 +12,22 @@ import traceback
 import uuid
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
+from titan.compat.steps import checkpoint, job_output, standard_input, threads
+from titan.compat.steps.generators import Generators
+from titan.compat.steps.history import OlderHistory
+from titan.compat.steps.journal import EVENTS, Guard, Journal, refuse
+from titan.compat.steps.recorder import OUTSIDE, TOO_MANY, Call, Folder
 from titan.files.fileset import Look
 from titan.sdk.task.context import attempt_id
-from titan.sdk.task.files import checkpoint, executed, job_output, standard_input, threads
 from titan.sdk.task.files.changes import FileChange
-from titan.sdk.task.files.generators import Generators
-from titan.sdk.task.files.journal import EVENTS, Guard, Journal, refuse
-from titan.sdk.task.files.places import FOLDER, TEMPORARY, Move, places
-from titan.sdk.task.files.recorder import OUTSIDE, TOO_MANY, Call, Folder
-from titan.sdk.task.history import History
+from titan.sdk.task.files.places import FOLDER, TEMPORARY, places
 from titan.singletons import singleton
 from titan.spec.file_names import readable
-from titan.user_log import warn_once
+from titan.user_log import warn
 
-T = TypeVar("T")
-
-_PLACE: Final = "place "  # in the history, before the path of a folder; the value is its label
 _CHDIR, _RANDOM, _PLOT, _STDIN = "<chdir>", "<random>", "<plot>", "<stdin>"  # in place of a label
-_WARNINGS: Final = {checkpoint.PLACE: checkpoint.WARNING, executed.PLACE: executed.WARNING}
 _CURRENT: Final[dict[int, _Attempt]] = {}  # by process; one entry
 
 
@@ -118,8 +114,8 @@ class WrittenFiles:
                     "an earlier attempt wrote too many files that cannot be restored",
                     hint="keep such files on a volume, and start a new run",
                 )
-            if place in _WARNINGS:
-                warn_once(_WARNINGS[place])
+            if place == checkpoint.PLACE:
+                warn("unrestored_file", checkpoint.WARNING)
             if place == _PLOT:
                 attempt.lacks_figure = True
             if place in attempt.journals:
@@ -161,7 +157,10 @@ def _working_directory() -> str:
 
 class _Attempt:
     def __init__(
-        self, history: History, holds_secret: Callable[[bytes], object], artifacts: Sequence[str]
+        self,
+        history: OlderHistory,
+        holds_secret: Callable[[bytes], object],
+        artifacts: Sequence[str],
     ) -> None:
         self.id, self.guard, own = attempt_id(os.environ), Guard(), places()
         self.generators, self.output = Generators(), job_output.JobOutput(holds_secret)
@@ -178,16 +177,9 @@ class _Attempt:
             for label, root in own.items()
             if label in (FOLDER, TEMPORARY)
         }
-        earlier = {
-            key.removeprefix(_PLACE): own[label.decode()]
-            for key, label in history.recorded.items()
-            if key.startswith(_PLACE) and label.decode() in own
-        }
-        self.move = Move(earlier)
-        for label, root in own.items():
-            history.keep(_PLACE + readable(root), label.encode())
+        self.move = history.move
         history.check_files, history.has_effects = self._finish, True
-        if earlier:
+        if history.earlier_places:
             _report_status()
 
     def _finish(self) -> None:
@@ -225,7 +217,7 @@ class _Attempt:
 
 
 def start_files(
-    history: History, *, holds_secret: Callable[[bytes], object], artifacts: Sequence[str]
+    history: OlderHistory, *, holds_secret: Callable[[bytes], object], artifacts: Sequence[str]
 ) -> None:
     """Before each step. The first call of a process walks the job's folder."""
     if _current() is None and places():
@@ -239,11 +231,6 @@ def has_open_files() -> bool:
     return bool(
         (attempt := _current()) and any(it.has_open_files() for it in attempt.journals.values())
     )
-
-
-def moved(recorded: T) -> T:
-    """The value with this attempt's folders in place of earlier ones."""
-    return attempt.move(recorded) if (attempt := _current()) else recorded
 
 
 def _current() -> _Attempt | None:
@@ -261,10 +248,6 @@ def _install() -> None:
     def audit(event: str, args: tuple[Any, ...]) -> None:
         if event in EVENTS and (attempt := _current()) is not None:
             attempt.on_event(event, args)
-        elif event == "exec" and (call := threads.call_here()) and not call.has_executed:
-            call.has_executed = executed.may_change_modules(args[0], caller=sys._getframe(1))
-            if call.has_executed:
-                call.add(FileChange("", "", place=executed.PLACE))
 
     sys.addaudithook(audit)
     threads.install()

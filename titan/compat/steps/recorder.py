@@ -21,14 +21,14 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+from titan.compat.steps.handles import Handles
+from titan.compat.steps.random_names import RandomNames
 from titan.files.folder_changes import Entry, OwnFolderChanges
 from titan.files.inotify import has_writer
 from titan.files.mappings import mapped_files
 from titan.limits import JOB_STEP_FILES_BYTES_MAX, LOST_FILES_MAX, STEP_FILES_BYTES_MAX
 from titan.sdk.task.files.changes import FileChange
-from titan.sdk.task.files.handles import Handles
 from titan.sdk.task.files.places import TEMPORARY
-from titan.sdk.task.files.random_names import RandomNames
 
 TOO_MANY: Final = "<too many>"  # in place of a label: lost files that are not even named
 _WALKED_MAX: Final = 32

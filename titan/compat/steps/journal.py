@@ -13,20 +13,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
+from titan.compat.steps import threads
+from titan.compat.steps.handles import Handles
+from titan.compat.steps.recorder import OUTSIDE, Call, Folder, Recorder, makers
+from titan.compat.steps.replay import Replay
 from titan.errors import Conflict
 from titan.sdk.task.call_order import note_if_refusal
-from titan.sdk.task.files import threads
 from titan.sdk.task.files.changes import FileChange
-from titan.sdk.task.files.handles import Handles
 from titan.sdk.task.files.places import Move
-from titan.sdk.task.files.recorder import OUTSIDE, Call, Folder, Recorder, makers
-from titan.sdk.task.files.replay import Replay
 from titan.sdk.task.history import History
 from titan.spec.file_names import readable
 from titan.spec.globs import matches
-from titan.user_log import UserLog
+from titan.user_log import warn
 
-_log = UserLog(__name__)
 _WRITES: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _SOUGHT_KEPT_MAX: Final = 16  # of one command
 _WORD: Final = re.compile(r"[\w.+-]+")
@@ -95,7 +94,7 @@ class Journal:
         for name in new[:_SOUGHT_KEPT_MAX]:
             self._history.keep(self._entry + readable(name), os.fsencode(name))
         if new:
-            _log.warning("titan: %s", self._sentence(new[0]))
+            warn("unrestored_file", self._sentence(new[0]), once=False)
 
     def begin(self, call: Call) -> None:
         """Raises `Conflict` if an open file is missing."""
@@ -137,13 +136,15 @@ class Journal:
             declared = (it for it in replay.missing for one in self._artifacts if matches(one, it))
             self._require([*replay.held, *declared, *(self._sought - self._recorder.rewritten)])
             if name := next(filter(replay.why_missing, list(replay.missing)), None):
-                _log.warning("titan: %s", self._sentence(name))
+                warn("unrestored_file", self._sentence(name), once=False)
             if self._history.recorded:
                 self._handles.look()
                 for name in sorted(one for one in self._handles.logs if one[:1] not in ("", "/")):
-                    _log.warning(
-                        "titan: the log %s may lack the lines of replayed steps; keep it on a volume",
-                        readable(name),
+                    warn(
+                        "unrestored_file",
+                        f"the log {readable(name)} may lack the lines of replayed steps; keep it "
+                        "on a volume",
+                        once=False,
                     )
 
     def _require(self, names: Iterable[str]) -> None:

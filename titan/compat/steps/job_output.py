@@ -10,10 +10,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from titan.compat.steps.journal import refuse
 from titan.limits import STEP_FILES_BYTES_MAX
 from titan.sdk.task.context import attempt_id, shared_by
 from titan.sdk.task.files.changes import FileChange
-from titan.sdk.task.files.journal import refuse
 
 PLACE: Final = "<output>"
 _SET: Final = "set_output"  # in place of a path

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any, Final
 
-from titan.sdk.task.files.changes import File
+from titan.compat.steps.changes import File
 
 _OBJECTS: Final = (io.TextIOWrapper, io.BufferedIOBase.__bases__[0])  # no ABC, for speed
 _PLAIN: Final = (io.BufferedWriter, io.BufferedRandom)

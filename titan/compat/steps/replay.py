@@ -10,11 +10,12 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from titan.sdk.task.files.changes import ABSENT, FileChange
-from titan.sdk.task.files.handles import Handles
-from titan.sdk.task.files.recorder import Recorder, database_of
+from titan.compat.steps.changes import ABSENT
+from titan.compat.steps.handles import Handles
+from titan.compat.steps.recorder import Recorder, database_of
+from titan.sdk.task.files.changes import FileChange
 from titan.spec.file_names import readable
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 _SHARED: Final = "concurrent code that has not been replayed may have written it too"
 
@@ -100,9 +101,10 @@ class Replay:
             if not any(one.loss for one in waiting):
                 is_remade = name in self._recorder.rewritten
             elif is_remade := database_of(name) in self._recorder.of_caller:
-                warn_once(
+                warn(
+                    "unrestored_file",
                     f"{readable(database_of(name))} is not restored, because code beside the steps "
-                    "writes it; if replayed steps had written it too, it lacks their part"
+                    "writes it; if replayed steps had written it too, it lacks their part",
                 )
         if is_remade:
             self.forget(name)

@@ -1,0 +1,140 @@
+"""Steps in edition 3, in real jobs that fail or are killed. The programs are in `stepping.py`."""
+
+import re
+import shutil
+from collections import Counter
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.cluster.cluster import titan
+from tests.contract.programs import PYPROJECT, write_files
+from tests.sizes import LONG
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+class Ended(NamedTuple):
+    state: str
+    effects: str
+    output: Any
+    attempts: int
+    warnings: list[str]
+    log: str
+
+
+@pytest.fixture
+def run(shared, tmp_path, monkeypatch):
+    monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
+    client, project, effects = shared.client, tmp_path / "project", tmp_path / "effects"
+    write_files(project, PYPROJECT | {"census.py": CENSUS})
+    shutil.copy(Path(__file__).with_name("stepping.py"), project)
+
+    async def outcome(case: str, way: str = "stepping.py") -> Ended:
+        effects.write_text("")
+        if way == "task":
+            code, out, err = await titan("deploy", "stepping.py:as_task", cwd=project)
+            assert code == 0, out + err
+            await client.submit_saved_dag(
+                "as_task", parameters={"case": case, "effects": str(effects)}
+            )
+        else:
+            options = "--detach", "--retries", "1", "--env", f"EFFECTS={effects}"
+            code, out, err = await titan(
+                "run", *options, "--", "python", way, *case.split(), cwd=project
+            )
+            assert code == 0, out + err
+        view = await shared.wait_over((await client.list_runs())[0].id, timeout_s=120)
+        [job] = await client.list_jobs(view.id)
+        log = await client.fetch_logs(job.id, view.id)
+        output = await client.get_output(job.id, view.id) if view.state == "COMPLETED" else None
+        warnings = re.findall(r"(?m)^titan: .* \[(\w+)\]$", log)
+        done = " ".join(effects.read_text().split())
+        return Ended(view.state, done, output, job.attempts, warnings, log)
+
+    return outcome
+
+
+WRITES = 12
+# The effects that a kill just before each write may repeat. Two concurrent steps make writes 10 and 11.
+UNSAFE = (
+    "row1",
+    "row2",
+    "title",
+    "one",
+    "two",
+    "",
+    "decline",
+    "reimburse",
+    "end",
+    *["left right"] * 2,
+)
+POINTS = range(-WRITES - 1, WRITES + 2) if LONG else (-2, 4, 7, WRITES + 1)
+
+
+@pytest.mark.parametrize("point", POINTS)
+async def test_a_kill_at_any_write_changes_no_result_and_repeats_only_unrecorded_work(run, point):
+    ended = await run(f"workload {point}")
+    assert ended.output == [3, "titleonetwoend", "ab", False, "right"], ended.log
+    assert (ended.attempts, ended.warnings) == (2 if point else 1, []), ended.log
+    once = Counter(set(" ".join(UNSAFE).split()))
+    unsafe = UNSAFE[abs(point) - 1] if -len(UNSAFE) <= point < 0 or point == 10 else ""
+    assert once <= Counter(ended.effects.split()) <= once + Counter(unsafe.split())
+
+
+ERRORS = {
+    "order refund": ("COMPLETED", "charge ship refund ship close"),
+    "order reimburse charge": ("FAILED", "charge ship reimburse"),
+    "order reimburse mistyped": ("FAILED", "charge ship reimburse"),
+    "order recall ship": ("COMPLETED", "charge ship recall ship close"),
+    "nested order alert": ("COMPLETED", "charge ship alert ship close"),
+    "nested order reimburse charge": ("FAILED", "charge ship reimburse"),
+    "interrupted_refund killed": ("FAILED", "charge ship refund"),
+    "interrupted_refund failed": ("FAILED", "charge ship try try refund"),
+    "unrecorded_error": ("FAILED", "charge refund"),
+    "nested unrecorded_error": ("FAILED", "charge refund"),
+    "fallback": ("COMPLETED", "card invoice mail mail"),
+    "batch": ("COMPLETED", "a b B a A"),
+    "timeout": ("COMPLETED", "alert answer"),
+}
+SCRIPTS = ERRORS if LONG else ("order refund", "order reimburse charge", "unrecorded_error")
+
+
+@pytest.mark.parametrize(
+    ("case", "way"),
+    [(case, "task") for case in ERRORS] + [(case, "stepping.py") for case in SCRIPTS],
+)
+async def test_a_retry_gets_past_the_raised_error_unless_a_step_has_undone_others(run, case, way):
+    ended = await run(case, way)
+    assert (ended.state, ended.effects, ended.attempts) == (*ERRORS[case], 2), ended.log
+
+
+async def test_a_task_restores_declared_files_and_no_others(run):
+    ended = await run("undeclared", "task")
+    assert (ended.effects, ended.output) == ("write", False)
+    ended = await run(f"workload {WRITES}", "task")
+    assert ended.output == [3, "titleonetwoend", "ab", False, "right"], ended.log
+
+
+CENSUS = """
+import concurrent.futures, os, random, sys, threading
+
+def look():
+    owners = os, random, threading.Thread, concurrent.futures.ThreadPoolExecutor
+    return [sys.stdin, [*sys.meta_path], *(dict(vars(owner)) for owner in owners)]
+
+before, hooks = look(), []
+sys.addaudithook(lambda event, _: event == "sys.addaudithook" and hooks.append(event))
+from titan.sdk import current, step
+
+step("write", files="folder")(os.mkdir, "folder")
+assert current().number == 2
+older = [name for name in sys.modules if name.startswith("titan.compat")]
+current().set_output([look() == before, hooks, older])
+"""
+
+
+async def test_a_step_and_its_replay_patch_nothing(run):
+    ended = await run("", "census.py")
+    assert ended.output == [True, [], []], ended.log

@@ -1,0 +1,150 @@
+"""Which errors a retry meets again in edition 3, and what `undoes` means for that.
+
+An error that a task has caught and followed with a step is part of its path, so a replay gets it again.
+If the attempt ends by raising that error, the steps in between have only reported it or tidied up, and the
+retry runs the failed step again.
+
+A *compensation* is a step that declares that it undoes others. Those never run again, so a retry that got
+past the error would rely on effects that no longer exist. Once a compensation has begun, every error before
+it is therefore kept, and a replay must reach it before it does anything new.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+import msgspec
+
+from titan.api.calls import EarlierCalls
+from titan.api.steps import HISTORY_FULL, STEP_ENTRY
+from titan.sdk.task.history import _ERROR, _HANDLING, _MISHAPS, History, error_chain
+from titan.sdk.task.turns import CANCELLED
+from titan.user_log import warn
+
+if TYPE_CHECKING:
+    from titan.sdk.task.steps import Doing
+
+_COMPENSATION: Final = "u "  # before the key of its step
+
+
+class _Compensation(NamedTuple):
+    name: str
+    above: str  # the key of the enclosing step
+    is_sequential: bool
+
+
+class _Mishap(NamedTuple):
+    entry: str
+    error: BaseException
+    steps_before: int
+
+
+class ContractHistory(History):
+    """The history of one attempt. Thread-safe."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._owed: dict[str, _Compensation] = {}  # begun by earlier attempts, and not yet reached
+        self._optional: dict[str, str] = {}  # recorded steps that this attempt may leave out
+        self._mishaps: list[_Mishap] = []  # since the last compensation
+        self._steps: list[str] = []  # the entries of those that this attempt has reached
+        self._standing: dict[str, set[str]] = {}  # by name, the keys of those that have not failed
+
+    def _apply_edition(self, earlier: EarlierCalls) -> None:
+        if HISTORY_FULL in self.recorded:  # a compensation may be missing
+            self._left = "its history was too long to record"
+        for entry, value in self.recorded.items():
+            if entry.startswith(_COMPENSATION) and not earlier.has_checkpoint:
+                owed = msgspec.msgpack.decode(value, type=_Compensation)
+                self._owed[entry.removeprefix(_COMPENSATION)] = owed
+            is_direct_call = entry.endswith("()")  # of a task, which cannot declare anything
+            if (
+                entry in self._unreached
+                and _HANDLING + entry in self.recorded
+                and not is_direct_call
+            ):
+                self._optional[entry] = self._unreached.pop(entry)
+                self._unreached_main.pop(entry, None)
+
+    def note_step(self, doing: Doing, name: str, *, is_known: bool) -> None:
+        """Also record a compensation before it begins, and refuse a step that overtakes one."""
+        with self._lock:
+            was_owed = self._owed.pop(doing.key, None) is not None
+            if was_owed or self._is_compensation(doing.undoes):
+                self._mishaps.clear()
+                if not (was_owed or is_known):
+                    begun = _Compensation(name, doing.above, doing.is_sequential)
+                    self.observe(_COMPENSATION + doing.key, msgspec.msgpack.encode(begun))
+            elif doing.handled is not None:  # without this step, they would be forgotten
+                for entry in self._seen:
+                    if entry.startswith(_MISHAPS):
+                        self._note_mishap(entry, doing.handled)
+            if doing.place:
+                self._steps.append(STEP_ENTRY + doing.key)
+            standing = self._standing.setdefault(doing.name, set())
+            try:
+                super().note_step(doing, name, is_known=is_known)
+            except Exception as error:
+                if self.recorded.get(_ERROR + doing.key):
+                    self._note_mishap(_ERROR + doing.key, error)
+                raise
+            standing.add(doing.key)
+            if self._owed and not is_known and doing.is_sequential and not self._was_left(doing):
+                self.check_compensations(doing.above, only_sequential=True)
+
+    def _is_compensation(self, undoes: Collection[str]) -> bool:
+        """A step that has only failed needs no undoing. An unknown name counts, as it may be mistyped."""
+        return any(self._standing.get(name, True) for name in undoes)
+
+    def _was_left(self, doing: Doing) -> bool:
+        """Tell whether an earlier attempt went on from this step without a result or an error."""
+        has_begun = STEP_ENTRY + doing.key in self.recorded
+        was_cancelled = bool(self.recorded.get(CANCELLED + doing.turn_key))
+        return was_cancelled or (has_begun and _ERROR + doing.key not in self.recorded)
+
+    def check_compensations(self, above: str, *, only_sequential: bool = False) -> None:
+        """Raise `Conflict` if a compensation directly inside this step has not been reached."""
+        with self._lock:
+            for owed in () if self.may_skip else self._owed.values():
+                if owed.above == above and (owed.is_sequential or not only_sequential):
+                    why = f"it goes on without step '{owed.name}', which has undone earlier steps"
+                    self.leave(why, hint="start a new run")
+
+    def note_failure(self, doing: Doing, error: Exception) -> None:
+        """Remember which step has raised the error."""
+        with self._lock:
+            self._standing.get(doing.name, set()).discard(doing.key)
+            self._note_mishap(_ERROR + doing.key, error)
+
+    def _note_mishap(self, entry: str, error: BaseException) -> None:
+        self._mishaps.append(_Mishap(entry, error, len(self._steps)))
+
+    def note_unhandled(self, causes: list[BaseException]) -> None:
+        """Let the next attempt retry what has led to the error that ends this one."""
+        with self._lock:
+            if self._owed or self._left or not causes:
+                return
+            # An error that is only the context of the last one was handled, perhaps by a fallback.
+            raised = {id(error) for error in error_chain(causes[0], with_context=False)}
+            retried = [mishap for mishap in self._mishaps if id(mishap.error) in raised]
+            for mishap in retried:
+                self._due[mishap.entry], self._must_flush = b"", True
+            for entry in self._steps[retried[0].steps_before :] if retried else ():
+                self._due[_HANDLING + entry] = b""
+
+    def _reach(self, key: str) -> None:
+        super()._reach(key)
+        self._optional.pop(key, None)
+
+    def finish(self) -> None:
+        """Also raise `Conflict` if the attempt has left out a compensation."""
+        self.check_compensations("")
+        super().finish()
+        if self._optional and not self.may_skip:
+            warn(
+                "skipped_steps",
+                f"this attempt has left out {next(iter(self._optional.values()))}, which followed "
+                "an error in an earlier one. If it undoes other steps, declare that with undoes=",
+                once=False,
+            )
