@@ -15,6 +15,7 @@ from titan.cli.main import ENTRIES
 from titan.cli.servers.worker import worker
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.fields import JOB_FIELDS, ROOT_FIELDS
+from titan.warning_codes import WARNING_CODES
 from tools.docs.common import Undocumented
 from tools.docs.hooks import GENERATORS, PLACEHOLDER, generate
 
@@ -52,6 +53,8 @@ EXPECTED = {
     "reference/metrics.md": ["| `titan_backup_failures` | gauge | `to` |"],
     "reference/environment-variables.md": ["`TITAN_MASTERS`", "`TITAN_PARAM_*`"],
     "reference/error-codes.md": ["| `NotFound` | 404 | 4 |", "| `cycle` | `invalid_spec` |"],
+    "reference/warnings.md": ["`ignored_paths`"],
+    "reference/older-editions.md": ["Edition 2", "Edition 3", "`retry_backoff_cap`"],
     "reference/limits.md": ["128&nbsp;KiB | `KV_VALUE_BYTES_MAX`", "5&nbsp;min | `HTTP_BODY_S`"],
     "contribute/architecture.md": ["pysyncobj", "msgspec", "msgpack"],
     "contribute/state-machine.md": ["## Cluster version"],
@@ -160,3 +163,10 @@ def test_the_quickstart_gives_every_file_that_its_pipeline_needs(tmp_path: Path)
         (tmp_path / name).write_text(content)
     loaded = load_pipeline(tmp_path / "pipeline.yaml")
     assert [job.id for job in loaded.spec.jobs] == ["fetch", "train", "report"]
+
+
+def test_the_table_of_warnings_has_every_code_that_is_used() -> None:
+    sources = "".join(path.read_text() for path in ROOT.glob("titan/**/*.py"))
+    used = set(re.findall(r'(?:\bwarn|_silenced)\(\s*"(\w+)"', sources))
+    assert "ignored_paths" in used
+    assert used - {code for codes in WARNING_CODES.values() for code in codes} == set()

@@ -453,7 +453,7 @@ class ServicesApi(RunsApi):
             if view.waiting_for:
                 _log.warning(
                     "the services are deployed, but these jobs of run %s have not ended: %s; with "
-                    "`edition: 2`, a deploy waits for them and rolls back if one fails",
+                    "`edition: 3`, a deploy waits for them and rolls back if one fails",
                     run,
                     ", ".join(view.waiting_for),
                 )

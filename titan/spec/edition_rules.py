@@ -46,7 +46,7 @@ class Rule:
     RETRIES_ON_REQUEST: Final = EditionRule(
         2,
         "Pipelines",
-        case="The default of `retries`",
+        case="The default of `retries` in a pipeline file",
         now="0, but a failed image pull or download is retried 3 times",
         before="3",
     )
@@ -159,8 +159,8 @@ class Rule:
         2,
         "Pipelines",
         case="A deploy has jobs that no service depends on, or a new replica exits early",
-        now="It waits for the jobs, and the exit fails it",
-        before="It leaves the jobs running after `--timeout`, and restarts the replica five times",
+        now="It waits for all jobs, and any failure or exit fails it",
+        before="It waits for `--timeout`, only warns of unrelated jobs, and allows five restarts",
     )
     OWNED_SERVICES: Final = EditionRule(
         2,

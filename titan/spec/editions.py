@@ -1,7 +1,7 @@
 """Editions of the pipeline file format, and the features of a shell command that they depend on.
 
-An edition only selects defaults. The loader writes them into each job (`titan/pipeline_file/edition.py`),
-so they hold wherever the job goes. A released edition never changes.
+`edition_rules.py` lists what each edition changes. The loader writes the edition and its defaults into
+each job (`titan/pipeline_file/edition.py`), so they hold wherever the job goes.
 """
 
 from __future__ import annotations

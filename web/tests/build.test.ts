@@ -84,7 +84,7 @@ describe("YAML and the graph", () => {
 
   test("a first job turns the empty list into a block", () => {
     const text = edited(EMPTY, (editor) => editor.add({ id: "a", command: "line 1\nline 2\n" }));
-    expect(text).toBe("edition: 2\nname: my-pipeline\njobs:\n  - id: a\n    command: |\n      line 1\n      line 2\n");
+    expect(text).toBe("edition: 3\nname: my-pipeline\njobs:\n  - id: a\n    command: |\n      line 1\n      line 2\n");
     expect(parse(edited("", (editor) => editor.add({ id: "a" }))).jobs.length).toBe(1);
   });
 
@@ -138,6 +138,12 @@ test("the SDK's script keeps the defaults of edition 2", () => {
   const second = pythonOf(parse("edition: 2\njobs: [{id: a, command: x}, {id: b, command: [x], retries: 2}]"));
   expect(second).toContain('TitanJob("a", command="x", shell="strict", retries=0)');
   expect(second).toContain('TitanJob("b", command=["x"], retries=2)');
+});
+
+test("the SDK's script keeps edition 3", () => {
+  const third = pythonOf(parse("edition: 3\njobs: [{id: a, command: [x]}]"));
+  expect(third).toContain("use_edition(3)");
+  expect(third).toContain('TitanJob("a", command=["x"], retries=0)');
 });
 
 test("the SDK's script says what the YAML says", () => {

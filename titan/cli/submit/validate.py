@@ -24,7 +24,7 @@ def validate(*, files: tuple[Path, ...]) -> int:
     """Check pipeline files for errors.
 
     Reports every error with its line and column, and exits with 2 if a file is invalid. Notes where
-    a file would behave differently with `edition: 2`. Does not need a cluster.
+    a file would behave differently with `edition: 3`. Does not need a cluster.
 
     \b
     Examples:

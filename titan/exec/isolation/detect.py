@@ -66,7 +66,7 @@ def report(techniques: IsolationCapabilities) -> list[tuple[str, str, str]]:
 def _without(limit: str, why: str) -> str:
     if limit == "memory_mb":
         return (
-            "by watching resident memory, of the whole job in edition 2 and for `titan run --memory`, "
+            "by watching resident memory, of the whole job from edition 2 on and for `titan run --memory`, "
             f"otherwise of each process: {why}"
         )
     return f"not enforced: {why}"

@@ -288,7 +288,7 @@ def _remark_on_borrowing(execution: Execution) -> str:
     names = ", ".join(undeclared_in(execution.workspace.read_notes(UNDECLARED_FILE_NAME)))
     return names and (
         f"warning: the environment lacks {names}, so the job got Titan's own; declare what it needs."
-        " In a pipeline with `edition: 2`, such imports fail"
+        " In a pipeline with `edition: 3`, such imports fail"
     )
 
 

@@ -76,7 +76,7 @@ def _nowhere(state: State, service: Service) -> str:
 def _why_unreachable(state: State, replica: Replica, name: JobId) -> str:
     worker = state.workers[replica.job.worker]
     remedy = (
-        "make it listen on $TITAN_BIND_HOST (a container needs `edition: 2`)"
+        "make it listen on $TITAN_BIND_HOST (a container needs `edition: 3`)"
         if worker.found_host
         else "start that worker with --advertise HOST, and restart the service"
     )

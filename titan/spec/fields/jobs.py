@@ -101,7 +101,7 @@ WORK: Final[tuple[Field, ...]] = (
         "strict",
         values.strictness,
         {"enum": ["bash", "strict"]},
-        "In edition 1, strict stops a command at a failing line or pipe stage. Edition 2 always does.",
+        "In edition 1, strict stops a command at a failing line or pipe stage. Later editions always do.",
     ),
     Field(
         "args",
@@ -266,7 +266,7 @@ ATTEMPTS: Final[tuple[Field, ...]] = (
         "retries",
         "retries",
         *whole(0, RETRIES_MAX),
-        "Number of retries after the first attempt. In edition 2 the default is 0.",
+        "Number of retries after the first attempt. From edition 2 on, the default is 0.",
     ),
     Field(
         "retry_backoff",

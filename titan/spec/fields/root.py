@@ -13,7 +13,7 @@ ROOT_FIELDS: Final[tuple[Field, ...]] = (
         "edition",
         editions.read_edition,
         {"enum": list(editions.EDITIONS), "default": editions.FIRST},
-        "With 2, a command stops at a failure as with `bash -eo pipefail`, and `retries` defaults to 0.",
+        "Write 3: a command stops at a failure as with `bash -eo pipefail`, and `retries` defaults to 0.",
     ),
     Field(
         "name",

@@ -7,7 +7,7 @@ Pipelines:
   DESCRIPTION_CHARS_MAX: Description of a pipeline or job
   FUNCTION_IMPORT_S: Time to import a task that is used as a pipeline
   RETRIES_MAX: Retries per job
-  PREPARATION_RETRIES_MAX: Retries of a failed image pull or download in edition 2, unless `retries` is higher
+  PREPARATION_RETRIES_MAX: Retries of a failed image pull or download, unless `retries` is higher
   DURATION_MS_MAX: Any duration
   JOB_LIMIT_MAX: Any value in a job's `limits`
   FOREACH_INSTANCES_MAX: Instances per `foreach`
@@ -636,7 +636,7 @@ Scheduler internals:
   RANK_STOP_WAIT_S: Wait for the other ranks to stop and save their checkpoints after a rank fails
   REPLACES_LISTED_MAX: Project files among a job's artifacts of which later jobs are warned, if they do not take them
   OUTDATED_ANCESTORS_MAX: Ancestors of a job that are searched for such files
-  RANK_CLASHES_MAX: Paths in which the artifacts of ranks may differ in edition 2
+  RANK_CLASHES_MAX: Paths in which the artifacts of ranks may differ
   RANK_SAVES_MAX: Saves of each checkpoint file that a rank remembers
   RANK_EARLIER_BYTES_MAX: Copies of its last two saves that a rank keeps
   POOLS_IDLE_MAX: Unused placement indexes kept

@@ -1,6 +1,6 @@
 // What a new draft begins with. It runs as it is on any worker.
 
-export const EXAMPLE = `edition: 2
+export const EXAMPLE = `edition: 3
 name: my-pipeline
 jobs:
   - id: fetch

@@ -9,11 +9,12 @@ const NAMES: Readonly<Record<string, string>> = { type: "job_type", depends_on: 
 
 export function pythonOf(pipeline: Pipeline): string {
   const defaults = asRecord(pipeline.root["defaults"]);
+  const edition = Number(pipeline.root["edition"] ?? 1);
   const jobs = pipeline.jobs.map((job) => {
     const fields = { ...defaults, ...job.fields };
     if (job.fields["command"] !== undefined) delete fields["file"];
-    // The SDK has the defaults of edition 1.
-    if (String(pipeline.root["edition"]) === "2") {
+    // TitanJob has the defaults of edition 1.
+    if (edition >= 2) {
       if (typeof fields["command"] === "string") fields["shell"] = "strict";
       if (job.type === "run") fields["retries"] ??= 0;
     }
@@ -30,8 +31,9 @@ export function pythonOf(pipeline: Pipeline): string {
   const more = Object.keys(parameters).length > 0 ? `, parameters=${literal(parameters)}` : "";
   const concurrency = pipeline.root["concurrency"] ?? null;
   const limit = concurrency === null ? "" : `, concurrency=${literal(concurrency)}`;
+  const choice = edition >= 3 ? `, use_edition\n\nuse_edition(${edition})` : "";
   return (
-    "from titan.sdk import TitanClient, TitanJob\n\n" +
+    `from titan.sdk import TitanClient, TitanJob${choice}\n\n` +
     `jobs = [\n${jobs.join("")}]\n\n` +
     `run = TitanClient().submit_dag(${literal(pipeline.name || "my-pipeline")}, jobs${more}${limit})\n` +
     "print(run)\nprint(run.wait())\n"

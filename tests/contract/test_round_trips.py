@@ -1,0 +1,64 @@
+"""A job keeps edition 3 wherever its definition goes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster import titan
+from tests.contract.programs import write_files
+from titan.errors import InvalidSpec
+from titan.fsm.services.rollouts import _prepare_job
+from titan.pipeline_file.loader import parse_pipeline
+from titan.pipeline_file.written_form import canonical_form, pipeline_form, to_yaml
+
+EVERY_KIND = """
+project: false
+jobs:
+  - {id: web, type: service, port: 0, command: x, requirements: [six]}
+  - {id: plain, command: [x], approval_message: Continue}
+  - {id: each, foreach: [1], command: x | y, cache: {for: 1d, ignore: [index, date]}}
+  - {id: ask, type: gate}
+  - {id: inner, type: pipeline, pipeline: other}
+"""
+
+
+def jobs_in(text):
+    return parse_pipeline(text.encode(), path=Path("p.yaml")).spec.jobs
+
+
+def test_the_written_form_loads_as_the_same_jobs():
+    jobs = jobs_in(f"edition: 3{EVERY_KIND}")
+    assert {job.edition for job in jobs if not job.gate_of} == {3}
+    form = pipeline_form("p", jobs, parameters={})
+    for written in form, canonical_form(form):
+        assert jobs_in(to_yaml({**written, "project": False})) == jobs
+
+
+def test_a_deploy_prepares_a_service_in_its_edition():
+    assert _prepare_job(jobs_in(f"edition: 3{EVERY_KIND}")[0]).edition == 3
+
+
+@pytest.mark.parametrize(("edition", "name"), [(2, "index"), (3, "time"), (3, "{a: b}")])
+def test_cache_ignore_needs_edition_3_and_known_names(edition, name):
+    with pytest.raises(InvalidSpec, match=r"jobs\[2\]\.cache"):
+        jobs_in(f"edition: {edition}{EVERY_KIND.replace('index', name)}")
+
+
+@pytest.mark.cluster
+async def test_saved_pipelines_sub_runs_items_and_reruns_keep_the_edition(shared, tmp_path):
+    files = {
+        "inner.yaml": "edition: 3\njobs: [{id: a, foreach: [1], command: test $TITAN_EDITION = 3}]",
+        "outer.yaml": "jobs: [{id: below, type: pipeline, pipeline: inner}]",
+    }
+    write_files(tmp_path, files)
+    for line in (
+        "pipelines save inner.yaml",
+        "run outer.yaml",
+        "rerun outer --from below",
+        "wait outer",
+    ):
+        env = {"TITAN_MASTERS": shared.addresses[0]}
+        code, out, err = await titan(*line.split(), cwd=tmp_path, env=env)
+        assert code == 0, out + err
