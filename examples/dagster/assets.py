@@ -17,7 +17,9 @@ from dagster import (
 )
 
 from titan.integrations.dagster import PipesTitanClient
-from titan.sdk import TitanJob
+from titan.sdk import TitanJob, use_edition
+
+use_edition(3)
 
 HERE = Path(__file__).parent
 

@@ -6,7 +6,9 @@ small results as outputs.
 
 from pathlib import Path
 
-from titan.sdk import TitanClient, TitanJob
+from titan.sdk import TitanClient, TitanJob, use_edition
+
+use_edition(3)
 
 HERE = Path(__file__).parent
 TEXT = {"in": ["read:text.txt"]}

@@ -8,7 +8,9 @@
 import sys
 from pathlib import Path
 
-from titan.sdk import TitanClient, TitanJob
+from titan.sdk import TitanClient, TitanJob, use_edition
+
+use_edition(3)
 
 HERE = Path(__file__).parent
 

@@ -1,5 +1,5 @@
 # Two sources are read and cleaned side by side, joined, loaded into a database, and reported.
-edition: 2
+edition: 3
 name: etl
 defaults:
   retries: 1

@@ -11,7 +11,9 @@ import sys
 
 from shapes import Share
 
-from titan.sdk import TitanClient, pipeline, task
+from titan.sdk import TitanClient, pipeline, task, use_edition
+
+use_edition(3)
 
 POINTS = 50_000
 

@@ -1,5 +1,5 @@
 # A release that a person has to let through.
-edition: 2
+edition: 3
 name: release
 parameters:
   target: {type: string, required: true, help: the folder that stands for the world}

@@ -5,7 +5,9 @@
 
 from pathlib import Path
 
-from titan.sdk import TitanClient, TitanJob
+from titan.sdk import TitanClient, TitanJob, use_edition
+
+use_edition(3)
 
 HERE = Path(__file__).parent
 

@@ -11,7 +11,9 @@ from collections.abc import Callable
 from langchain_core.tools import ToolException, tool
 
 from titan.errors import TimedOut, TitanError
-from titan.sdk import TitanClient, TitanJob
+from titan.sdk import TitanClient, TitanJob, use_edition
+
+use_edition(3)
 
 
 def _with_client(work: Callable[[TitanClient], str]) -> str:

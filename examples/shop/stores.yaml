@@ -1,5 +1,5 @@
 # Both stores trust every client and listen on loopback. Add passwords before you use several machines.
-edition: 2
+edition: 3
 name: shop-stores
 project: false
 jobs:

@@ -6,7 +6,9 @@ Each part prints what came out; a part that came out wrong ends the program.
 import threading
 from pathlib import Path
 
-from titan.sdk import TitanClient, TitanJob
+from titan.sdk import TitanClient, TitanJob, use_edition
+
+use_edition(3)
 
 HERE = Path(__file__).parent
 TASKS = 4

@@ -10,7 +10,9 @@ from pathlib import Path
 
 import model
 
-from titan.sdk import TitanClient, TitanJob
+from titan.sdk import TitanClient, TitanJob, use_edition
+
+use_edition(3)
 
 HERE = Path(__file__).parent
 

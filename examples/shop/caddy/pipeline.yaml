@@ -1,4 +1,4 @@
-edition: 2
+edition: 3
 name: shop-caddy
 jobs:
   - id: caddy

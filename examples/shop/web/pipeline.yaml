@@ -1,4 +1,4 @@
-edition: 2
+edition: 3
 name: shop-web
 jobs:
   - id: web
