@@ -1,8 +1,11 @@
 """`titan worker --run-as`: jobs are another user, who reaches nothing of the worker's."""
 
+import asyncio
 import json
 import os
 import pwd
+import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
@@ -49,19 +52,77 @@ def why_not():
 
 @pytest.mark.skipif(bool(why_not()), reason=why_not())
 @needs_open_checkout
-async def test_jobs_of_another_user_keep_to_themselves():
+async def test_jobs_and_calls_of_another_user_keep_to_themselves():
     with tempfile.TemporaryDirectory() as name:  # pytest's own folders are closed to others
         folder = Path(name)
         folder.chmod(0o755)
         machines = Machines(folder)
         try:
-            await keeps_to_itself(machines, folder)
+            at = await machines.found("--run-as", "nobody", "--slots", "4")
+            await keeps_to_itself(machines, folder, at)
+            await shares_by_authority(machines, folder, at)
         finally:
             await machines.stop()
 
 
-async def keeps_to_itself(machines, folder):
-    at = await machines.found("--run-as", "nobody", "--slots", "4")
+TASKS = """
+import os
+from titan.errors import Conflict
+from titan.sdk import TitanClient, task
+
+def load():
+    return []
+
+def use(token):
+    os.environ["TITAN_JOB_TOKEN"] = token
+    try:
+        with TitanClient() as client:
+            return client.runs.get(os.environ["TITAN_RUN_ID"]).state
+    except Conflict as error:
+        return error.reason
+
+@task(setup=load, keep_warm="10m", retries=0)
+def try_tokens():
+    tokens = try_tokens.setup_result()
+    tokens.append(os.environ["TITAN_JOB_TOKEN"])
+    return [use(token) for token in tokens]
+"""
+CALLER = """
+import sys
+from tasks import try_tokens
+from titan.sdk import TitanClient, pipeline
+
+with TitanClient() as client:
+    for name in sys.argv[1:]:
+        with pipeline(name) as graph:
+            tried = try_tokens()
+        print(*client.submit_pipeline(graph).result(tried))
+"""
+
+
+async def shares_by_authority(machines, folder, at):
+    """A warm process serves one user's runs of one pipeline, and the tokens that it keeps are dead."""
+    (project := folder / "calls").mkdir()
+    (project / "tasks.py").write_text(TASKS)
+    (project / "caller.py").write_text(CALLER)
+    token = (await machines.titan("tokens", "create", "admin", *at))[1].strip()
+    login = ("login", at[1], "--token", token, "--name", "bob")
+    assert (await machines.titan(*login, person="bob"))[0] == 0
+
+    async def run(person, *pipelines):
+        env = machines.env | {"XDG_CONFIG_HOME": str(folder / person), "TITAN_MASTERS": at[1]}
+        argv = [sys.executable, "caller.py", *pipelines]
+        out = await asyncio.to_thread(
+            subprocess.check_output, argv, cwd=project, env=env, text=True
+        )
+        return out.splitlines()
+
+    assert await run("ann", "p", "q") == ["RUNNING", "RUNNING"]
+    assert await run("bob", "p") == ["RUNNING"]
+    assert await run("ann", "p") == ["attempt_not_live RUNNING"]
+
+
+async def keeps_to_itself(machines, folder, at):
     project = folder / "project"
     project.mkdir()
     (project / "spy.sh").write_text(SPY)

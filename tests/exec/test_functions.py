@@ -347,7 +347,8 @@ async def test_the_warden_gives_each_process_its_own_end_of_a_socket(
         await do("leave", 9)
     await do.value("add", 1, 1)
     assert len(list(Path("/proc/self/fd").iterdir())) <= before + 4
-    assert not list((running.data / "private" / "calls").glob("*.1"))
+    of_the_last = sorted(path.suffix for path in (running.data / "private" / "calls").iterdir())
+    assert of_the_last == [".0", ".1", ".given"]
 
 
 def test_a_traceback_without_frames_of_ours_stays_whole() -> None:

@@ -95,13 +95,13 @@ class Teams:
             run_as="nobody", data_dir=self.folder / "w", slots=4, container_engine="none", **config
         )
 
-    def give(self, namespace, script="", *, new=True, generation=0, **fields):
+    def give(self, namespace, script="", *, new=True, generation=0, authority=b"ann", **fields):
         self._last += 1
         one = order(self._last, **({"shell": script.encode()} if script else {}), **fields)
         folders = [VolumeFolder(name="db", folder=f"{namespace}.db.1", is_new=new)]
         env = {} if namespace == "default" else {"TITAN_NAMESPACE": namespace}
         has_volume = any(not volume.is_cache for volume in one.spec.volumes)
-        one = replace(one, generation=generation)
+        one = replace(one, generation=generation, authority=authority)
         self.master.say(replace(one, env=env, volumes=tuple(folders) if has_volume else ()))
         return self._last
 
@@ -190,6 +190,50 @@ async def test_no_channel_leads_from_one_namespace_to_another(teams, master):
                 leaks.setdefault(name, []).append(f"{owner} to {other}")
         master.say(KillAttempt(attempt=attempt, epoch=1, reason="done"))
     assert leaks == {}
+
+
+SHELL_CALL = """
+import subprocess
+def shell(script):
+    subprocess.run(["bash", "-c", script])
+"""
+# The jobs of a namespace have one UID, whoever submits them and in whichever pipeline.
+OF_THE_NAMESPACE = {
+    *("home: a login", "home: read", "home: write", "caches: of tools", "environments: shared"),
+    *("temporary files: /tmp", "temporary files: /var/tmp", "temporary files: /dev/shm"),
+    *("processes: signal", "addresses: a socket"),
+}
+
+
+async def test_a_warm_process_opens_no_channel_to_another_team_user_or_pipeline(teams, master):
+    make_wheel(teams.folder / "wheels", "titan_tiny")
+    await teams.start()
+    env = {"NAME": f"{teams.folder.name}-a", **offline(teams.folder / "wheels")}
+    env |= {"TITAN_VOLUME_C": "/none", "TITAN_VOLUME_DB": "/none"}  # a shared process has none
+    code = bundle(master, mod_py=SHELL_CALL)
+
+    async def run(namespace, script, **fields):
+        shell = call("shell", script.replace("$$", "$PPID"), keep_warm_ms=600_000)
+        needs = {"python": VERSION, "requirements": ("titan_tiny",), "env": env}
+        return await teams.run(namespace, "", call=shell, bundle=code, **needs, **fields)
+
+    leave = "".join(f"AT={one.at}; {one.leave}; echo at $AT\n" for one in CHANNELS.values())
+    told = await run("a", f"{leave}echo own /proc/$$/mem /proc/$$/fd/1 $TITAN_CALL_GIVEN")
+    script = tries(after("at", told))
+    script += f"for own in {after('own', told)[0]}; do (: < $own) && echo has $own; done; :"
+    seen = {
+        "another team": await run("b", script),
+        "another user or pipeline": await run("a", script, authority=b"bob"),
+        "a plain job": await teams.run("a", script),
+    }
+    assert {who: (reached(text), after("has", text)) for who, text in seen.items()} == {
+        "another team": (set(), []),
+        "another user or pipeline": (OF_THE_NAMESPACE, []),
+        "a plain job": (OF_THE_NAMESPACE, []),
+    }
+    again = await run("a", script)  # or a row would pass because its command is wrong
+    assert reached(again) == set(CHANNELS) - {"volumes", "caches: volume"}
+    assert len(after("has", again)) >= 2  # some kernels keep a parent's memory from its child
 
 
 async def test_a_namespace_inherits_nothing_from_a_deleted_one_of_its_name(teams):

@@ -199,7 +199,9 @@ class Worker:
         config, data = self._config, self._data
         found = inherit(data.wardens)
         wardens = [warden.pid for warden in found.wardens]
-        if left := kill_leftovers(data.root, wardens=wardens, attempts=found.attempts):
+        if left := kill_leftovers(
+            data.root, wardens=wardens, attempts=found.attempts | found.processes
+        ):
             log.warning("killed %d processes left by a previous worker process", left)
         hello = Hello(
             role=ROLE_WORKER,

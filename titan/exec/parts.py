@@ -49,7 +49,7 @@ from titan.exec.leader.session import LeaderSession
 from titan.exec.lifecycle import resources
 from titan.exec.lifecycle.calls import CallExecutor
 from titan.exec.lifecycle.completion import Completion
-from titan.exec.lifecycle.execution import Executions, Stage
+from titan.exec.lifecycle.execution import Executions, Holder, Stage
 from titan.exec.lifecycle.function_pool import FunctionPool
 from titan.exec.lifecycle.idle_processes import IdleProcesses
 from titan.exec.lifecycle.memory_watch import watch_memory
@@ -114,7 +114,7 @@ class WorkerParts:
         self.core = WorkerCore(
             slots=config.slots, kill_grace_ms=config.kill_grace_ms, outbox=self.outbox.attempts
         )
-        techniques = detect(config, worker=data.worker, data_dir=data.root, kept=found.attempts)
+        techniques = detect(config, worker=data.worker, data_dir=data.root, kept=found.processes)
         if user is not None and techniques.sandbox is not None:
             techniques.sandbox.drop_root(user)
         self.capabilities = (*config.offered, *techniques.offered())
@@ -237,7 +237,7 @@ class WorkerParts:
             users=self.users,
             handed=config.env,
             marker=data.root / "containers",
-            kept=self._found.attempts,
+            kept=self._found.processes,
         )
 
     def _open_users(
@@ -288,7 +288,7 @@ class WorkerParts:
             on_health=self.session.send,  # what nobody hears now is repeated after a registration
             on_broken=on_broken,
         )
-        idle = IdleProcesses()
+        idle = IdleProcesses(has_job_users=self._user is not None)
         reservations = (
             resources.GpuResource(self.cards, idle, feed),
             resources.AddressResource(self.addresses),
@@ -301,9 +301,10 @@ class WorkerParts:
         confinement = resources.IsolationResource(isolation)
         environment = resources.EnvironmentResource(self.environments, isolation)
         session = resources.SessionResource(self.sessions)
+        home = [resources.UserResource(self.users, isolation)] if self.users else []
         self.functions = FunctionPool(
             self.data.private / "calls",
-            resources=(workspace, guard, confinement, environment),
+            resources=(*home, workspace, guard, confinement, environment),
             idle=idle,
             wardens=self.wardens,
             isolation=isolation,
@@ -326,7 +327,7 @@ class WorkerParts:
         )
         processes = ProcessExecutor(
             resources=(
-                *([resources.UserResource(self.users, isolation)] if self.users else []),
+                *home,
                 *reservations,
                 resources.PortResource(self.monitor, self.port_uses),
                 output,
@@ -365,7 +366,9 @@ class WorkerParts:
 
     def _output_folders(self) -> list[Path]:
         """The folders that contain the `TITAN_OUTPUT` files of running attempts."""
-        own = (one for one in self.executions.at(Stage.RUNNING) if one.function_process is None)
+        running = self.executions.at(Stage.RUNNING)
+        own: list[Holder] = [job for job in running if job.function_process is None]
+        own += [process for process in self.functions.processes.values() if process.is_confined]
         return [self.functions.folder, *(one.workspace.root for one in own)]
 
     def _restore_folders(self) -> None:

@@ -149,14 +149,20 @@ class FolderChanges:
                 if self._events is not None and not self._events.watch(path, prefix, self._inbox):
                     self.close()
                 with contextlib.suppress(OSError):
-                    waiting += [prefix + one for one in os.listdir(path)]  # noqa: PTH208 - speed
+                    waiting += [prefix + one for one in self._list(path)]
+
+    def _list(self, path: str) -> list[str]:
+        return os.listdir(path)  # noqa: PTH208 - speed
+
+    def _status(self, path: str) -> os.stat_result:
+        return os.lstat(path)
 
     def entry(self, name: str) -> Entry | None:
         """Its status now."""
         if name in self._without:
             return None
         try:
-            seen = os.lstat(f"{self.root}/{name}")
+            seen = self._status(f"{self.root}/{name}")
         except OSError:
             return None
         if stat.S_ISDIR(seen.st_mode):

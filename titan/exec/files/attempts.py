@@ -290,7 +290,7 @@ class AttemptFiles:
     ) -> Ending:
         """Store what a call has returned, which lies in this file, and the files that it keeps.
 
-        `digest` is trusted: function processes run as the worker's user, who owns the cache.
+        `digest` is trusted: it comes from the worker, or from a process of the worker's own user.
         """
         attempt, writer = order.attempt, self._writer(order, lambda _: None)  # its log is closed
         self._free_last_inputs(order)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import stat
 import time
 from collections import Counter
@@ -16,6 +15,7 @@ import msgspec
 
 from titan.exec.files.unkept import OWN_FOLDERS, SCRIPT_LINK, is_own_file, names_above
 from titan.exec.functions.protocol import COMPILES_FILE_NAME
+from titan.exec.host.job_paths import copy_file, open_file, path_of, pinned
 from titan.exec.workspaces.workspace import Workspace
 from titan.files.fileset import Found
 from titan.files.folder_changes import Entry, FolderChanges
@@ -48,13 +48,28 @@ class Written(NamedTuple):
         return found or [f"{path}/" for path in self.changes.folders]
 
 
+class _ConfinedChanges(FolderChanges):
+    """Follows no link in the folder, so that its process cannot make the worker list other folders."""
+
+    def _list(self, path: str) -> list[str]:
+        with pinned(Path(path), top=Path(self.root).parent) as fd:
+            return super()._list(os.fspath(path_of(fd)))
+
+    def _status(self, path: str) -> os.stat_result:
+        with pinned(Path(path), top=Path(self.root).parent) as fd:
+            return os.fstat(fd)
+
+
 class CallFolder:
     """Create it before its process starts, in a thread. Close it. `attempt` is the first to use it."""
 
-    def __init__(self, cwd: Path, *, events: FolderEvents | None, attempt: int) -> None:
+    def __init__(
+        self, cwd: Path, *, events: FolderEvents | None, attempt: int, is_confined: bool = False
+    ) -> None:
         self._place = CallPlace(attempt, 0)
-        self.changes = FolderChanges(os.fspath(cwd), events=events)
-        self._above = FolderChanges(os.fspath(cwd.parent), events=events, without=OWN_FOLDERS)
+        watch = _ConfinedChanges if is_confined else FolderChanges
+        self.changes = watch(os.fspath(cwd), events=events)
+        self._above = watch(os.fspath(cwd.parent), events=events, without=OWN_FOLDERS)
         self._events = events
         self._next_look_s = 0.0
         self._own = {SCRIPT_LINK, *import_roots.aliases(self.changes.root)}  # Titan changes them
@@ -202,14 +217,21 @@ def record_of(changes: CallChanges, *, to: Path) -> list[Found]:
     return [Found(CALL_CHANGES_FILE, file, 0o644, size, False, file.stat().st_mtime_ns)]
 
 
+def workspace_of(file: Found) -> Path:
+    """Return the workspace whose project contains the file."""
+    return file.source.parents[file.path.count("/") + 1]
+
+
 def copied(found: Sequence[Found], *, to: Path, mapped: Collection[str]) -> list[Found]:
     """Copies for the cache, because the next call may change the files. Blocks. Raises `OSError`."""
     to.mkdir(parents=True, exist_ok=True)
     copies = []
     for number, one in enumerate(found):
+        top, copy = workspace_of(one), to / str(number)
         if to_name(one.path) in mapped:
-            stamp_next_write(os.fspath(one.source))
-        copy = shutil.copyfile(one.source, to / str(number))
+            with open_file(one.source, top=top) as file:
+                stamp_next_write(os.fspath(path_of(file.fileno())))
+        copy_file(one.source, copy, top=top, bytes_max=one.size)
         os.utime(copy, ns=(one.mtime_ns, one.mtime_ns))
         copies.append(one._replace(source=copy, size=copy.stat().st_size))
     return copies

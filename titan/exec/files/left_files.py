@@ -13,14 +13,15 @@ import hashlib
 import os
 import stat
 import time
-from collections.abc import Callable, Generator, Iterator, Sequence
-from functools import partial
+from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Final, NamedTuple
 
 import msgspec
 
 from titan.errors import NotFound
+from titan.exec.files.call_folder import workspace_of
+from titan.exec.host.job_paths import copy_file, pinned
 from titan.exec.host.trees import copy_paths, remove_tree
 from titan.exec.lru import Lru
 from titan.files.fileset import Found
@@ -130,10 +131,10 @@ def _move(cwd: Path | None, folder: Path, found: Sequence[Found]) -> None:
                 (link := folder / _FILES / to_name(one.path)).parent.mkdir(
                     parents=True, exist_ok=True
                 )
-                _or_copy(partial(os.link, follow_symlinks=False), one.source, link)
+                _link(one, link)
         else:
             for name in {to_name(one.path).partition("/")[0] for one in found}:
-                _or_copy(os.rename, cwd / name, folder / _FILES / name)
+                _rename(cwd / name, folder / _FILES / name)
         listing = [LeftFile(one.path, one.size, one.mode, one.mtime_ns) for one in found]
         (folder / _LISTING).write_bytes(msgspec.msgpack.encode(listing))
     except OSError:
@@ -141,10 +142,21 @@ def _move(cwd: Path | None, folder: Path, found: Sequence[Found]) -> None:
         raise
 
 
-def _or_copy(move: Callable[[Path, Path], None], source: Path, target: Path) -> None:
+def _link(file: Found, target: Path) -> None:
+    top = workspace_of(file)
+    try:
+        with pinned(file.source.parent, top=top) as folder:
+            os.link(file.source.name, target, src_dir_fd=folder, follow_symlinks=False)
+    except OSError as error:
+        if error.errno != errno.EXDEV:
+            raise
+        copy_file(file.source, target, top=top, bytes_max=file.size)
+
+
+def _rename(source: Path, target: Path) -> None:
     """Job folders can be on another file system than the data directory."""
     try:
-        move(source, target)
+        source.rename(target)
     except OSError as error:
         if error.errno != errno.EXDEV or source.lstat().st_uid != os.geteuid():
             raise  # another user's process could lead the copy to files that it may not read

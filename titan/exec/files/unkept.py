@@ -20,7 +20,7 @@ from titan.exec.functions.protocol import (
 )
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.workspaces.projects import FOLDER, Item
-from titan.exec.workspaces.workspace import Workspace
+from titan.exec.workspaces.workspace import GIVEN_FOLDER, Workspace
 from titan.files import given_files, outage_marker
 from titan.files.file_metadata import Given
 from titan.files.fileset import Found
@@ -33,7 +33,7 @@ from titan.spec.model import JobSpec
 Outputs = dict[str, int | None]  # modification times by name: 0 for a folder, None if it is gone
 
 SCRIPT_LINK: Final = f"{SCRIPT_MODULE}.py"
-OWN_FOLDERS: Final = frozenset(("cwd", "tmp", "checkpoint"))
+OWN_FOLDERS: Final = frozenset(("cwd", "tmp", "checkpoint", GIVEN_FOLDER))
 # What Titan writes into a workspace, beside those folders.
 _OWN_FILES: Final = re.compile(
     "|".join(
@@ -42,6 +42,7 @@ _OWN_FILES: Final = re.compile(
             *(GIVEN_INPUTS, UNDECLARED_FILE_NAME),
             *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES, outage_marker.NAME, COMPILES_FILE_NAME),
             r"output(\.line|\.pipe)?|command|git-trace|exit-code|left-running|value-.{32,}",
+            rf"{CALL_FILE_NAME}\.(end|value|value\.copy)",
         )
     )
 )

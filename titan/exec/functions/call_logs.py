@@ -3,30 +3,33 @@
 from __future__ import annotations
 
 import os
+import socket
 import sys
-import time
 from typing import Final
 
 from titan.exec.functions.caller_console import CONSOLE
-from titan.exec.functions.protocol import next_output_file, output_file
-from titan.limits import CALL_LOG_SWITCH_S
 
-_LOG_FLAGS: Final = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-_POLL_S: Final = 0.0002
+_FD_ROOM: Final = socket.CMSG_SPACE(4)
 
 
 class CallLogs:
-    """`base` begins the names of the files.
+    """The worker creates the files and sends each one ahead, since the process may not reach their folder.
 
-    A process with secrets prints into a pipe, which the warden masks. Writing `separator` to that pipe
-    makes the warden continue in a new file.
+    A process with secrets prints into a pipe instead, which the warden masks. Writing `separator` to that
+    pipe makes the warden continue in a new file.
     """
 
-    def __init__(self, base: str, *, separator: bytes = b"") -> None:
-        self._base = base
-        self._printed = 0  # calls that have printed anything
+    def __init__(self, *, separator: bytes = b"") -> None:
+        self._next = -1  # the file for the calls after the next one that prints
         self._separator = separator
         self._pipe = os.dup(1) if separator else -1
+
+    def receive(self, link: socket.socket, size: int) -> bytes:
+        """Read from the worker, and keep the log file that comes with the data."""
+        data, extras, _, _ = link.recvmsg(size, _FD_ROOM, socket.MSG_CMSG_CLOEXEC)
+        for _, _, packed in extras:
+            self._next = int.from_bytes(packed, sys.byteorder)
+        return data
 
     def say(self, text: str) -> None:
         """Add a line of Titan's to the call's log."""
@@ -40,27 +43,14 @@ class CallLogs:
         """Returns the size of the call's log. If there is one, the next call prints to a new file."""
         _flush()
         if self._separator:
-            return self._close_masked()
+            _print_to(self._pipe)
+            os.write(self._pipe, self._separator)
+            return 0  # only the worker can tell
         size = os.fstat(1).st_size
         if size:
-            self._printed += 1
-            # What earlier calls left running prints to their files.
-            fd = os.open(output_file(self._base, self._printed), _LOG_FLAGS, 0o640)
-            _print_to(fd)
-            os.close(fd)
-        return size
-
-    def _close_masked(self) -> int:
-        _print_to(self._pipe)
-        os.write(self._pipe, self._separator)
-        following, deadline_s = next_output_file(self._base), time.monotonic() + CALL_LOG_SWITCH_S
-        while not os.path.exists(following):  # noqa: PTH110 - few imports
-            if time.monotonic() > deadline_s:
-                raise TimeoutError("the worker did not open the next log file")
-            time.sleep(_POLL_S)
-        size = os.stat(output_file(self._base, self._printed)).st_size  # noqa: PTH116
-        self._printed += bool(size)
-        os.replace(following, output_file(self._base, self._printed))  # noqa: PTH105, TID251
+            _print_to(self._next)  # What earlier calls left running prints to their files.
+            os.close(self._next)
+            self._next = -1
         return size
 
 

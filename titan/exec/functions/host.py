@@ -29,7 +29,7 @@ from titan.exec.functions.left_processes import LeftProcesses
 from titan.exec.functions.left_threads import left_thread
 from titan.exec.functions.libraries import Imports
 from titan.exec.functions.measuring import Use
-from titan.exec.functions.output import forget, notes_of, put_out_hashed
+from titan.exec.functions.output import forget, notes_of, put_out, put_out_hashed
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     LOADED,
@@ -63,14 +63,14 @@ _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 class Host:
-    """See the module. `logs` is the beginning of the names of the files it prints to."""
+    """See the module. `logs` is the beginning of the names of its result files."""
 
     def __init__(self, link: socket.socket, *, logs: str) -> None:
         self._link = link
         self._logs = logs
         self._value = value_file(logs)
         separator = os.environ.pop("TITAN_CALL_SEPARATOR", "")
-        self._call_logs = CallLogs(logs, separator=bytes.fromhex(separator))
+        self._call_logs = CallLogs(separator=bytes.fromhex(separator))
         self._calls = 0
         self._pid = os.getpid()
         self._rss_first = 0
@@ -87,7 +87,7 @@ class Host:
         inbox = bytearray()
         end = None
         try:
-            while data := self._link.recv(_READ_BYTES):
+            while data := self._call_logs.receive(self._link, _READ_BYTES):
                 inbox += data
                 # An empty frame is an answer that `_take_spare` missed because of a signal.
                 for body in filter(None, take_frames(inbox)):
@@ -174,6 +174,8 @@ class Host:
     def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:
         if os.getpid() != self._pid:
             _end(0)  # a fork must not write into the result of its parent
+        if order.is_confined:
+            return (*put_out(result, self._value), "")
         spare = self._take_spare if order.has_last_inputs else None
         return put_out_hashed(result, self._value, is_fast=order.has_fast_digest, take_spare=spare)
 

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterable
 from typing import Final
 
-_PATHS_MAX: Final = 2000
+LIBRARIES_MAX: Final = 2000
 _INSTALLED: Final = "-packages/"
 _STANDARD: Final = os.__file__.rpartition("/")[0] + "/"
 _TITAN: Final = __file__.rsplit("/", 3)[0] + "/"
@@ -37,7 +37,7 @@ class Imports:
                 above, mark, _ = file.rpartition(_INSTALLED)
                 if not file.startswith(self._own[0] if mark else self._own):
                     found.add(above + mark if mark else file)
-        new = sorted(found - self._told)[: max(0, _PATHS_MAX - len(self._told))]
+        new = sorted(found - self._told)[: max(0, LIBRARIES_MAX - len(self._told))]
         self._told.update(new)
         return tuple(map(os.fsencode, new))
 
@@ -51,7 +51,7 @@ class Libraries:
     def note(self, paths: Iterable[bytes]) -> None:
         """As they are now."""
         for path in paths:
-            if len(self._stamps) < _PATHS_MAX:
+            if len(self._stamps) < LIBRARIES_MAX:
                 self._stamps[path] = _stamp(path)
 
     def changed(self) -> str:

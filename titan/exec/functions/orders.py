@@ -57,7 +57,9 @@ def process_env(order: RunAttempt) -> dict[str, str]:
     return env
 
 
-def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
+def call_of(
+    order: RunAttempt, paths: Mapping[Digest, str], *, is_confined: bool = False
+) -> CallOrder:
     """The call that an attempt is; `paths`: where its large values are."""
     call = order.spec.call
     assert call is not None
@@ -96,6 +98,7 @@ def call_of(order: RunAttempt, paths: Mapping[Digest, str]) -> CallOrder:
         has_key=bool(call.key),
         input_notes=order.result_notes,
         input_jobs=call.inputs if len(order.results) != len(call.inputs) else (),
-        has_last_inputs=bool(order.last_inputs),
+        has_last_inputs=bool(order.last_inputs) and not is_confined,
+        is_confined=is_confined,
         large_inputs={n: paths[one.digest] for n, one in order.large_results.items()},
     )

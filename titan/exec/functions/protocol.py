@@ -6,6 +6,8 @@ Both ends are one version of Titan on one machine, except that an upgraded worke
 Before it writes a large result, a process can send that result's size as a bare integer. The worker moves
 an input that nobody needs any more to `spare_file`, if there is one, and answers with an empty frame.
 It answers `LOADED` in the same way, once it has noted what is in the process's folder.
+
+An order can bring the descriptor of a log file: see `call_logs.py`.
 """
 
 from __future__ import annotations
@@ -58,6 +60,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     has_earlier_calls: bool = False  # as in `RunAttempt`
     inherited: bytes = b""  # as in `Call`
     console: bytes = b""  # as in `JobSpec`
+    is_confined: bool = False  # the worker hashes a large result itself
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""
@@ -136,7 +139,7 @@ def output_file(base: str, count: int) -> str:
 
 
 def next_output_file(base: str) -> str:
-    """Where the warden continues the masked output of a process, until the process renames it."""
+    """Where the warden continues the masked output of a process, until the worker renames it."""
     return f"{base}.next"
 
 

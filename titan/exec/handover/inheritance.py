@@ -57,6 +57,11 @@ class Inheritance:
         return frozenset(record.order.attempt for record in self.records)
 
     @property
+    def processes(self) -> frozenset[AttemptId]:
+        """The keys of their processes, which name control groups and containers."""
+        return frozenset(record.process.key for record in self.records if record.process)
+
+    @property
     def workspaces(self) -> frozenset[str]:
         """The names of their folders."""
         return frozenset(one.process.workspace for one in self.records if one.process is not None)

@@ -40,6 +40,7 @@ class CallRecord(msgspec.Struct, frozen=True, kw_only=True):
     printed: int  # number of its current output file
     cpu_us: int  # used by earlier calls
     oom_kills: int = 0  # in its control group, before this call
+    number: int = 0  # see `ProcessContext.number`
 
 
 class ProcessRecord(msgspec.Struct, frozen=True, kw_only=True):

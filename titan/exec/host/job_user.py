@@ -161,8 +161,8 @@ class JobUser(NamedTuple):
 
 
 def group_of(number: int) -> int:
-    """The group that only this attempt has."""
-    return _GROUPS_FROM + abs(number) % _GROUPS
+    """The group that only this attempt has. Helpers, whose numbers are negative, count from the top."""
+    return _GROUPS_FROM + number % _GROUPS
 
 
 def group_of_namespace(uid: int) -> int:

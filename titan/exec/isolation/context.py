@@ -14,7 +14,7 @@ from titan.exec.isolation.limits import limits_of
 from titan.exec.launch import env_vars
 from titan.exec.python.environments import JobPython
 from titan.exec.volumes.mounts import Mount
-from titan.exec.workspaces.workspace import Workspace
+from titan.exec.workspaces.workspace import JOB_ROOT, Workspace
 from titan.ids import AttemptId
 from titan.wire.messages import RunAttempt
 
@@ -25,7 +25,7 @@ class ProcessContext:
     __slots__ = (
         "cgroup", "default_variables", "devices", "earlier_oom_kills", "gpus", "has_shell",
         "is_container", "is_container_up", "key", "killed_at_mb", "limits", "log", "memory_files",
-        "mounts", "order", "pid", "python", "user", "variables", "workspace",
+        "mounts", "number", "order", "pid", "python", "user", "variables", "workspace",
     )  # fmt: skip
 
     workspace: Workspace  # these two are set once they are acquired
@@ -34,6 +34,7 @@ class ProcessContext:
     def __init__(self, order: RunAttempt, *, key: AttemptId, user: JobUser | None) -> None:
         self.order = order
         self.key = key  # by which the warden knows the process
+        self.number = order.attempt  # of the attempt that started it, whose group ID it has
         self.user = user  # None: the worker's, who also runs the container engine
         self.python = JobPython()
         self.gpus: tuple[tuple[str, int], ...] = ()  # name and share in thousandths
@@ -50,6 +51,16 @@ class ProcessContext:
         self.is_container = False  # the engine has been told to run one
         self.is_container_up = False
         self.has_shell = False  # its image has one that can run its command
+
+    @property
+    def is_confined(self) -> bool:
+        """Whether it has fewer rights than the worker, which must then trust nothing that it says."""
+        return self.user is not None or self.order.spec.isolation != "process"
+
+    @property
+    def seen_root(self) -> Path:
+        """The path of its workspace, as the process sees it."""
+        return self.workspace.root if self.order.spec.isolation == "process" else JOB_ROOT
 
     def used(self, *, cpu_us: int, memory_mb: int) -> tuple[int, int]:
         """Processor time and memory of all its processes, given those of the main one.
@@ -108,13 +119,16 @@ class JobVariables:
             {**self.base, **declared},
             context.order.spec.resources.get("cpu_milli", 0),
         )
+        base = self.base | env_vars.thread_limits(given, slots=self.slots, cpu_milli=cpu_milli)
+        if context.user is not None and context.user.view is not None:
+            base["HOME"] = context.user.home
         return env_vars.of_process(
-            self.base | env_vars.thread_limits(given, slots=self.slots, cpu_milli=cpu_milli),
+            base,
             key=context.key,
             masters=",".join(self.masters()),
             roots=self.roots(),
             tmp=self.short_path(context.workspace.tmp),
-            cwd=context.workspace.cwd,
+            cwd=context.seen_root / context.workspace.cwd.name,
             bundle=context.order.bundle,
             declared=declared,
         )

@@ -131,7 +131,7 @@ class IsolationLauncher:
         return spec.isolation == "container" and self._engine().has_user(spec.image)
 
     def _group(self, context: ProcessContext) -> int | None:
-        return None if self.user is None else group_of(context.key)
+        return None if self.user is None else group_of(context.number)
 
     async def prepare(self, context: ProcessContext) -> None:
         """Have the sandbox, or the container's image. Raises `CannotStart`, `NotPrepared`."""
@@ -187,7 +187,7 @@ class IsolationLauncher:
             python, context.order.spec, env, cwd=context.workspace.cwd, user=context.user
         )
         if context.user is not None and python.layer is not None:
-            context.user.admit(python.layer.root, context.key)
+            context.user.admit(python.layer.root, context.number)
         return path
 
     def probe(self, context: ProcessContext, probe: JobSpec, env: dict[bytes, bytes]) -> Launch:
@@ -438,8 +438,8 @@ class IsolationLauncher:
 def _as_user(context: ProcessContext) -> dict[str, Any]:
     """A sandbox that was adopted from a worker process which ran them as root stays root's."""
     is_plain = context.order.spec.isolation == "process"
-    if context.user is not None and (is_plain or context.workspace.was_given(context.key)):
-        return context.user.how(context.key)
+    if context.user is not None and (is_plain or context.workspace.was_given(context.number)):
+        return context.user.how(context.number)
     return {}
 
 

@@ -46,8 +46,11 @@ class CallExecutor:
     def start(self, execution: Execution) -> None:
         """Send the call to its process."""
         order, process = execution.order, process_of(execution)
-        call = call_of(order, self.files.values.paths(order.attempt))
-        lend = partial(self.files.values.lend_spare, order) if call.has_last_inputs else None
+        paths, lend = self.files.values.paths(order.attempt), None
+        if process.given is not None:
+            call = call_of(order, process.given.offer(paths), is_confined=True)
+        elif (call := call_of(order, paths)).has_last_inputs:
+            lend = partial(self.files.values.lend_spare, order)
         process.call(call, on_end=self._on_end, lend=lend)
         if process.is_up:
             self.executions.on_started(execution)
@@ -110,9 +113,15 @@ class CallExecutor:
     def on_exited(self, key: AttemptId, exited: Exit) -> None:
         """A process has ended. If that was in the middle of a call, that attempt has ended too."""
         process = self.pool.processes[key]
-        exit_code, duration_us, _, cpu_us, memory_kb = exited
         process.has_exited = True
         process.receive_last(on_end=self._on_end)
+        if process.collecting is None:
+            self._finish_process(process, exited)
+        else:
+            process.after_collecting = partial(self._finish_process, process, exited)
+
+    def _finish_process(self, process: FunctionProcess, exited: Exit) -> None:
+        exit_code, duration_us, _, cpu_us, memory_kb = exited
         self.pool.note_exit(process, exit_code=exit_code)
         if process.is_storing:
             return  # it is removed when its execution releases it
@@ -123,7 +132,7 @@ class CallExecutor:
                 duration_us=duration_us,
                 cpu_us=max(0, cpu_us - process.cpu_us),
                 memory_mb=in_mb(memory_kb),
-                log_bytes=process.log.stat().st_size if process.log.exists() else 0,
+                log_bytes=process.log_bytes(),
                 detail=ENDED_MID_CALL,
             )
             self.completion.finish(execution, end)

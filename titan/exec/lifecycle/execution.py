@@ -224,7 +224,8 @@ class Executions:
         execution = self.by_id.get(attempt)
         if execution is None or execution.stage is not Stage.RUNNING:
             return None
-        return RunningJob(execution.process, self._variables.of_attempt(execution), execution.pid)
+        process = execution.process
+        return RunningJob(process, self._variables.of_attempt(execution), process.pid)
 
     def terminate(self, attempt: AttemptId, *, is_told: bool = False) -> None:
         """Stop preparing it, or send TERM to its processes unless somebody else has.

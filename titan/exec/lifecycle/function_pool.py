@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from titan.exec.files.call_folder import CallFolder
+from titan.exec.files.given_folder import GivenFolder
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import process_env
 from titan.exec.functions.protocol import encode, given_file, next_output_file, value_file
@@ -128,7 +129,7 @@ class FunctionPool(Resource[Execution]):
     def adopt(self, execution: Execution, record: Record) -> None:
         """Take over the process of a running call. It exits after that call."""
         if record.process is not None and record.process.call is not None:
-            process = FunctionProcess(execution.order, key=record.process.key, folder=self.folder)
+            process = FunctionProcess(execution, key=record.process.key, folder=self.folder)
             process.adopt(self._resources, record)
             process.resume(record.process.call)
             process.serve(execution)
@@ -167,25 +168,26 @@ class FunctionPool(Resource[Execution]):
             _kind_of(process.order) in self._waiting
             and fast_paths.WARM_PYTHON.allows(process.order.spec)
             and not process.python.has_project
+            and not process.is_confined  # a warm interpreter has the worker's rights
         )
 
     async def _start(self, execution: Execution) -> None:
         order = execution.order
         self._last_key -= 1
-        process = FunctionProcess(order, key=AttemptId(self._last_key), folder=self.folder)
+        process = FunctionProcess(execution, key=AttemptId(self._last_key), folder=self.folder)
         process.gpus, output = execution.gpus, process.log
         reason = self._idle.take_reason(order)
         try:
             if takes_time(order.spec):  # a build prints to the log of the call that waits for it
                 process.log = self._logs.begin(order.run, order.spec.id, order.attempt)
             await process.acquire(iter(self._resources))
-            await undisturbed(self._watch_folder, process)
+            given = await undisturbed(self._prepare_folder, process)
             process.log = output
             if reason:
                 output.touch(mode=0o640)
                 note = f"titan: starting a new process; the previous one exited because {reason}\n"
                 output.write_text(note, errors="replace")
-            self._spawn(process, devices=execution.default_variables)
+            self._spawn(process, given=given, devices=execution.default_variables)
         except BaseException:
             self._logs.end(order.attempt, now_ms=self._wall_clock_ns() // 1_000_000, size_bytes=0)
             process.release()
@@ -198,22 +200,38 @@ class FunctionPool(Resource[Execution]):
         self._idle.trim()
         self._idle.retire_outdated(process)
 
-    def _watch_folder(self, process: FunctionProcess) -> None:
-        cwd, attempt = process.workspace.cwd, process.order.attempt
-        process.folder = CallFolder(cwd, events=self._events, attempt=attempt)
-        project = process.workspace.project
+    def _prepare_folder(self, process: FunctionProcess) -> str:
+        """Give the workspace to the process and watch it. Returns the path of its `given_file`."""
+        workspace, project = process.workspace, process.workspace.project
         names = os.fsencode("\0".join(project.items if project else ()))
-        Path(given_file(process.stem)).write_bytes(encode((names, [*process.order.spec.secrets])))
+        listing = encode((names, [*process.order.spec.secrets]))
+        if process.is_confined:
+            process.given = GivenFolder(workspace.root, seen_root=process.seen_root)
+            path = process.given.write("project", listing)
+        else:
+            Path(path := given_file(process.stem)).write_bytes(listing)
+        if process.user is not None:
+            workspace.hand_over(process.user, process.number)
+        process.folder = CallFolder(
+            workspace.cwd,
+            events=self._events,
+            attempt=process.number,
+            is_confined=process.is_confined,
+        )
+        return path
 
-    def _spawn(self, process: FunctionProcess, *, devices: dict[bytes, bytes]) -> None:
+    def _spawn(self, process: FunctionProcess, *, given: str, devices: dict[bytes, bytes]) -> None:
         order, stem = process.order, process.stem
         declared = process_env(order) | secret_env.variables(order)
         env = self._variables.of_function_process(process, declared=declared) | devices
-        env[b"TITAN_CALL_LOGS"] = os.fsencode(stem)
-        env[os.fsencode(GIVEN_VARIABLE)] = os.fsencode(given_file(stem))
-        env[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(value_file(stem))
+        own_stem = process.stem_in(process.seen_root)
+        env[b"TITAN_CALL_LOGS"] = os.fsencode(own_stem)
+        env[os.fsencode(GIVEN_VARIABLE)] = os.fsencode(given)
+        env[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(value_file(own_stem))
         python = self._isolation.interpreter(process, env)
         how = self._isolation.confine(process)
+        if process.user is not None:
+            how |= process.user.how(process.number)
         if hidden := secret_env.hidden(order):
             separator = b"\0" + os.urandom(_SEPARATOR_BYTES)
             env[b"TITAN_CALL_SEPARATOR"] = separator.hex().encode()
@@ -259,7 +277,7 @@ class FunctionPool(Resource[Execution]):
         self._sweeping = None
         own = [process for process in self.processes.values() if not process.is_adopted]
         for process in own:
-            if process.is_closed:
+            if process.is_closed and process.collecting is None:
                 self._wardens.kill(process.key)  # also in a call: it cannot report how that ends
         self._idle.expire()
         if any(process.is_closed or process.execution is None for process in own):
@@ -277,12 +295,14 @@ class FunctionPool(Resource[Execution]):
             self._sweeping.cancel()
         for process in self.processes.values():
             process.close()
+            if process.collecting is not None:
+                process.collecting.cancel()  # the next worker process collects the same again
 
 
 def _kind_of(order: RunAttempt) -> int:
     call = order.spec.call
     assert call is not None
-    return hash((key_of(order), call.module, call.name, call.path))
+    return hash((key_of(order, has_job_users=False), call.module, call.name, call.path))
 
 
 def _why_retired(process: FunctionProcess, execution: Execution) -> str:

@@ -1,20 +1,33 @@
-"""The worker's end of one function process: orders out, results in, and what it is busy with."""
+"""The worker's end of one function process: orders out, results in, and what it is busy with.
+
+A confined process may be hostile. The worker checks what it reports, and copies a large result out of its
+reach before looking at it.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import errno
 import logging
+import os
 import socket
+import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from titan.exec.files.attempts import NOT_STORED
 from titan.exec.files.call_folder import CallFolder, Written
-from titan.exec.functions.libraries import Libraries
+from titan.exec.files.given_folder import GivenFolder
+from titan.exec.functions.libraries import LIBRARIES_MAX, Libraries
 from titan.exec.functions.orders import is_warm
 from titan.exec.functions.protocol import (
+    CALL_FAILED,
     LOADED,
     SPARE_ANSWER,
     CallEnd,
@@ -31,13 +44,34 @@ from titan.exec.functions.protocol import (
     value_file,
 )
 from titan.exec.handover.records import CallRecord, ProcessRecord
+from titan.exec.host.job_paths import open_file
+from titan.exec.launch import secret_env
+from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.lifecycle.execution import Execution, Holder, Resource
+from titan.exec.warden import procfs
+from titan.exec.workspaces.workspace import take_large_output
 from titan.ids import AttemptId
+from titan.limits import (
+    CALL_FRAME_BYTES_MAX,
+    CALL_LOG_SWITCH_S,
+    CALL_REFUSAL_BYTES_MAX,
+    ERROR_TEXT_BYTES_MAX,
+    FAST_DIGEST_BYTES_MIN,
+    OUTPUT_BYTES_MAX,
+    OUTPUT_NOTES_BYTES_MAX,
+)
+from titan.polling import Poll
+from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
 
 _READ_BYTES: Final = 1 << 16
+_LOG_POLL_S: Final = 0.001
+_COPIED_AT_ONCE_BYTES: Final = 1 << 18  # a thread would take longer
+_MEASURED_FROM_NS: Final = 100_000_000  # the kernel reports processor time in ticks of 10 ms
+_EXIT_CODE_MAX: Final = 255
+_USE_MAX: Final = 1 << 50  # 35 years in microseconds
 LendSpare = Callable[[Path, int], None]  # takes the spare file's path and the result's size
 OnEnd = Callable[[Execution, CallEnd], None]
 
@@ -45,8 +79,9 @@ OnEnd = Callable[[Execution, CallEnd], None]
 class FunctionProcess(Holder):
     """One process. It makes one call at a time; `order` is that of the call that started it."""
 
-    def __init__(self, order: RunAttempt, *, key: AttemptId, folder: Path) -> None:
-        super().__init__(msgspec.structs.replace(order, results=()), key=key, user=None)
+    def __init__(self, first: Execution, *, key: AttemptId, folder: Path) -> None:
+        order = first.order
+        super().__init__(replace(order, results=(), token=""), key=key, user=first.user)
         self.execution: Execution | None = None  # None while it waits for a call
         self.end: CallEnd | None = None  # of that execution's call
         self.stem = str(folder / str(-key))  # of the names of its files
@@ -56,6 +91,9 @@ class FunctionProcess(Holder):
         self.cpu_us = 0  # of the calls that have ended
         self.run = order.run  # of its last call
         self.folder: CallFolder | None = None  # None if it was adopted
+        self.given: GivenFolder | None = None  # if it is confined
+        self.collecting: asyncio.Task[None] | None = None  # its call's log or result takes a moment
+        self.after_collecting: Callable[[], None] | None = None
         self.libraries = Libraries()
         self.is_storing = False  # its call has returned, and waits for its files to be stored
         self._keeps_files = True  # as its last call asked
@@ -68,6 +106,10 @@ class FunctionProcess(Holder):
         self.is_retired = False  # the worker has told it to exit, and has logged why
         self.has_exited = False
         self._printed = 0
+        self._is_masked = bool(secret_env.hidden(order))
+        self._needs_log = not self._is_masked  # see `CallLogs`
+        self._unsent_logs: list[int] = []
+        self._is_loaded = False
         self._on_end: OnEnd | None = None
         self._lend: LendSpare | None = None
         self._inbox = bytearray()
@@ -88,16 +130,23 @@ class FunctionProcess(Holder):
         link.setblocking(False)
         self._loop.add_reader(link.fileno(), self.receive)
 
+    def stem_in(self, root: Path) -> str:
+        """Return how the paths of the files that the process writes begin. `root` is its workspace."""
+        return str(root / CALL_FILE_NAME) if self.is_confined else self.stem
+
     def record(self) -> ProcessRecord | None:
         """What the next worker process needs; None until the whole call has been sent."""
-        if self._outbox or self.is_storing:
+        if self._outbox or self.is_storing or self.has_exited:
             return None
         return ProcessRecord(
             key=self.key,
             workspace=self.workspace.root.name,
             isolation=self.python.record(),
             call=CallRecord(
-                printed=self._printed, cpu_us=self.cpu_us, oom_kills=self.earlier_oom_kills
+                printed=self._printed,
+                cpu_us=self.cpu_us,
+                oom_kills=self.earlier_oom_kills,
+                number=self.number,
             ),
         )
 
@@ -106,6 +155,7 @@ class FunctionProcess(Holder):
         self.is_adopted = self.is_up = True
         self._printed, self.cpu_us = record.printed, record.cpu_us
         self.earlier_oom_kills = record.oom_kills
+        self.number = AttemptId(record.number or self.number)
         self.log = Path(output_file(self.stem, self._printed))
 
     def serve(self, execution: Execution) -> None:
@@ -123,10 +173,20 @@ class FunctionProcess(Holder):
         execution.function_process, execution.workspace = self, self.workspace
 
     def call(self, order: CallOrder, *, on_end: OnEnd, lend: LendSpare | None) -> None:
-        """Send the call of its execution."""
+        """Send the call of its execution. Raises `OSError`."""
+        if self._needs_log and not self.is_closed:
+            self._open_log(self._printed + 1)
+            self._needs_log = False
         self._on_end, self._lend = on_end, lend
         self._outbox += frame(order)
         self._send()
+
+    def _open_log(self, count: int) -> None:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
+        self._unsent_logs.append(fd := os.open(output_file(self.stem, count), flags, 0o640))
+        if self.user is not None:  # only its owner can open it again as /dev/stdout
+            with contextlib.suppress(OSError):
+                os.fchown(fd, self.user.uid, -1)
 
     def finish_call(self) -> None:
         """Its execution needs it no more. After a call that printed, it prints to another file."""
@@ -134,29 +194,104 @@ class FunctionProcess(Holder):
         if self.end is not None and self.end.log_bytes:
             self._printed += 1
             self.log = Path(output_file(self.stem, self._printed))
+            self._needs_log = not self._is_masked
+        if self.given is not None:
+            self.given.withdraw_large()
         self.execution.python.remark = self.python.remark
         self.execution.function_process = None
-        self.execution = self.end = self._lend = None
+        self.execution = self.end = self._lend = self._on_end = None
         self.is_storing = False
 
     def receive_last(self, *, on_end: OnEnd) -> None:
         """The process has exited: read the end of its call, if there is one."""
-        self._on_end = on_end
         if not self.is_adopted:
             self.receive()
             return
+        self._on_end, path = on_end, Path(end_file(self.stem_in(self.workspace.root)))
         try:
-            end = end_decoder.decode(Path(end_file(self.stem)).read_bytes())
-        except (OSError, msgspec.DecodeError):
+            with open_file(path, top=path.parent) as file:
+                end = end_decoder.decode(file.read(CALL_FRAME_BYTES_MAX))
+        except (OSError, ValueError, msgspec.DecodeError):
             return  # it died during the call
         self._ended(end)
 
     def _ended(self, end: CallEnd) -> None:
-        if self._on_end and self.execution is not None and end.attempt == self.execution.key:
-            self.end = end
-            self.cpu_us += end.cpu_us
-            self.libraries.note(end.libraries)
-            self._on_end(self.execution, end)
+        on_end, execution = self._on_end, self.execution
+        is_expected = execution is not None and end.attempt == execution.key
+        if not (on_end and execution and is_expected) or (self.is_confined and not _is_valid(end)):
+            self._refuse()
+            return
+        self._on_end = None  # a call ends once
+        if self.is_confined:
+            end = self._measured(end, execution)
+        if self._is_masked or (self.is_confined and end.is_large):
+            work = self._collect(end, execution, on_end)
+            self.collecting = asyncio.create_task(work, name=f"collect attempt {end.attempt}")
+        else:
+            self._report(end, execution, on_end)
+
+    def _report(self, end: CallEnd, execution: Execution, on_end: OnEnd) -> None:
+        self.end = end
+        self.cpu_us += end.cpu_us
+        self.libraries.note(end.libraries)
+        on_end(execution, end)
+
+    def _measured(self, end: CallEnd, execution: Execution) -> CallEnd:
+        """Correct the claims of a confined process by what the worker can see itself."""
+        cpu_us, libraries = end.cpu_us, end.libraries
+        if self.pid and time.time_ns() - execution.began_ns > _MEASURED_FROM_NS:
+            cpu_us = max(cpu_us, procfs.used(self.pid)[0] - self.cpu_us)
+        if libraries and self.user is not None:  # It must not learn when other files change.
+            with self.user.acting(self.number):
+                libraries = tuple(filter(os.path.exists, libraries[:LIBRARIES_MAX]))
+        return replace(
+            end,
+            cpu_us=cpu_us,
+            log_bytes=end.log_bytes and max(1, self.log_bytes()),
+            detail=end.detail[:ERROR_TEXT_BYTES_MAX],
+            last_because=" ".join(end.last_because[:ERROR_TEXT_BYTES_MAX].split()),
+            libraries=libraries if self.order.spec.isolation == "process" else (),
+        )
+
+    def log_bytes(self) -> int:
+        """Return how much its present call has printed."""
+        try:
+            return self.log.stat().st_size
+        except OSError:
+            return 0
+
+    async def _collect(self, end: CallEnd, execution: Execution, on_end: OnEnd) -> None:
+        """Wait for a masked log and copy a confined result. Changes nothing if it is cancelled."""
+        following = Path(next_output_file(self.stem))
+        try:
+            poll = Poll(_LOG_POLL_S, timeout_s=CALL_LOG_SWITCH_S)
+            while self._is_masked and not (following.exists() or self.has_exited):
+                if not await poll.again():
+                    raise OSError(errno.ETIMEDOUT, "its log was not finished in time")
+            if self._is_masked:
+                end = replace(end, log_bytes=self.log_bytes())
+            if self.is_confined and end.is_large:
+                end = replace(end, digest=await self._copy_value(execution.order))
+            if self._is_masked and not self.has_exited:
+                following.rename(output_file(self.stem, self._printed + bool(end.log_bytes)))
+        except OSError as error:
+            why = f"cannot read its result: {error.strerror}"
+            end = replace(end, is_large=False, cause=NOT_STORED, detail=why, last_because=why)
+        self.collecting = None
+        self._report(end, execution, on_end)
+        if self.after_collecting is not None:
+            self.after_collecting()
+
+    async def _copy_value(self, order: RunAttempt) -> str:
+        source = Path(value_file(self.stem_in(self.workspace.root)))
+        size = source.lstat().st_size
+        is_fast = order.has_fast_digests and size >= FAST_DIGEST_BYTES_MIN
+        target = Path(value_file(self.stem))
+        target.unlink(missing_ok=True)
+        copy = partial(take_large_output, source, target, is_fast=is_fast, bytes_max=size)
+        digest = copy() if size <= _COPIED_AT_ONCE_BYTES else await undisturbed(copy)
+        source.unlink()
+        return digest
 
     def receive(self) -> None:
         """Take in what it has said."""
@@ -174,20 +309,29 @@ class FunctionProcess(Holder):
             try:
                 reports = [report_decoder.decode(body) for body in take_frames(self._inbox)]
             except (ValueError, msgspec.MsgspecError):
-                log.warning("function process %d sent an invalid message", self.key)
-                self._hang_up()
+                self._refuse()
                 return
             for report in reports:
-                if report == LOADED:
-                    self._mark_loaded()
-                elif isinstance(report, int):
-                    self._offer_spare(report)
-                else:
+                if self.is_closed:
+                    return
+                if not isinstance(report, int):
                     self._ended(report)
+                elif report == LOADED and not self._is_loaded:
+                    self._mark_loaded()
+                elif self.is_confined:
+                    self._refuse()
+                else:
+                    self._offer_spare(report)
             if len(data) < _READ_BYTES:
                 return
 
+    def _refuse(self) -> None:
+        if not self.is_closed:
+            log.warning("function process %d sent an invalid message", self.key)
+            self._hang_up()
+
     def _mark_loaded(self) -> None:
+        self._is_loaded = True
         if self.folder is not None:
             self.folder.mark_loaded(keeps_files=self._keeps_files)
         self._outbox += SPARE_ANSWER
@@ -237,11 +381,15 @@ class FunctionProcess(Holder):
         """Stop watching its folder before another process can get it."""
         if self.folder is not None:
             self.folder.close()
+        if self.given is not None:
+            self.given.close()
+            self.given = None
         super().release(down_to=down_to)
 
     def remove_files(self) -> None:
         """Delete what the exited process has left in the folder of calls."""
         self.log.unlink(missing_ok=True)
+        Path(output_file(self.stem, self._printed + 1)).unlink(missing_ok=True)
         for file in (value_file, spare_file, next_output_file, end_file, given_file):
             Path(file(self.stem)).unlink(missing_ok=True)
 
@@ -252,12 +400,21 @@ class FunctionProcess(Holder):
             self._loop.remove_reader(self._link.fileno())
             self._loop.remove_writer(self._link.fileno())
             self._link.close()
+            self._close_logs()
+
+    def _close_logs(self) -> None:
+        while self._unsent_logs:
+            os.close(self._unsent_logs.pop())
 
     def _send(self) -> None:
         if self.is_closed:
             return
         try:
-            sent = self._link.send(self._outbox)
+            if self._unsent_logs:
+                sent = socket.send_fds(self._link, [self._outbox], self._unsent_logs)
+                self._close_logs()
+            else:
+                sent = self._link.send(self._outbox)
             del self._outbox[:sent]
         except BlockingIOError:
             pass
@@ -268,6 +425,17 @@ class FunctionProcess(Holder):
         elif self._is_blocked:
             self._loop.remove_writer(self._link.fileno())
         self._is_blocked = bool(self._outbox)
+
+
+def _is_valid(end: CallEnd) -> bool:
+    """Tell whether an honest process could have sent this. The worker passes it on to the masters."""
+    return (
+        end.cause in ("", CALL_FAILED)
+        and 0 <= end.exit_code <= _EXIT_CODE_MAX
+        and all(0 <= used < _USE_MAX for used in (end.duration_us, end.cpu_us, end.memory_kb))
+        and len(end.output) <= (0 if end.is_large else OUTPUT_BYTES_MAX)
+        and len(end.notes) <= OUTPUT_NOTES_BYTES_MAX + CALL_REFUSAL_BYTES_MAX
+    )
 
 
 def process_of(execution: Execution) -> FunctionProcess:

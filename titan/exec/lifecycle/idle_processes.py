@@ -9,8 +9,10 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Iterable, Mapping
+from functools import partial
 
 from titan.exec.functions.orders import is_bound_to_run, is_shared, process_env
+from titan.exec.isolation.limits import limits_of
 from titan.exec.lifecycle.function_process import FunctionProcess
 from titan.exec.workspaces.pool import LIKENESS_MIN
 from titan.limits import (
@@ -31,11 +33,15 @@ log = logging.getLogger(__name__)
 Key = tuple[object, ...]
 
 
-def key_of(order: RunAttempt) -> Key:
-    """What calls must agree on to share a process, besides their GPUs."""
+def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
+    """What calls must agree on to share a process, besides their GPUs.
+
+    A call can leave code in its process, which then sees the arguments and the token of later calls. So
+    wherever jobs are protected from each other, only calls with the same authority share a process.
+    """
     spec, call = order.spec, order.spec.call
     assert call is not None
-    key = (
+    key: Key = (
         order.tenant,  # no memory across namespaces
         order.bundle,
         order.bundle_times,
@@ -47,23 +53,28 @@ def key_of(order: RunAttempt) -> Key:
         frozenset(process_env(order).items()),
         order.run if order.renews_setup or is_bound_to_run(spec) else None,
     )
-    if not call.keep_warm_ms:
-        return key
-    secrets = frozenset(spec.secrets.items()), frozenset(order.secrets.items())
-    return (*key, setup_key(call), frozenset(spec.resources.items()), secrets)
+    if has_job_users or spec.isolation != "process":
+        run = None if call.keep_warm_ms else order.run
+        key += (order.authority or order.attempt, run, spec.isolation, spec.image, spec.network)
+    if spec.secrets:
+        key += (frozenset(spec.secrets.items()), frozenset(order.secrets.items()))
+    if call.keep_warm_ms:
+        return (*key, setup_key(call), frozenset(spec.resources.items()))
+    return (*key, limits_of(spec))
 
 
 class IdleProcesses:
     """The processes that wait for a call."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, has_job_users: bool) -> None:
+        self.key_of = partial(key_of, has_job_users=has_job_users)
         # By key and GPUs, since a process is shown its GPUs before its imports; the longest idle first.
         self._by_kind: dict[object, list[FunctionProcess]] = {}
         self._reasons: dict[int, str] = {}  # why a warm process exited, by the hash of its key
 
     def put(self, process: FunctionProcess) -> None:
         """It waits for a call."""
-        process.kind = process.kind or _kind(process.order, dict(process.gpus))
+        process.kind = process.kind or self._kind(process.order, dict(process.gpus))
         process.idle_since_s = time.monotonic()
         self._by_kind.setdefault(process.kind, []).append(process)
 
@@ -75,7 +86,7 @@ class IdleProcesses:
         Only the calls of one run share what they do to the folder. It is not repaired for the next run,
         because the process's modules may rely on what is in it.
         """
-        waiting = self._by_kind.get(_kind(order, dict(gpus)))
+        waiting = self._by_kind.get(self._kind(order, dict(gpus)))
         while waiting:
             at = len(waiting) - 1  # the one used last is the warmest
             if waiting[at].run != order.run:
@@ -101,15 +112,15 @@ class IdleProcesses:
 
     def next_for(self, order: RunAttempt, cards: Iterable[str]) -> FunctionProcess | None:
         """The idle process that would make the order's call, if it is one."""
-        waiting = self._by_kind.get(_kind(order, cards), []) if is_shared(order.spec) else []
+        waiting = self._by_kind.get(self._kind(order, cards), []) if is_shared(order.spec) else []
         return next((one for one in reversed(waiting) if not one.is_closed), None)
 
     def cards_for(self, order: RunAttempt) -> set[str]:
         """The GPUs of idle processes that could make the order's call, if it is one."""
         if not is_shared(order.spec):
             return set()
-        key, with_gpus = key_of(order), (one for one in self._oldest_first() if one.gpus)
-        return {card for one in with_gpus if key_of(one.order) == key for card, _ in one.gpus}
+        key, with_gpus = self.key_of(order), (one for one in self._oldest_first() if one.gpus)
+        return {card for one in with_gpus if self.key_of(one.order) == key for card, _ in one.gpus}
 
     def retire(self, process: FunctionProcess, reason: str) -> None:
         """Let a process exit, and log why."""
@@ -122,13 +133,13 @@ class IdleProcesses:
         assert process.order.spec.call is not None
         log.info("a function process of %s exits: %s", process.order.spec.call.name, reason)
         if process.is_warm:
-            self._reasons[hash(key_of(process.order))] = reason
+            self._reasons[hash(self.key_of(process.order))] = reason
             if len(self._reasons) > CALL_PROCESSES_WARM_MAX:
                 del self._reasons[next(iter(self._reasons))]
 
     def take_reason(self, order: RunAttempt) -> str:
         """Why the last warm process for such calls exited, if that has not been reported yet."""
-        return self._reasons.pop(hash(key_of(order)), "")
+        return self._reasons.pop(hash(self.key_of(order)), "")
 
     def expire(self) -> None:
         """Retire those that have been idle too long, or that a setup is waiting for."""
@@ -196,6 +207,5 @@ class IdleProcesses:
         idle = [one for kind in self._by_kind.values() for one in kind if not one.is_closed]
         return sorted(idle, key=lambda one: one.idle_since_s)
 
-
-def _kind(order: RunAttempt, cards: Iterable[str]) -> tuple[Key, tuple[str, ...]]:
-    return key_of(order), tuple(cards)
+    def _kind(self, order: RunAttempt, cards: Iterable[str]) -> tuple[Key, tuple[str, ...]]:
+        return self.key_of(order), tuple(cards)

@@ -7,7 +7,6 @@ import contextlib
 import errno
 import logging
 import os
-import shutil
 import signal
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from titan.exec.attempt_errors import about
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
 from titan.exec.files.attempts import AttemptFiles, left_behind
+from titan.exec.files.given_folder import GivenFolder
 from titan.exec.functions.import_path import UNDECLARED_FILE_NAME, undeclared_in
 from titan.exec.functions.orders import call_of
 from titan.exec.functions.protocol import (
@@ -98,10 +98,11 @@ class ProcessExecutor:
         self.files.starts(order, workspace, user=execution.user)
         if spec.call is not None:
             paths = self.files.values.paths(order.attempt)
-            if self.isolation.user is not None:  # it cannot enter the cache
-                paths = {one: _linked(Path(paths[one]), into=workspace.root) for one in paths}
+            if execution.is_confined:
+                paths = GivenFolder(workspace.root, seen_root=execution.seen_root).offer(paths)
+            (workspace.root / CALL_FILE_NAME).unlink(missing_ok=True)  # `setup` can leave a link
             (workspace.root / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
-            if self.isolation.user is not None:
+            if execution.is_confined:
                 (workspace.root / CALL_FILE_NAME).chmod(0o644)
         launcher = self.sessions if spec.interactive else self.isolation
         launch = launcher.launch(execution, env=env)
@@ -410,17 +411,3 @@ def _add_to_log(execution: Execution, text: str) -> None:
         end = replace(end, log_bytes=end.log_bytes + len(line), log=end.log + line)
         is_small = end.log_bytes <= LOG_INLINE_BYTES_MAX
         execution.end = end if is_small else replace(end, log=b"", log_times=b"")
-
-
-def _linked(value: Path, *, into: Path) -> str:
-    """A readable name for a file of the cache, in a folder that only one attempt can enter."""
-    own = into / f"value-{value.name}"
-    own.unlink(missing_ok=True)  # its `setup` could write there
-    try:
-        os.link(value, own)
-        value.chmod(0o644)
-    except OSError:  # another file system, or one without hard links
-        with value.open("rb") as source, own.open("xb") as copy:
-            shutil.copyfileobj(source, copy)
-            os.fchmod(copy.fileno(), 0o644)
-    return str(own)

@@ -189,14 +189,14 @@ class LogResource(Resource[Execution]):
 
 
 @dataclass
-class UserResource(Resource[Execution]):
+class UserResource(Resource[Holder]):
     """The home of the namespace's user."""
 
     users: NamespaceUsers
     isolation: IsolationLauncher
 
-    def acquire(self, execution: Execution) -> Wait | None:
-        user = self.isolation.namespace_user(execution.order)
+    def acquire(self, holder: Holder) -> Wait | None:
+        user = self.isolation.namespace_user(holder.order)
         if user is None or self.users.is_prepared(user):
             return None
         return undisturbed(self.users.prepare, user)

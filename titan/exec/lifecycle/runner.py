@@ -49,9 +49,9 @@ class Runner:
 
     def start(self, order: RunAttempt) -> None:
         """Prepare and start it; at once when there is nothing to wait for."""
-        # With `--run-as`, each attempt has a group of its own, so calls share no process.
-        is_call = self._isolation.user is None and is_shared(order.spec)
         user = self._isolation.user_of(order)
+        # An older leader does not say whose call it is, so `--run-as` could not keep authors apart.
+        is_call = is_shared(order.spec) and (user is None or bool(order.authority))
         execution = self._add(order, self._calls if is_call else self._processes, user=user)
         is_light = is_call and not (order.spec.resources or order.services)
         resources = iter(self._calls.unreserved if is_light else execution.executor.resources)

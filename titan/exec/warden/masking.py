@@ -133,7 +133,7 @@ class RotatingLog(MaskedLog):
     """The masked output of a function process, which has one log for each call.
 
     `rotation` is a separator and a path. At each separator, the log is finished and continues in a new
-    file at that path, whose appearance tells the process so.
+    file at that path, whose appearance tells the worker so.
     """
 
     def __init__(self, log_fd: int, hidden: list[bytes], *, rotation: list[bytes]) -> None:
@@ -158,6 +158,6 @@ class RotatingLog(MaskedLog):
         try:
             fd = os.open(self._next, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
         except OSError:
-            return  # the process gives up waiting, and its call fails
+            return  # the worker gives up waiting, and the call fails
         os.close(self._log)
         self._log = fd

@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from titan.exec.host.job_paths import open_file
 from titan.exec.host.job_user import JobUser, group_of
 from titan.exec.host.trees import below, remove_tree
 from titan.exec.workspaces.fingerprint import Fingerprint
@@ -33,6 +34,7 @@ from titan.limits import (
 )
 
 JOB_ROOT: Final = Path("/job")  # the workspace, as a sandbox or container sees it
+GIVEN_FOLDER: Final = ".given"  # see `files/given_folder.py`
 _OUTPUT_NAME: Final = "output"
 _MODE: Final = 0o700
 _NAMES: Final = ["checkpoint", "cwd", "tmp"]
@@ -250,14 +252,15 @@ def refuse_link(folder: Path) -> None:
         raise OSError(f"the job's directory {folder.name} was replaced by a symlink")
 
 
-def take_large_output(output: Path, target: Path, *, is_fast: bool = False) -> Digest:
+def take_large_output(
+    output: Path, target: Path, *, is_fast: bool = False, bytes_max: int = OUTPUT_BLOB_BYTES_MAX
+) -> Digest:
     """Copy what a job has put out to where nobody else writes, and return its digest.
 
     Blocks; for a thread. Raises `OSError`.
     """
-    fd = os.open(output, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-    hasher, left = new_hasher(is_fast=is_fast), OUTPUT_BLOB_BYTES_MAX
-    with os.fdopen(fd, "rb") as source, target.open("wb") as copy:
+    hasher, left = new_hasher(is_fast=is_fast), min(bytes_max, OUTPUT_BLOB_BYTES_MAX)
+    with open_file(output, top=output.parent) as source, target.open("wb") as copy:
         while left and (data := source.read(min(left, _COPY_BYTES))):
             copy.write(data)
             hasher.update(data)

@@ -6,6 +6,7 @@ and the epoch. A worker that is not connected hears of it when it registers (`Se
 
 from __future__ import annotations
 
+import hashlib
 import logging
 from itertools import compress, islice
 
@@ -22,6 +23,7 @@ from titan.fsm.jobs.filling import filled_spec, source_of
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.namespaces.generations import generation_of
 from titan.fsm.runs.debugging import check_stored_inputs, original_of
+from titan.fsm.security import authors
 from titan.fsm.services.routes import port_use
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.transient.held import is_transient
@@ -194,6 +196,7 @@ def _order(
         warnings=warnings,
         outdated=remark_on_outdated(state, run, job, spec),
         renews_setup=run.no_cache and spec.setup is not None,
+        authority=_authority(state, run, attempt) if spec.call is not None else b"",
         version=state.version,
         generation=generation_of(state, run.namespace),
         has_earlier_calls=attempt.number > 1 and has_past(state, run, run.jobs[attempt.job]),
@@ -213,6 +216,14 @@ def _order(
     if attempt.rank or attempt.ranks:
         return order_for_rank(state, attempt, order, reads=reads)
     return order
+
+
+def _authority(state: State, run: Run, attempt: Attempt) -> bytes:
+    """Digest what decides the attempt's rights and the secrets that it may ask for."""
+    if state.version < Since.CONFINED_CALLS:
+        return b""
+    parts = (run.name, run.pipeline, attempt.authors or authors.of_run(run))
+    return hashlib.blake2b(msgspec.msgpack.encode(parts), digest_size=16).digest()
 
 
 def result_notes(state: State, ended: AttemptEnded, *, reads: int) -> bytes:

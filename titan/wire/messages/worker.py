@@ -206,6 +206,8 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     renews_setup: bool = False  # what another run has cached does not count
     kept_inputs: tuple[JobId, ...] = ()  # those of `inputs` that earlier code has made
     submitted_ms: int = 0  # of the run, if it has had other code
+    # Equal for calls with the same authors, access tokens and pipeline. Older leaders send none.
+    authority: bytes = msgspec.field(default=b"", name="by")
 
     @property
     def tenant(self) -> str:
