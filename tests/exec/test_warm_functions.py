@@ -58,6 +58,11 @@ def leave():
 def take(mib):
     return len(b"x" * (mib << 20))
 
+def keep(mib, seconds=0):
+    loads.append(b'x' * (mib << 20))
+    time.sleep(seconds)
+    return os.getpid()
+
 def lose_child():
     code = "import time; held = b'x' * (400 << 20); time.sleep(30)"
     return subprocess.run([sys.executable, "-c", code]).returncode
@@ -138,6 +143,25 @@ async def test_a_memory_limit_applies_and_an_idle_process_gives_way(
     assert b"because another job needed its memory\nloading\n" in (await do("seen", **limit)).log
     too_much = await do("take", 400, **limit)
     assert too_much.cause == "out_of_memory" or too_much.detail == "MemoryError"
+
+
+@pytest.mark.parametrize("options", [{"resources": {"cpu_milli": 1000}}, {"key": SECRET}])
+async def test_options_keep_the_process_only_in_edition_3(
+    start: StartWorker, do: Caller, options: dict[str, Any]
+) -> None:
+    await start(slots=1)
+    first = await do.pid(ms=0, edition=3, **options)
+    others = [await do.pid(ms=0, edition=3), *[await do.pid(ms=0, **options) for _ in range(2)]]
+    assert len({first, *others}) == 4
+    assert await do.pid(ms=0, edition=3, **options) == first
+
+
+async def test_a_call_fails_only_for_its_own_memory(start: StartWorker, do: Caller) -> None:
+    await start(slots=1)
+    how = {"ms": 0, "edition": 3, "resources": {"memory_mb": 200}}
+    ends = [await do("keep", *args, **how) for args in ([1], [120], [120], [400, 60], [1])]
+    assert [end.cause for end in ends] == ["", "", "", "out_of_memory", ""]
+    assert ends[0].output == ends[1].output != ends[2].output
 
 
 async def test_a_killed_child_is_reported_for_its_own_call_only(

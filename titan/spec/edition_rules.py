@@ -245,6 +245,13 @@ class Rule:
     )
 
     # Calls.
+    OPTIONS_KEEP_PROCESS: Final = EditionRule(
+        3,
+        "Calls",
+        case="A call with `secrets`, `cpus` or `memory`",
+        now="It shares a process with calls that have the same",
+        before="It gets a new process, unless it has `setup` or `keep_warm`",
+    )
     INHERITED_EDITION: Final = EditionRule(
         3,
         "Calls",

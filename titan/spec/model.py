@@ -15,6 +15,7 @@ import msgspec
 from titan.ids import Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.call_marks import INVOKE_PREFIX
+from titan.spec.edition_rules import Rule
 from titan.spec.environments import EnvironmentSpec, SetupSpec, is_version, wanted
 from titan.spec.field_rules import ALL, Fast, IsInput, NoInput
 from titan.spec.gpu_shares import GPUS, MEMORY, MILLI
@@ -60,13 +61,15 @@ _OWN_STREAMS: Final = ALL & ~(Fast.SHARED_PROCESS | Fast.WARM_PYTHON)
 _GPUS: Final = frozenset((GPUS, MILLI, MEMORY))
 
 
-def _keeps_warm(job: "JobSpec") -> bool:
+def _shares_options(job: "JobSpec") -> bool:
     """Such a call has agreed to share its secrets and resource limits with the calls before it."""
-    return job.call is not None and job.call.keep_warm_ms != 0
+    if job.call is None:
+        return False
+    return job.call.keep_warm_ms != 0 or Rule.OPTIONS_KEEP_PROCESS.applies(job.edition)
 
 
 def _may_share_resources(job: "JobSpec") -> bool:
-    return job.resources.keys() - _GPUS <= {"slots"} or _keeps_warm(job)
+    return job.resources.keys() - _GPUS <= {"slots"} or _shares_options(job)
 
 
 def _has_no_gpus(job: "JobSpec") -> bool:
@@ -320,7 +323,7 @@ class JobSpec(
     # variables whose texts refer to some: `secrets.py`
     secrets: Annotated[
         Since4[dict[str, str]],
-        IsInput(ALL & ~Fast.SHARED_PROCESS, also={Fast.SHARED_PROCESS: _keeps_warm}),
+        IsInput(ALL & ~Fast.SHARED_PROCESS, also={Fast.SHARED_PROCESS: _shares_options}),
     ] = {}
     # path inside the bundle of what it reads there
     stdin: Annotated[Since5[str], IsInput(_OWN_STREAMS)] = ""

@@ -73,7 +73,7 @@ class Host:
         self._call_logs = CallLogs(separator=bytes.fromhex(separator))
         self._calls = 0
         self._pid = os.getpid()
-        self._rss_first = 0
+        self._rss_first = self._rss_loaded = 0
         self._root = os.getcwd()  # noqa: PTH109 - few imports
         self._functions = Functions(import_roots.enter(self._root))
         self._folder = os.getcwd()  # noqa: PTH109 - few imports
@@ -111,6 +111,7 @@ class Host:
             target = self._functions.find(order)
             if not self._calls:
                 self._report_loaded()
+                self._rss_loaded = _rss_bytes()
                 self._left.pass_over(order.attempt)
             before = set(threading.enumerate())
             result = self._functions.call(target, order)
@@ -205,6 +206,12 @@ class Host:
             return f"the call left thread {thread!r} running"
         if self._calls >= CALLS_PER_PROCESS_MAX and not order.is_warm:
             return f"it has made {self._calls} calls"
+        if order.memory_mb and not order.is_warm:  # What calls leave must not fail a later one.
+            rss_max = self._rss_loaded + order.memory_mb * MIB // 4
+            if _rss_bytes() > rss_max:
+                gc.collect()
+                if _rss_bytes() > rss_max:
+                    return "its calls have kept more than a quarter of its memory limit"
         if self._calls % _LOOK_EVERY_CALLS and duration_us < _LONG_US and self._rss_first:
             return ""
         rss = _rss_bytes()

@@ -61,6 +61,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     inherited: bytes = b""  # as in `Call`
     console: bytes = b""  # as in `JobSpec`
     is_confined: bool = False  # the worker hashes a large result itself
+    memory_mb: int = 0  # the limit of its process
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""
