@@ -155,7 +155,10 @@ def _with_tls(case: str, program: str, work: str, **measured: Any) -> Case:
         name=f"TLS-{case}",
         work=f"{work}, without and with TLS; Titan alone",
         target="within 15 %",
-        sides=(own, replace(own, name="with TLS", sizes={"is_safe": True})),
+        sides=(
+            replace(own, sizes={"is_safe": False}),
+            replace(own, name="with TLS", sizes={"is_safe": True}),
+        ),
         **measured,
     )
 
@@ -202,8 +205,8 @@ CASES = (
     ),
     Case(
         name="B3",
-        work="independent functions that do nothing",
-        target="≥ 2.5× Ray",
+        work="a map of a trivial function, from the first call to the last value",
+        target="≥ 1.2× Ray",
         **_rate(10_000, quick=2000),
         sides=_sides(
             "B3",

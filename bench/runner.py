@@ -124,6 +124,7 @@ def run_program(
     with TemporaryDirectory(
         prefix="b-"
     ) as folder:  # short: sockets of peers have it in their names
+        Path(folder).chmod(0o711)  # for jobs that run as another user
         env = os.environ | {"PYTHONPATH": str(ROOT), "TMPDIR": folder}
         env |= offline.environment(Path(folder))
         env.pop("PYTHONDONTWRITEBYTECODE", None)

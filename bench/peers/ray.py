@@ -27,6 +27,12 @@ def nothing() -> None:
 
 
 @ray.remote
+def same(item: int) -> int:
+    """Return the argument."""
+    return item
+
+
+@ray.remote
 def following(_before: object) -> None:
     """Nothing, after another."""
 
@@ -55,7 +61,8 @@ def scripts(sizes: Mapping[str, Any]) -> program.Figures:
 
 
 def functions(sizes: Mapping[str, Any]) -> program.Figures:
-    return {"per_s": _rate(sizes["jobs"], nothing.remote)}
+    items = iter(range(sizes["jobs"]))
+    return {"per_s": _rate(sizes["jobs"], lambda: same.remote(next(items)))}
 
 
 def tree(sizes: Mapping[str, Any]) -> program.Figures:

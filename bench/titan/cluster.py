@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import ssl
 import sys
 import tempfile
@@ -102,19 +103,30 @@ async def _ask(address: str) -> ClusterInfo | None:
 
 @contextlib.asynccontextmanager
 async def bench_cluster(
-    *, masters: int = 3, workers: int = 1, slots: int = 2, is_safe: bool = False
+    *,
+    masters: int = 3,
+    workers: int = 1,
+    slots: int = 2,
+    is_safe: bool = False,
+    is_installed: bool = False,
 ) -> AsyncIterator[BenchCluster]:
     """A running cluster; everything is ended and removed afterwards, its logs shown on an error.
 
     `is_safe`: all speak TLS and prove who they are, as they always do at distant sites.
+    `is_installed`: as `titan install` sets a cluster up, with TLS and `--run-as`.
     """
+    if is_installed and os.geteuid() != 0:
+        raise SystemExit("--run-as needs root; ONLY=TLS measures functions without it")
     with tempfile.TemporaryDirectory(prefix="titan-bench-") as folder:
         ports = quiet_ports(masters)
         local = LocalCluster(
             Path(folder), masters=masters, workers=workers, slots=slots, ports=ports
         )
         far = sites.given()
-        if is_safe or far:
+        if is_installed:
+            Path(folder).chmod(0o711)
+            local.workers = [worker.with_options("--run-as", "nobody") for worker in local.workers]
+        if is_safe or is_installed or far:
             certify(local, hosts=[far.masters.host] if far else [])
         try:
             _start_at(far, local) if far else local.start()

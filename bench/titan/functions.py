@@ -6,7 +6,7 @@ import asyncio
 import os
 import sys
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -69,6 +69,15 @@ async def one(client: AsyncClient, sizes: Sizes) -> program.Figures:
     return {"p50_ms": program.percentile(took, 0.5), "p99_ms": program.percentile(took, 0.99)}
 
 
+def mapped(sizes: Sizes) -> program.Figures:
+    """Time a map from its first call to its last value."""
+    items, start = range(sizes["jobs"]), time.perf_counter()
+    values = noop.same.map(items).result()
+    took_s = time.perf_counter() - start
+    assert values == list(items)
+    return {"per_s": len(items) / took_s}
+
+
 def tree(sizes: Sizes) -> program.Figures:
     return trees.figures(sizes["jobs"], noop.add.submit, lambda future: future.result())
 
@@ -87,7 +96,10 @@ def one_future(sizes: Sizes) -> program.Figures:
 
 
 def _submitted(measure: program.Measure) -> program.Measure:
-    """Through `task.submit`, which finds the cluster by the environment."""
+    """Through `task.submit`, which finds the cluster by the environment.
+
+    The cluster is as `titan install` sets it up, unless the case is about TLS.
+    """
     from titan.sdk.futures import session
 
     def warm(sizes: Sizes) -> program.Figures:
@@ -100,7 +112,9 @@ def _submitted(measure: program.Measure) -> program.Measure:
 
     async def run(sizes: Sizes) -> program.Figures:
         async with (
-            bench_cluster(is_safe=sizes.get("is_safe", False)) as cluster,
+            bench_cluster(
+                is_safe=sizes.get("is_safe", False), is_installed="is_safe" not in sizes
+            ) as cluster,
             AsyncClient(cluster.addresses) as client,
         ):
             await has_workers(client)
@@ -110,28 +124,12 @@ def _submitted(measure: program.Measure) -> program.Measure:
     return lambda sizes: uvloop.run(run(sizes))
 
 
-Case = Callable[[AsyncClient, Sizes], Awaitable[program.Figures]]
-
-
-async def _run(case: Case, sizes: Sizes) -> program.Figures:
-    async with (
-        bench_cluster(is_safe=sizes.get("is_safe", False)) as cluster,
-        AsyncClient(cluster.addresses) as client,
-    ):
-        await has_workers(client)
-        await _seconds(client, _independent(50))
-        return await case(client, sizes)
-
-
-def _warm(case: Case) -> program.Measure:
-    return lambda sizes: uvloop.run(_run(case, sizes))
-
-
 if __name__ == "__main__":
+    os.environ.setdefault("TITAN_EDITION", "3")
     program.main(
         {
             "tree": _submitted(tree),
-            "B3": _warm(calls),
+            "B3": _submitted(mapped),
             "B4-functions": _submitted(chain_of_futures),
             "B5-function": _submitted(one_future),
         },

@@ -11,6 +11,12 @@ def nothing() -> None:
 
 
 @task(retries=0)
+def same(item: int) -> int:
+    """Return the argument."""
+    return item
+
+
+@task(retries=0)
 def following(before: None) -> None:
     """Nothing, after another."""
 
