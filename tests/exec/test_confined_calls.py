@@ -157,3 +157,10 @@ async def test_a_folder_that_becomes_a_link_leads_the_worker_nowhere(tmp_path, r
         await LeftFiles(tmp_path / "left").keep("run", 1, cwd=None, found=files)
     assert folder.changes.entry("out/unseen") is None
     assert folder.take_written().files == []
+
+
+async def test_another_titan_in_the_environment_is_not_used(master, start, tmp_path):
+    (tmp_path / "titan.py").write_text("raise SystemExit(9)")
+    await start(slots=1)
+    calls = Calls(master, env={"PYTHONPATH": str(tmp_path)})
+    assert await calls.process() == await calls.process()

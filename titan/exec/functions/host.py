@@ -157,6 +157,7 @@ class Host:
             digest=digest,
             notes=b"" if exit_code else notes,
             libraries=self._imports.news(),
+            leaves_log=True,
         )
 
     def _report_loaded(self) -> None:

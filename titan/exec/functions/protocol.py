@@ -103,6 +103,8 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     last_because: str = ""  # with `is_last`
     notes: bytes = b""  # of its result
     libraries: tuple[bytes, ...] = ()  # newly imported: see `libraries.py`
+    # False from an environment with its own Titan of 0.4.0, which switches masked logs itself.
+    leaves_log: bool = False
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -43,6 +43,8 @@ _PROGRAM: Final = (
     "from titan.exec.functions.import_path import borrow; borrow(*sys.argv[1:]); "
     "from titan.exec.functions.host import main; main()"
 )
+# A confined process runs the worker's Titan, since an older one in its environment cannot be confined.
+_OWN_TITAN: Final = "import sys; sys.path[0] = sys.argv[1]; import titan; "
 _PRELOAD: Final = (  # the same beginning, for a warm interpreter
     f"import sys; sys.path.append({PACKAGE_ROOT!a}); "
     f"from titan.exec.functions.import_path import borrow; borrow({PACKAGE_ROOT!a}, {LIBRARY!a}); "
@@ -236,7 +238,8 @@ class FunctionPool(Resource[Execution]):
             separator = b"\0" + os.urandom(_SEPARATOR_BYTES)
             env[b"TITAN_CALL_SEPARATOR"] = separator.hex().encode()
             how |= {"hidden": hidden, "rotation": [separator, os.fsencode(next_output_file(stem))]}
-        argv = [os.fsencode(word) for word in (python, "-c", _PROGRAM, PACKAGE_ROOT, LIBRARY)]
+        program = _OWN_TITAN + _PROGRAM if process.is_confined else _PROGRAM
+        argv = [os.fsencode(word) for word in (python, "-c", program, PACKAGE_ROOT, LIBRARY)]
         if self._may_fork(process):
             how["preload"] = (_PRELOAD,)
         cwd, (ours, theirs) = process.workspace.cwd, socket.socketpair()

@@ -224,7 +224,7 @@ class FunctionProcess(Holder):
         self._on_end = None  # a call ends once
         if self.is_confined:
             end = self._measured(end, execution)
-        if self._is_masked or (self.is_confined and end.is_large):
+        if (self._is_masked and end.leaves_log) or (self.is_confined and end.is_large):
             work = self._collect(end, execution, on_end)
             self.collecting = asyncio.create_task(work, name=f"collect attempt {end.attempt}")
         else:
