@@ -1,4 +1,4 @@
-"""Tests of endurance are as small as their point allows in `make test`, and full size in `make fuzz`."""
+"""Tests of endurance are as small as their point allows in CI, and full size in `make fuzz`."""
 
 import os
 
