@@ -329,16 +329,17 @@ SATURATED_MS: Final = 1_000  # a queue must last so long before workers are star
 APPROVERS_MAX: Final = 64  # distinct people whose approval one gate may want
 INPUTS_MAX: Final = 256  # fields of a form, parameters of a pipeline: more is a file
 GATE_HISTORY_MAX: Final = 64  # decisions kept of earlier rounds of a gate
-PIPELINES_MAX: Final = 1000  # names of saved pipelines in a namespace
+PIPELINES_MAX: Final = 10_000  # names of saved pipelines in a namespace
 PIPELINE_VERSIONS_MAX: Final = 100  # newest versions kept of each
 PIPELINE_VERSION_MAX: Final = 2**31 - 1  # nobody saves that often
-PIPELINES_BYTES_MAX: Final = 64 * MIB  # of all versions in a namespace: they live in memory
+PIPELINES_BYTES_MAX: Final = 64 * MIB  # of all versions in a namespace; then old ones make room
+PIPELINE_VERSIONS_MIN: Final = 5  # newest versions of a pipeline that are kept even then
 PIPELINE_JOBS_MAX: Final = 2000  # of a saved pipeline: one apply makes a run of it
 PIPELINE_BATCH_BYTES_MAX: Final = 8 * MIB  # staged changes; one entry applies a whole batch
-PIPELINE_BATCH_STEPS_MAX: Final = 6 * PIPELINES_MAX  # replaces every pipeline, schedule and trigger
+PIPELINE_BATCH_STEPS_MAX: Final = 6000  # replaces 1,000 pipelines with their schedules and triggers
 SUBMODULE_DEPTH_MAX: Final = 16  # nesting that `pipelines sync` follows
 SOURCE_NAME_BYTES_MAX: Final = 8 * KIB  # repository, commit and file that a version comes from
-SCHEDULES_MAX: Final = 5000
+SCHEDULES_MAX: Final = 20_000
 AUDIT_KEPT_PER_KIND: Final = (
     2000  # orders remembered for each kind of object: 12 MB for all of them
 )
@@ -359,7 +360,7 @@ FIRED_JOBS_PER_ENTRY_MAX: Final = 1000  # one apply makes all of these jobs
 CALENDARS_KEPT: Final = 20_000  # parsed cron expressions, of a few hundred bytes each
 CALENDARS_PER_TURN: Final = 50  # about 12 ms of the event loop if none of them is parsed yet
 SCHEDULE_AHEAD_MS: Final = 3 * 3_600_000  # a clock set back by less repeats no firing, as with cron
-TRIGGERS_MAX: Final = 1000
+TRIGGERS_MAX: Final = 20_000
 TRIGGERS_PER_PIPELINE_MAX: Final = 32
 TRIGGER_EVENTS_KEPT: Final = 50  # what became of the newest ones
 TRIGGER_REMEMBERED_MAX: Final = 2000  # events of one trigger of which a repeat starts nothing
@@ -848,7 +849,8 @@ PLOTTED_DEPTH_MAX: Final = 3  # nested objects searched for numbers
 FACTS_PER_PUSH_MAX: Final = 500  # events told to a page at once; beyond it only the newest count
 FACTS_PAGE_MAX: Final = 1000  # events in one answer
 PULSE_BEATS_KEPT: Final = 180  # a quarter of an hour of five seconds each
-METRIC_NAMES_MAX: Final = 200  # pipelines, and requirements, told apart in /metrics
+METRIC_NAMES_MAX: Final = 200  # unsaved pipelines, and requirements, told apart in /metrics
+METRIC_SAVED_NAMES_MAX: Final = 100_000  # includes those deleted since the master started
 PULSE_SAMPLES_MAX: Final = 200  # waits and commits looked at in one of them; quantiles need no more
 SPANS_WAITING_MAX: Final = 16_384  # for a receiver of traces that is slow or away: some 20 MB
 SPANS_SENT_AT_ONCE: Final = 256  # in one request: it takes 4 ms to write
@@ -998,7 +1000,7 @@ VOLUME_SNAPSHOTS_MAX: Final = 10  # of one volume; each is a full copy, so the o
 
 # --- secrets ----------------------------------------------------------------------------------
 
-SECRETS_MAX: Final = 1000  # of a cluster: all of them are in the memory of every master
+SECRETS_MAX: Final = 20_000  # of a cluster: all of them are in the memory of every master
 SECRET_BYTES_MAX: Final = 32 * KIB  # a private key with its chain has ten; Linux takes 128 for one
 SECRET_BYTES_MIN: Final = 4  # what is shorter cannot be hidden: half of every log would be stars
 SECRET_LINE_BYTES_MIN: Final = 8  # the same for one line of several: as `{` or `"type": …`

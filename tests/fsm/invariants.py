@@ -490,6 +490,9 @@ def _validate_pipelines(state: State) -> None:
         assert numbers[-1] < saved.next_version, f"pipeline '{name}' has {numbers}"
         assert len(numbers) <= limits.PIPELINE_VERSIONS_MAX, f"pipeline '{name}': too many"
         size += sum(version.size for version in saved.versions.values())
+        if state.version >= Since.LARGE_SITES:
+            jobs = [version.jobs for version in saved.versions.values()]
+            size += 512 * len(jobs) - sum(map(len, jobs)) + sum(map(len, set(jobs)))
     assert sum(state.pipelines_bytes.values()) == size, f"{size} bytes, not {state.pipelines_bytes}"
     assert state.pipelines_bytes == capacity.recount(state)
 

@@ -117,7 +117,8 @@ def test_a_firing_overrides_the_default_of_its_time(machine: MachineDriver) -> N
 
 
 @pytest.mark.parametrize("limit", ["PIPELINES_MAX", "PIPELINES_BYTES_MAX"])
-def test_a_full_namespace_does_not_block_others(machine: MachineDriver, monkeypatch, limit) -> None:
+def test_a_full_namespace_does_not_block_others(monkeypatch, limit) -> None:
+    machine = MachineDriver(version=9) if "BYTES" in limit else MachineDriver()
     machine.do(STEPS[0], namespace="ml")
     used = machine.state.pipelines_bytes["ml"] if "BYTES" in limit else 1
     monkeypatch.setattr(f"titan.fsm.pipelines.capacity.{limit}", used)

@@ -7,7 +7,10 @@ from typing import Any
 import pytest
 
 from tests.fsm.driver import MachineDriver, chain, job
+from tests.sched.world import World
 from titan import limits
+from titan.api.cluster import RaiseVersion
+from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipelines import (
     DeletePipeline,
     GetPipeline,
@@ -16,11 +19,14 @@ from titan.api.pipelines import (
     SavePipeline,
     SubmitSaved,
 )
+from titan.api.schedules import SetSchedule
 from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.machine import Machine
 from titan.fsm.views import read
 from titan.ids import Digest, RunId
-from titan.spec.model import Input
+from titan.master.storage.usage import Usage, measure
+from titan.spec.model import Input, ScheduleSpec
 
 RUN = RunId("r-00000000000000000abc")
 
@@ -138,9 +144,46 @@ def test_old_versions_make_room_for_new_ones(
     assert read(machine.state, GetPipeline(name="p")).versions == (2, 3)
 
 
-def test_saved_pipelines_are_bounded(
-    machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
+def test_versions_with_equal_jobs_store_them_once() -> None:
+    machine = MachineDriver(version=9)
+    for number in range(20):
+        jobs = chain("ab"[number % 2], env={"LARGE": "x" * 20_000})
+        machine.do(SavePipeline(name="p", jobs=jobs, description=f"commit {number}"))
+    assert sum(map(len, machine.machine.freeze())) > 400_000  # as an older master reads it
+    machine.do(RaiseVersion(version=10))
+    machine.do(DeletePipeline(name="p", version=1))
+    blocks, restored, usage = list(machine.machine.freeze()), Machine(), Usage()
+    restored.restore(blocks)
+    list(measure(restored.state, usage))
+    assert restored.state.pipelines == machine.state.pipelines
+    assert restored.state.pipelines_bytes == machine.state.pipelines_bytes
+    assert max(sum(map(len, blocks)), usage.memory["default"]) < 70_000
+
+
+@pytest.mark.parametrize("namespace", ["default", "ml"])
+def test_old_versions_never_block_a_deploy(
+    machine: MachineDriver, monkeypatch: pytest.MonkeyPatch, namespace: str
 ) -> None:
+    monkeypatch.setattr("titan.fsm.pipelines.capacity.PIPELINES_BYTES_MAX", 1000)
+    pin = SetSchedule(name="s", spec=ScheduleSpec(cron="@daily"), pipeline="p", version=2)
+    for number in range(1, 13):
+        step = save(f"j{number}")
+        command = ApplyPipelineChanges(steps=(step, pin)) if number == 7 else step
+        machine.do(command, namespace=namespace)
+    (saved,) = machine.state.pipelines.values()
+    assert list(saved.versions) == [2, 8, 9, 10, 11, 12]
+
+
+def test_the_upgrade_raises_the_limit_of_pipelines() -> None:
+    world = World(version=9)
+    world.apply_entry(*(save("a", name=f"p{number}") for number in range(1000)))
+    assert world.apply(save("a")).code == "too_large"
+    world.must(RaiseVersion(version=10))
+    assert world.must(save("a")).value == 1
+
+
+def test_saved_pipelines_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    machine = MachineDriver(version=9)
     many = tuple(job(f"j{n}") for n in range(limits.PIPELINE_JOBS_MAX + 1))
     assert machine.refuse(SavePipeline(name="p", jobs=many)) == "too_large"
     monkeypatch.setattr("titan.fsm.pipelines.capacity.PIPELINES_MAX", 1)

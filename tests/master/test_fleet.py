@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from types import SimpleNamespace
 from typing import cast
 
@@ -10,6 +11,7 @@ from tests.fsm.driver import MachineDriver
 from tests.sched.world import World, job
 from titan.api.cluster import RaiseVersion
 from titan.api.commands import ENTRY_FORMAT, VERSION, Entry, Proposal, encode_entry
+from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, RunChanged, RunSubmitted
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import PULSE_BEATS_KEPT
@@ -98,6 +100,22 @@ def test_quantiles_are_values_that_were_measured() -> None:
     assert quantile([], percent=50) is None
     assert quantile([4], percent=95) == 4
     assert [quantile(range(1, 101), percent=p) for p in (1, 50, 95, 100)] == [1, 50, 95, 100]
+
+
+def test_every_saved_pipeline_has_its_own_series(monkeypatch) -> None:
+    monkeypatch.setattr("titan.master.metrics.jobs.METRIC_NAMES_MAX", 1)
+    machine = MachineDriver()
+    pulse = Pulse(now_ms=lambda: machine.now_ms)
+    replica = cast("Replica", SimpleNamespace(state=machine.state, listen=lambda *_, **__: None))
+    figures = JobFigures(replica, now_ms=lambda: machine.now_ms, leads=lambda: False, pulse=pulse)
+    for name in "ab":
+        machine.submit(graph.chain("j"), name=f"unsaved-{name}")
+        figures.on_applied(machine.state.index, machine.events)
+        machine.do(SavePipeline(name=name, jobs=graph.chain("j")))
+        machine.do(SubmitSaved(run=name, name=name))
+        figures.on_applied(machine.state.index, machine.events)
+    labels = set(re.findall('pipeline="(.*?)"', "".join(figures.text())))
+    assert labels == {"a", "b", "unsaved-a", "(others)"}
 
 
 def test_what_attempts_used_is_counted_by_pipeline_beside_what_they_asked_for() -> None:

@@ -10,6 +10,7 @@ from titan.fsm.files import blob_refs
 from titan.fsm.kernel.events import EpochOpened, SpansSent
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines.rules import record_rules
 from titan.fsm.runs import retention
 from titan.fsm.security.ownership import learn_issuers
@@ -67,5 +68,6 @@ def raise_version(state: State, cmd: RaiseVersion, at: Stamp) -> Outcome:
     if state.version < Since.ARCHIVE <= cmd.version:
         state.retention = retention.with_archive(state.retention)
     state.version = cmd.version
+    state.pipelines_bytes = capacity.recount(state)
     blob_refs.lease_all(state)
     return Turn(state, at).done(cmd.version)

@@ -4,32 +4,59 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable
+from typing import Final
 
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import State
+from titan.fsm.state.records import PipelineVersion, SavedPipeline
 from titan.limits import PIPELINES_BYTES_MAX, PIPELINES_MAX
 from titan.spec.namespaces import namespace_of, plain
 from titan.spec.version_gates import Since
+
+_RECORD_BYTES: Final = 512  # the memory of a version apart from its definition
+
+
+def limit_in(state: State, limit: int, *, formerly: int) -> int:
+    """Return a limit on the rows of a table, which was lower before `Since.LARGE_SITES`."""
+    return limit if state.version >= Since.LARGE_SITES else min(limit, formerly)
 
 
 def why_full(state: State, name: str, *, size: int) -> Rejected | None:
     """Why there is no room for another version. Older clusters share the limits between namespaces."""
     count, used, where = len(state.pipelines), sum(state.pipelines_bytes.values()), ""
+    most = limit_in(state, PIPELINES_MAX, formerly=1000)
     if state.version >= Since.STORAGE_BUDGETS:
         namespace = _namespace(state, name)
         used, where = state.pipelines_bytes.get(namespace, 0), f" in namespace {namespace}"
-        if count >= PIPELINES_MAX and name not in state.pipelines:
+        if count >= most and name not in state.pipelines:
             count = sum(_namespace(state, one) == namespace for one in state.pipelines)
-    if name not in state.pipelines and count >= PIPELINES_MAX:
-        return Rejected(
-            "too_large", f"there are {PIPELINES_MAX} saved pipelines{where}; delete some"
-        )
-    if used + size > PIPELINES_BYTES_MAX:
+    if name not in state.pipelines and count >= most:
+        return Rejected("too_large", f"there are {most} saved pipelines{where}; delete some")
+    if used + size > PIPELINES_BYTES_MAX and state.version < Since.LARGE_SITES:
         why = (
             f"saved pipelines{where} take at most {PIPELINES_BYTES_MAX} bytes together; delete some"
         )
         return Rejected("too_large", why)
     return None
+
+
+def is_crowded(state: State, name: str) -> bool:
+    """Whether old versions must make room in the pipeline's namespace."""
+    used = state.pipelines_bytes.get(_namespace(state, name), 0)
+    return used > PIPELINES_BYTES_MAX and state.version >= Since.LARGE_SITES
+
+
+def shared_jobs(saved: SavedPipeline, version: PipelineVersion) -> bytes | None:
+    """Return the equal jobs of another version. A commit changes every project, but few definitions."""
+    others = reversed(saved.versions.values())
+    return next((other.jobs for other in others if other.jobs == version.jobs), None)
+
+
+def size_beside(state: State, saved: SavedPipeline, version: PipelineVersion) -> int:
+    """Return the bytes that a version adds to the pipeline, which does not have it at the moment."""
+    if state.version < Since.LARGE_SITES:
+        return version.size
+    return _RECORD_BYTES + version.size - len(shared_jobs(saved, version) or b"")
 
 
 def charge(state: State, name: str, *, size: int) -> None:
@@ -43,7 +70,10 @@ def recount(state: State) -> dict[str, int]:
     """`State.pipelines_bytes` from the records."""
     sizes: Counter[str] = Counter()
     for name, saved in state.pipelines.items():
-        sizes[namespace_of(name)] += sum(version.size for version in saved.versions.values())
+        counted = SavedPipeline(name=name)
+        for number, version in saved.versions.items():
+            sizes[namespace_of(name)] += size_beside(state, counted, version)
+            counted.versions[number] = version
     return dict(sizes)
 
 

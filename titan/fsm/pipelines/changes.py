@@ -22,7 +22,6 @@ from titan.fsm.schedules import handlers as schedules
 from titan.fsm.state.model import State
 from titan.fsm.state.records import PipelineBatch
 from titan.fsm.triggers import handlers as triggers
-from titan.fsm.triggers.ledger import follow_parameters
 from titan.limits import (
     NAME_CHARS_MAX,
     PIPELINE_BATCH_BYTES_MAX,
@@ -85,7 +84,7 @@ def apply_changes(state: State, cmd: ApplyPipelineChanges, at: Stamp) -> Outcome
         tuple(zip(steps, outcomes, strict=True)),
     )
     changed = (name_of(step) for step in steps if isinstance(step, SavePipeline | SetSchedule))
-    return follow_parameters(state, changed, at, done)
+    return pipelines.after_saving(state, list(changed), at, done)
 
 
 def _unexpired(state: State, at: Stamp) -> dict[str, PipelineBatch]:

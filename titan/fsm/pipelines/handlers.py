@@ -35,6 +35,7 @@ from titan.limits import (
     NAME_CHARS_MAX,
     PIPELINE_JOBS_MAX,
     PIPELINE_VERSIONS_MAX,
+    PIPELINE_VERSIONS_MIN,
     SOURCE_NAME_BYTES_MAX,
 )
 from titan.spec import date_uses, dates
@@ -55,7 +56,24 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     """Add a version, unless it is like the latest one. Answers the version's number."""
     refusal = why_not_declared(state, cmd) or why_not_save(state, cmd, at)
     refusal = refusal or why_not_startable(state, cmd)
-    return refusal or follow_parameters(state, [cmd.name], at, apply_save(state, cmd, at))
+    return refusal or after_saving(state, [cmd.name], at, apply_save(state, cmd, at))
+
+
+def after_saving(state: State, names: list[str], at: Stamp, done: Applied) -> Applied:
+    """Finish a change of these pipelines. In a crowded namespace, they lose their oldest versions."""
+    done = follow_parameters(state, names, at, done)
+    if not any(capacity.is_crowded(state, name) for name in names):
+        return done
+    turn = Turn(state, at, list(done.events))
+    schedules = state.schedules.values()
+    pinned = {(schedule.pipeline, schedule.version) for schedule in schedules if schedule.version}
+    for saved in filter(None, map(state.pipelines.get, names)):
+        for number in list(saved.versions)[:-PIPELINE_VERSIONS_MIN]:
+            if not capacity.is_crowded(state, saved.name):
+                break
+            if (saved.name, number) not in pinned:
+                _drop(turn, saved, [number])
+    return msgspec.structs.replace(done, events=turn.done().events)
 
 
 def why_not_declared(state: State, cmd: SavePipeline) -> Rejected | None:
@@ -88,9 +106,11 @@ def apply_save(state: State, cmd: SavePipeline, at: Stamp) -> Applied:
         _update_origin(turn, saved, version)
         return turn.done(saved.latest.number)
     state.pipelines[cmd.name] = saved
+    if (jobs := capacity.shared_jobs(saved, version)) is not None:
+        version = msgspec.structs.replace(version, jobs=jobs)
+    capacity.charge(state, cmd.name, size=capacity.size_beside(state, saved, version))
     saved.versions[version.number] = version
     saved.next_version = version.number + 1
-    capacity.charge(state, cmd.name, size=version.size)
     blob_refs.hold(state, version.digests)
     if len(saved.versions) > PIPELINE_VERSIONS_MAX:
         _drop(turn, saved, [next(iter(saved.versions))])
@@ -187,7 +207,7 @@ def _drop(turn: Turn, saved: SavedPipeline, numbers: Iterable[int]) -> None:
     state = turn.state
     for number in numbers:
         version = saved.versions.pop(number)
-        capacity.charge(state, saved.name, size=-version.size)
+        capacity.charge(state, saved.name, size=-capacity.size_beside(state, saved, version))
         blob_refs.release(turn, version.digests)
     if not saved.versions:
         del state.pipelines[saved.name]

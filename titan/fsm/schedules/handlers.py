@@ -60,9 +60,10 @@ def why_not_set(state: State, cmd: SetSchedule) -> Rejected | None:
     if refusal is not None:
         return refusal
     known = state.schedules.get(cmd.name)
-    if known is None and len(state.schedules) >= SCHEDULES_MAX:
+    limit = capacity.limit_in(state, SCHEDULES_MAX, formerly=5000)
+    if known is None and len(state.schedules) >= limit:
         most = capacity.largest_holder(state, state.schedules)
-        return Rejected("too_large", f"there are {SCHEDULES_MAX} schedules{most}; delete some")
+        return Rejected("too_large", f"there are {limit} schedules{most}; delete some")
     is_stale = cmd.if_revision not in (None, known.revision if known else 0)
     if is_stale and state.version >= Since.PIPELINE_CHANGES:
         what = "was changed or deleted in the meantime" if cmd.if_revision else "already exists"

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from titan.api.secrets import FinishRotation, KeepSecret, RemoveSecret, ResealSecret
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.pipelines.capacity import limit_in
 from titan.fsm.secrets import earlier, reserved
 from titan.fsm.state.model import State
 from titan.fsm.state.secrets import Secret
@@ -28,7 +29,7 @@ _SEAL_BYTES_MAX = 64  # what sealing adds: a nonce and a tag
 def keep_secret(state: State, cmd: KeepSecret, at: Stamp) -> Outcome:
     """Who may use one that is there stays, unless the command says otherwise; so does its last use."""
     known = state.secrets.get(cmd.name)
-    if refusal := _why_not(cmd, is_new=known is None, count=len(state.secrets)):
+    if refusal := _why_not(state, cmd, is_new=known is None):
         return refusal
     allowed = cmd.allowed if cmd.allowed is not None else known.allowed if known else ()
     values = known.values if known and cmd.repeats else ()
@@ -48,15 +49,14 @@ def keep_secret(state: State, cmd: KeepSecret, at: Stamp) -> Outcome:
     return Applied("made" if known is None else "changed")
 
 
-def _why_not(cmd: KeepSecret, *, is_new: bool, count: int) -> Rejected | None:
+def _why_not(state: State, cmd: KeepSecret, *, is_new: bool) -> Rejected | None:
     if problem := why_not_name(plain(cmd.name)):
         return Rejected("invalid", problem)
     if len(cmd.sealed) > SECRET_BYTES_MAX + _SEAL_BYTES_MAX:
         return Rejected("too_large", msg("a secret can have at most {} bytes", SECRET_BYTES_MAX))
-    if is_new and count >= SECRETS_MAX:
-        return Rejected(
-            "limit", msg("a cluster can have at most {} secrets; delete some", SECRETS_MAX)
-        )
+    limit = limit_in(state, SECRETS_MAX, formerly=1000)
+    if is_new and len(state.secrets) >= limit:
+        return Rejected("limit", msg("a cluster can have at most {} secrets; delete some", limit))
     allowed = cmd.allowed or ()
     if len(allowed) > SECRET_PATTERNS_MAX:
         return Rejected(

@@ -16,6 +16,7 @@ from titan.api import commands
 from titan.api.cluster import Retention
 from titan.errors import Fatal
 from titan.fsm import audit
+from titan.fsm.pipelines.capacity import shared_jobs
 from titan.fsm.snapshot.indexes import Shared, rebuild
 from titan.fsm.state.model import TABLES, Job, Run, StagedRun, State
 from titan.fsm.state.records import AuditEntry, PipelineVersion, SavedPipeline
@@ -23,7 +24,7 @@ from titan.fsm.state.restoration import Restoration
 from titan.fsm.state.security import Trust
 from titan.fsm.state.tables import DERIVED
 from titan.ids import JobId, RunId
-from titan.spec.versions import Since7, Since8
+from titan.spec.versions import Since7, Since8, Since10
 
 SNAPSHOT_FORMAT: Final = 1
 
@@ -58,12 +59,13 @@ class JobsBlock(msgspec.Struct, frozen=True, array_like=True):
     jobs: list[Job]
 
 
-class SavedBlock(msgspec.Struct, frozen=True, array_like=True):
+class SavedBlock(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """One version of a saved pipeline. It never changes, so it is encoded when it is drawn."""
 
     name: str
     next_version: int
     version: PipelineVersion
+    jobs_of: Since10[int] = 0  # an earlier version with the same jobs, which are then left out here
 
 
 _block_decoder = msgspec.msgpack.Decoder(tuple[str, msgspec.Raw])
@@ -148,8 +150,7 @@ def _take(state: State, section: str, data: Any, *, shared: Shared) -> None:
         for run, jobs in data.items():
             state.steps.setdefault(run, {}).update(jobs)
     elif section == "pipelines":
-        saved = SavedPipeline(name=data.name, next_version=data.next_version)
-        state.pipelines.setdefault(data.name, saved).versions[data.version.number] = data.version
+        _take_version(state, data)
     elif section == "dead":
         state.dead.update(dict.fromkeys(data))
     elif section == "orders":
@@ -178,3 +179,10 @@ def _take_header(state: State, header: Header) -> None:
         raise Fatal(f"this master is too old for the snapshot: its format is {header.format}")
     for field in Header.__struct_fields__[1:]:
         setattr(state, field, getattr(header, field))
+
+
+def _take_version(state: State, block: SavedBlock) -> None:
+    empty, version = SavedPipeline(name=block.name, next_version=block.next_version), block.version
+    saved = state.pipelines.setdefault(block.name, empty)
+    jobs = saved.versions[block.jobs_of].jobs if block.jobs_of else shared_jobs(saved, version)
+    saved.versions[version.number] = msgspec.structs.replace(version, jobs=jobs or version.jobs)

@@ -28,7 +28,7 @@ from titan.api.history import Segment
 from titan.fsm.snapshot.codec import SNAPSHOT_FORMAT, Header, JobsBlock, SavedBlock, encode_block
 from titan.fsm.snapshot.codec import encode_block as _block
 from titan.fsm.state.model import TABLES, Job, KvItem, Run, State
-from titan.fsm.state.records import KnownResult
+from titan.fsm.state.records import KnownResult, SavedPipeline
 from titan.fsm.state.security import Trust
 from titan.fsm.state.tables import ROWS
 from titan.fsm.state.watched import watched
@@ -282,10 +282,20 @@ def _stages(state: State) -> Iterator[bytes]:
 
 
 def _saved(state: State) -> Iterator[Later]:
+    shares_jobs = state.version >= Since.LARGE_SITES
     for saved in state.pipelines.values():
-        for version in saved.versions.values():
-            data = SavedBlock(saved.name, saved.next_version, version)
-            yield _later("pipelines", data, rows=1)
+        copy = msgspec.structs.replace(saved, versions=dict(saved.versions))
+        yield Later(partial(_versions, copy, shares_jobs=shares_jobs), rows=len(copy.versions))
+
+
+def _versions(saved: SavedPipeline, *, shares_jobs: bool) -> Iterator[bytes]:
+    first_with: dict[bytes, int] = {}
+    for number, version in saved.versions.items():
+        block = SavedBlock(saved.name, saved.next_version, version)
+        if shares_jobs and (first := first_with.setdefault(version.jobs, number)) != number:
+            bare = msgspec.structs.replace(version, jobs=b"")
+            block = SavedBlock(saved.name, saved.next_version, bare, jobs_of=first)
+        yield _block("pipelines", block)
 
 
 def _results(rows: dict[str, KnownResult]) -> Iterator[dict[str, KnownResult]]:

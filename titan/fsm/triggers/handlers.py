@@ -83,11 +83,12 @@ def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
         return None
     if problem := why_not(cmd.triggers):
         return Rejected("invalid", f"triggers: {problem}")
-    if others + len(cmd.triggers) > TRIGGERS_MAX:
+    limit = capacity.limit_in(state, TRIGGERS_MAX, formerly=1000)
+    if others + len(cmd.triggers) > limit:
         most = capacity.largest_holder(state, state.triggers)
         return Rejected(
             "too_large",
-            msg("a cluster can have at most {} triggers{}; delete some", TRIGGERS_MAX, most),
+            msg("a cluster can have at most {} triggers{}; delete some", limit, most),
         )
     version = pipelines.find_version(state, cmd.pipeline, 0)
     if isinstance(version, Rejected):

@@ -24,7 +24,7 @@ from titan.fsm.state.model import State
 from titan.fsm.waits.awaited import suspension_of
 from titan.fsm.workers import lost_after
 from titan.ids import DEFAULT_NAMESPACE, RunId
-from titan.limits import METRIC_NAMES_MAX
+from titan.limits import METRIC_NAMES_MAX, METRIC_SAVED_NAMES_MAX
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
 from titan.master.metrics.figures import call_figures, pool_figures, team_figures
 from titan.master.metrics.throughput import Pulse, waited_ms
@@ -52,6 +52,7 @@ class JobFigures:
         self._leads = leads
         self._pulse = pulse
         self._pipelines = Names(METRIC_NAMES_MAX)
+        self._saved = Names(METRIC_SAVED_NAMES_MAX)
         self._labelled: tuple[RunId, str] | None = None  # the last run, and its pipeline
         self._requirements = Names(METRIC_NAMES_MAX)
         self._jobs: Counter[tuple[str, str]] = Counter()
@@ -106,7 +107,8 @@ class JobFigures:
         if self._labelled is None or self._labelled[0] != name:
             run = state.runs.get(name)
             label = "" if run is None else qualified(run.namespace, run.pipeline or run.name)
-            self._labelled = name, self._pipelines.known(label)
+            is_saved = run is not None and (run.pipeline or label in state.pipelines)
+            self._labelled = name, (self._saved if is_saved else self._pipelines).known(label)
         return self._labelled[1]
 
     def _used(self, state: State, event: AttemptFinished) -> None:

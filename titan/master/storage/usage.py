@@ -23,6 +23,7 @@ from titan.api.states import AttemptRecord
 from titan.api.storage import WHOLE_CLUSTER
 from titan.fsm.files import blob_refs
 from titan.fsm.state.model import TABLES, Job, Run, State
+from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.tables import BY_NAME, BY_RUN, DERIVED
 from titan.ids import Digest
 from titan.limits import JOB_MEMORY_BYTES
@@ -37,7 +38,11 @@ _SHARED: Final[dict[type, tuple[str, ...]]] = {
     Job: ("id", "trigger", "worker"),
     AttemptRecord: ("worker", "cause"),
 }
-_EDGES: Final = ("parents", "children")
+# Fields whose values several records share.
+_COUNTED_ONCE: Final[dict[type, tuple[str, ...]]] = {
+    Job: ("parents", "children"),
+    PipelineVersion: ("jobs",),
+}
 
 
 @dataclass
@@ -127,7 +132,7 @@ def _contents(kind: type, objects: list[Any]) -> Iterator[int]:
     if issubclass(kind, msgspec.Struct):
         for name in _fields(kind):
             column = list(map(attrgetter(name), objects))
-            if kind is Job and name in _EDGES:
+            if name in _COUNTED_ONCE.get(kind, ()):
                 yield sum(map(getsizeof, _distinct(column)))
             elif any(column):
                 yield from _sizes(column)

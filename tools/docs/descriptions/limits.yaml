@@ -29,7 +29,8 @@ Pipelines:
   INPUTS_MAX: Pipeline parameters or form fields
   APPROVERS_MAX: Required approvals per gate
   PIPELINES_MAX: Saved pipelines per namespace
-  PIPELINES_BYTES_MAX: All saved versions in a namespace
+  PIPELINES_BYTES_MAX: Saved versions in a namespace, beyond which old ones are dropped
+  PIPELINE_VERSIONS_MIN: Versions per pipeline that are kept even then
   PIPELINE_VERSION_MAX: Highest version number
   PIPELINE_JOBS_MAX: Jobs per saved pipeline
   PIPELINE_BATCH_BYTES_MAX: Size of staged pipeline changes
@@ -420,7 +421,8 @@ Operations:
   NOTICE_KEEP_TRYING_MS: How long a delivery is retried
   NOTICE_BLOCKING_TRIES: Failures before later notifications can overtake one
   DIGEST_SHOWN_MAX: Notifications listed per digest
-  METRIC_NAMES_MAX: Distinct pipeline or requirement labels in metrics
+  METRIC_NAMES_MAX: Distinct labels of unsaved pipelines or of requirements in metrics
+  METRIC_SAVED_NAMES_MAX: Distinct labels of saved pipelines in metrics
   SPANS_WAITING_MAX: Buffered trace spans
   BACKUP_PLACES_MAX: Scheduled backup destinations
   BACKUP_OPTIONS_MAX: Options per destination
