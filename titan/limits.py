@@ -114,6 +114,7 @@ IDEMPOTENCY_KEY_CHARS_MAX: Final = 256
 STEPS_PER_JOB_MAX: Final = 10_000
 STEPS_BYTES_PER_JOB_MAX: Final = 4 * MIB  # of their values in state; large ones are blobs
 HISTORY_BYTES_MAX: Final = 8 * MIB  # of a task's observations and effects, about 30 bytes each
+STEP_INPUT_DIGESTS_MAX: Final = 250_000  # of objects in steps' large inputs, about 400 bytes each
 DECLARED_FILES_BYTES_MAX: Final = 256 * MIB  # of a path in `files`, which is recorded from memory
 STEP_FILES_BYTES_MAX: Final = 32 * MIB  # recorded at once, of what a step has written
 JOB_STEP_FILES_BYTES_MAX: Final = 256 * MIB  # of all steps of an attempt

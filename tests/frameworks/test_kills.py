@@ -69,6 +69,34 @@ async def test_no_retry_completes_with_what_was_concluded_from_a_missing_file(sh
     assert len((await shared.client.get_job("a", run)).history) == 3
 
 
+DATABASE = """
+import os, sqlite3
+from titan.compat.steps import recorder
+from titan.sdk import current, step
+
+recorder.JOB_STEP_FILES_BYTES_MAX = int(os.environ["ROOM"])
+database = sqlite3.connect("out.db", isolation_level=None)
+database.executescript("pragma synchronous=off; create table page (text)")
+
+def insert(number):
+    database.execute("insert into page values (?)", ["x" * 3000])
+
+for number in range(100):
+    step("insert", insert, number)
+if current().number == 1:
+    os.kill(os.getpid(), 9)
+print("rows", *database.execute("select count(*) from page").fetchone())
+"""
+
+
+@pytest.mark.parametrize(("room", "rows"), [(4_000_000, ["100"]), (500_000, [])])
+async def test_a_growing_database_is_restored_whole_or_never_read(shared, room, rows):
+    job = TitanJob("a", script_content=DATABASE, env={"ROOM": str(room)}, retries=1)
+    run = await shared.client.submit_job(job)
+    assert await run.wait() == ("COMPLETED" if rows else "FAILED"), await run.logs("a")
+    assert re.findall(r"rows (\d+)", await run.logs("a")) == rows
+
+
 REPLACED = """
 import os
 from titan.sdk import current, step

@@ -57,7 +57,7 @@ class WrittenFiles:
         with contextlib.ExitStack() as stack:
             for journal in attempt.journals.values() if attempt else ():
                 journal.begin(call)
-                stack.callback(journal.end, call)
+                stack.push(functools.partial(journal.end, call))
             stack.callback(self._add_reads)
             stack.callback(self._add_output, output)
             if attempt:

@@ -15,7 +15,7 @@ from typing import Any, Final, NoReturn
 
 from titan.compat.steps import threads
 from titan.compat.steps.handles import Handles
-from titan.compat.steps.recorder import OUTSIDE, Call, Folder, Recorder, makers
+from titan.compat.steps.recorder import OUTSIDE, TOO_LARGE, Call, Folder, Recorder, makers
 from titan.compat.steps.replay import Replay
 from titan.errors import Conflict
 from titan.sdk.task.call_order import note_if_refusal
@@ -104,10 +104,12 @@ class Journal:
             self._require(one for one in self._replay.held if not missing[one][0].is_doubtful)
             self._recorder.running.add(call)
 
-    def end(self, call: Call) -> None:
-        """Never fails."""
+    def end(self, call: Call, failure: object, *_: object) -> None:
+        """Never fails. It takes the arguments of `__exit__`."""
         with self._guard.held():
             self._recorder.end(call)
+            if failure is not None:  # its changes may be lost, so no patch can build on them
+                self._recorder.patches.bases.clear()
 
     def repeat(self, changes: Iterable[FileChange], *, inside: Call | None, move: Move) -> None:
         """Those of a call that is replayed."""
@@ -126,6 +128,13 @@ class Journal:
         with self._guard.held():
             self._recorder.pause(inside)
             self._replay.repeat(placed())
+            # No event tells when the job reads an open file, so it must stop here.
+            latest = {name: self._replay.missing[name][-1] for name in self._replay.held}
+            self._require(
+                name
+                for name, change in latest.items()
+                if change.loss == TOO_LARGE and not change.is_doubtful
+            )
 
     def finish(self) -> None:
         """The task is about to complete. Raises `Conflict` if its result may depend on a missing file."""

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from titan.compat.steps.handles import Handles
+from titan.compat.steps.patches import Patches
 from titan.compat.steps.random_names import RandomNames
 from titan.files.folder_changes import Entry, OwnFolderChanges
 from titan.files.inotify import has_writer
@@ -29,8 +30,11 @@ from titan.files.mappings import mapped_files
 from titan.limits import JOB_STEP_FILES_BYTES_MAX, LOST_FILES_MAX, STEP_FILES_BYTES_MAX
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.files.places import TEMPORARY
+from titan.spec.file_names import readable
+from titan.user_log import warn
 
 TOO_MANY: Final = "<too many>"  # in place of a label: lost files that are not even named
+TOO_LARGE: Final = "it is too large to record"
 _WALKED_MAX: Final = 32
 _LOADED_S: Final = time.time()  # before any step
 _ENTRY_BYTES: Final = 4096  # what a path costs beside its content
@@ -127,6 +131,7 @@ class Recorder:
         self._checksums: dict[str, int] = {}
         self._room_bytes = JOB_STEP_FILES_BYTES_MAX
         self._lost = 0
+        self.patches = Patches(after_bytes=JOB_STEP_FILES_BYTES_MAX // 16)
         is_temporary = folder.label == TEMPORARY
         self.names = RandomNames(folder.root, outside=OUTSIDE.id) if is_temporary else None
         self._packages: dict[Call, dict[str, set[str]]] = {}  # before its first program
@@ -275,7 +280,10 @@ class Recorder:
         self._find_twins(found)
         for name, claim, now in found:
             if now and name.partition("/")[0] not in kept:
-                claim.loss = claim.loss or "it is too large to record"
+                claim.loss = claim.loss or TOO_LARGE
+                if name in self._handles.held and claim.authors != {OUTSIDE}:
+                    why = f"a retry could not restore the open file {readable(name)}: {claim.loss}"
+                    warn("unrestored_file", f"{why}; keep it on a volume")
             self._give(name, claim, now)
 
     def _find_twins(self, found: list[tuple[str, _Claim, Entry | None]]) -> None:
@@ -308,6 +316,7 @@ class Recorder:
         file = self._handles.file(name)
         before, self.marks[name] = self.marks.get(name, ""), file.mark()
         self.rewritten.add(name)
+        base = self.patches.bases.pop(name, None)
         if not any(one.has_company for one in claim.authors):
             self.of_caller.add(database_of(name))
         author, origin = min(claim.authors, key=lambda one: one.id), None
@@ -328,7 +337,6 @@ class Recorder:
             loss = "it holds a secret"
         elif now and _is_private(name, now) and _CREDENTIALS.search(content):
             loss = "it is private or hidden, and may hold credentials"
-        self._room_bytes -= 0 if loss else len(content)
         self._lost += bool(loss)
         if loss and self._lost > LOST_FILES_MAX:
             for call in (one for one in claim.authors if not one.has_too_many):
@@ -350,6 +358,10 @@ class Recorder:
             twin=claim.twin,
             is_dated=bool(now and not _LOADED_S - 2 < now.mtime_ns / 1e9 < time.time() + 2),
         )
+        is_alone = len(claim.authors) == 1 and not author.has_company
+        if is_alone and stat.S_ISREG(change.mode) and change.offset is None and not loss:
+            change = self.patches.shrunk(change, base)
+        self._room_bytes -= len(change.content)
         for call in claim.authors:
             call.add(change._replace(replayed=frozenset([call.id])))
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from titan.compat.steps.changes import ABSENT
 from titan.compat.steps.handles import Handles
+from titan.compat.steps.patches import Patch
 from titan.compat.steps.recorder import Recorder, database_of
 from titan.sdk.task.files.changes import FileChange
 from titan.spec.file_names import readable
@@ -64,11 +65,14 @@ class Replay:
             fits = at == 0 if is_append else marks.get(name, "") == change.before
             if not (fits or replaces or is_folder or not change.mode):
                 continue
+            if (whole := change.completed(file) if isinstance(change, Patch) else change) is None:
+                continue
+            self._recorder.patches.bases.pop(name, None)
             del waiting[0 if replaces else at : at + 1]
             if is_append and name not in marks and file.has_appended(change):
                 return True
             try:
-                file.apply(change)
+                file.apply(whole)
                 if change.twin:
                     file.link_to(self._handles.file(change.twin))
             except OSError as error:

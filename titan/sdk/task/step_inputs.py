@@ -7,20 +7,24 @@ step is not part of later keys: the variable keeps the digest that it had before
 from __future__ import annotations
 
 import contextlib
+import enum
 import functools
+import hashlib
 import io
 import logging
+import pickle
 import sys
 import threading
 import types
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
 from titan.calls.values import encode_argument
+from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import digest, is_importable, name_of, of_content, of_whole_content
 from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.files.places import to_labels
@@ -32,6 +36,8 @@ _DICT_VIEWS: Final[tuple[type[Any], ...]] = (type({}.keys()), type({}.values()),
 _OWN_CLIENTS: Final = ("TitanClient", "AsyncClient", "TaskContext", "AsyncTaskContext")
 _DEPTH_MAX: Final = 40  # of nested objects; well within the recursion limit
 _LIBRARY_DEPTH_MAX: Final = 2
+_TABLE_ITEMS_MIN: Final = 32  # a smaller container is walked each time
+_CYCLE: Final = b"cycle"
 _ABSENT: Final = b""
 
 _Digests = dict[str, bytes]  # by attribute or variable
@@ -105,11 +111,11 @@ class StepInputs:
         parts = [walk.value(one) for one in self._roots]
         self.digest = digest(*parts) if parts else b""
         self.opaque = list(walk.opaque)
-        self._before = walk.owners
+        self._before, self._tables = walk.owners, walk.tables
 
     def note_changes(self) -> None:
         """Call this when the step's function has ended."""
-        walk = _Walk(self._before)
+        walk = _Walk(self._before, tables=self._tables)
         for one in self._roots:
             walk.value(one)
 
@@ -189,10 +195,92 @@ def _attributes(value: Any) -> dict[str, Any]:
     return found
 
 
+def _is_table(value: Any) -> bool:
+    """Tell whether it is a container so large that its digest is worth remembering."""
+    kind: Any
+    for kind in list, dict, tuple, set, frozenset:
+        if issubclass(type(value), kind):
+            return bool(kind.__len__(value) >= _TABLE_ITEMS_MIN)
+    return False
+
+
+class _Table(NamedTuple):
+    digest: bytes  # empty if it must be walked each time
+    owners: dict[int, _Digests]
+
+
+class _Tables(dict[bytes, _Table]):
+    """The results of earlier walks, by fingerprint. They keep none of the user's objects alive."""
+
+    _size = 0
+
+    def add(self, fingerprint: bytes, table: _Table) -> _Table:
+        self._size += 1 + len(table.owners)
+        if self._size > STEP_INPUT_DIGESTS_MAX:
+            self.clear()
+            self._size = 1 + len(table.owners)
+        self[fingerprint] = table
+        return table
+
+
+_tables: Final = functools.cache(_Tables)
+
+
+class _Fingerprinter(pickle.Pickler):
+    """Writes all that a walk could see, at the speed of pickle. Nothing loads the result."""
+
+    def __init__(self, write: Callable[[Any], object]) -> None:
+        super().__init__(types.SimpleNamespace(write=write), pickle.HIGHEST_PROTOCOL)
+        self.objects: dict[int, object] = {}
+        self._readers: dict[type, Callable[[Any], object]] = {}
+        self._changed = _changes().by_owner
+
+    def reducer_override(self, value: Any) -> Any:
+        if value is list:
+            return NotImplemented
+        kind, key = type(value), id(value)
+        read = self._readers.get(kind) or self._readers.setdefault(kind, _state_reader(value))
+        self.objects[key] = value
+        return list, (), (key, kind.__qualname__, id(kind), self._changed.get(key), read(value))
+
+
+def _state_reader(value: Any) -> Callable[[Any], object]:
+    """Return what reads the objects of this class. Raises `TypeError` if only a walk can compare them."""
+    kind: Any = type(value)
+    if hasattr(kind, "__titan_key__"):
+        return lambda item: item.__titan_key__()
+    if isinstance(value, dict):
+        return lambda item: (list(item.items()), getattr(item, "__dict__", None))
+    if isinstance(value, list | tuple | set | frozenset):
+        return lambda item: (list(item), getattr(item, "__dict__", None))
+    if isinstance(value, (*_STATELESS, enum.Enum)):
+        return repr
+    is_own = not is_library(kind.__module__)
+    if fields_of(kind) is not None or (is_own and kind.__new__ is object.__new__):
+        members = (item for base in kind.__mro__ for item in vars(base).items())
+        slots = (name for name, item in members if isinstance(item, types.MemberDescriptorType))
+        return _attributes if any(not name.startswith("__") for name in slots) else vars
+    if callable(value) or not _has_equality(kind):
+        raise TypeError
+    return pickle.dumps
+
+
+def _fingerprint(value: object) -> tuple[bytes, dict[int, object]]:
+    """Return a digest that is valid only in this process, and the objects in the value by their ID."""
+    made = hashlib.sha256()
+    pickler = _Fingerprinter(made.update)
+    pickler.dump(value)
+    return made.digest(), pickler.objects
+
+
 class _Walk:
     """One pass over the inputs. `before`: the `owners` of the pass before the step, to note changes."""
 
-    def __init__(self, before: Mapping[int, tuple[object, _Digests]]) -> None:
+    def __init__(
+        self, before: Mapping[int, tuple[object, _Digests]], *, tables: Iterable[bytes] = ()
+    ) -> None:
+        self.tables = set(tables)  # the fingerprints of those that the pass before the step has met
+        self._is_in_table = self._has_cycle = False
         self.owners: dict[int, tuple[object, _Digests]] = {}
         self.opaque: dict[str, None] = {}
         self._before, self._labelled = before, to_labels()
@@ -207,11 +295,40 @@ class _Walk:
         seen = self._containers if isinstance(value, list | tuple | dict) else self._seen
         if known := self._seen.get(id(value)) or seen.get(id(value)):
             self._repeats += 1
+            self._has_cycle |= known[1] is _CYCLE
             return known[1]
-        seen[id(value)], repeats = (value, b"cycle"), self._repeats
-        found = digest(name_of(type(value)).encode(), *self._guarded_parts(value))
+        seen[id(value)], repeats = (value, _CYCLE), self._repeats
+        is_table = not self._is_in_table and _is_table(value)
+        if not (found := self._remembered(value) if is_table else None):
+            self._is_in_table |= is_table  # the tables inside it could each reach all of it again
+            found = digest(name_of(type(value)).encode(), *self._guarded_parts(value))
+            self._is_in_table &= not is_table
         (self._seen if repeats == self._repeats else seen)[id(value)] = value, found
         return found
+
+    def _remembered(self, value: Any) -> bytes | None:
+        """Return the digest of a table, without a walk if it is unchanged. None: walk it in place."""
+        try:
+            fingerprint, objects = _fingerprint([value, self._depth, self._labelled.targets])
+        except Exception:  # each class refuses in its own way
+            return None
+        if self._before and objects and fingerprint not in self.tables:
+            return None  # the step has changed it, and only a walk finds which object
+        table = _tables().get(fingerprint) or _tables().add(fingerprint, self._walk_table(value))
+        if not table.digest or not table.owners.keys() <= objects.keys():
+            return None
+        self.tables.add(fingerprint)
+        self.owners.update((key, (objects[key], found)) for key, found in table.owners.items())
+        return table.digest
+
+    def _walk_table(self, value: object) -> _Table:
+        """With a cycle or an opaque object, the digest depends on the way by which a walk arrives."""
+        walk = _Walk({})
+        walk._is_in_table, walk._depth = True, self._depth
+        found = walk.value(value)
+        if walk._has_cycle or walk.opaque:
+            return _Table(b"", {})
+        return _Table(found, {key: digests for key, (_, digests) in walk.owners.items()})
 
     def _guarded_parts(self, value: Any) -> list[bytes]:
         self._depth += 1
@@ -333,7 +450,8 @@ class _Walk:
                 found[name] = before.get(name, _ABSENT)
                 _changes().note(owner, name, after=now, before=found[name])
         self._containers = outer
-        self.owners.setdefault(id(owner), (owner, {}))[1].update(found)
+        _, known = self.owners.get(id(owner), (None, {}))
+        self.owners[id(owner)] = owner, known | found  # a remembered table may share `known`
         return digest(
             *(name.encode() + b"=" + one for name, one in found.items() if one != _ABSENT)
         )

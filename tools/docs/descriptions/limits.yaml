@@ -62,6 +62,7 @@ Runs:
   STEPS_PER_JOB_MAX: Durable steps per job
   HISTORY_BYTES_MAX: Record of what a job has observed, such as signals and errors, for its replay
   STEPS_BYTES_PER_JOB_MAX: Inline step results per job
+  STEP_INPUT_DIGESTS_MAX: Objects in the inputs of steps whose digests a process remembers
   DECLARED_FILES_BYTES_MAX: A file or folder that a step declares
   STEP_FILES_BYTES_MAX: Files that a step records at once, in editions 1 and 2
   JOB_STEP_FILES_BYTES_MAX: Files that all steps of an attempt record, in editions 1 and 2
