@@ -183,7 +183,7 @@ def streamed(case):
     """A wrapper and a model count, and the stream's reader looks at that."""
     kind, log, seen = case.split("-")[1], [], []
     if kind == "costly":
-        limit("integrations.model_memory.STREAM_COMPARING_S", 0)
+        limit("compat.agents.model_memory.STREAM_COMPARING_S", 0)
 
     class Counting(WrapperModel):
         opened = closed = 0
@@ -363,5 +363,5 @@ RIGHT = {
 def main(agents):
     wrong = wrong_cases(RIGHT, agents)
     if agents == "all" or "siblings" in agents:
-        check(siblings, in_flight=2, may_refuse=REFUSED, every=3)
+        check(siblings, in_flight=2, may_refuse=REFUSED)
     assert not wrong

@@ -21,7 +21,7 @@ from langgraph.stream import CustomTransformer, UpdatesTransformer
 from langgraph.types import Command, StateUpdate, interrupt
 
 from tests.frameworks.killed_langgraph import Mailer, _essence, _talking, chain, on
-from tests.frameworks.kills import _effects, attempt, check, die, effect, is_retry
+from tests.frameworks.kills import _effects, attempt, check, die, effect, is_retry, sampled
 from titan.errors import Conflict
 from titan.integrations.langgraph import TitanSaver, durable
 from titan.sdk import step
@@ -339,18 +339,18 @@ RIGHT = {
     | {"async-stream-further": REFUSED},
     plain: {"again": True, "new": False},
 }
-SWEEPS = {  # with the distance of their kills in `make test`
-    "threads": {wrapped: 4, edited: 17, forked: 5, two_graphs: 14},
-    "events": {
-        protocol: 9,
-        projections: 14,
-        interrupted: 9,
-        aborted: 9,
-        async_aborted: 9,
-        failed: 9,
-    },
-    "answers": {approved: 5, proposed: 5, paused: 5},
-    "readers": {gathered: 5, tools: 7, parallel: 7},
+SWEEPS = {
+    "threads": [wrapped, edited, forked, two_graphs],
+    "events": [
+        protocol,
+        projections,
+        interrupted,
+        aborted,
+        async_aborted,
+        failed,
+    ],
+    "answers": [approved, proposed, paused],
+    "readers": [gathered, tools, parallel],
 }
 
 
@@ -358,14 +358,14 @@ def main(agents):
     warnings.filterwarnings("ignore", ".*v3|create_react_agent")
     wrong = []
     for agent, cases in RIGHT.items() if agents == "threads" else ():
-        for name, right in cases.items():
+        for name, right in sampled(cases.items()):
             found = [attempt(agent, f"{agent.__name__}-{name}", number) for number in (1, 2)]
             if found != ["killed", right] or len(_effects()) > 1 + (name in ("invoke", "async")):
                 wrong.append(f"{agent.__name__}-{name}: {_effects()}, {str(found)[-400:]}")
-    for agent, every in SWEEPS[agents].items():
+    for agent in SWEEPS[agents]:
         try:
             may_refuse = REFUSED if agent is forked else ""
-            check(agent, in_flight=1 + (agent is parallel), every=every, may_refuse=may_refuse)
+            check(agent, in_flight=1 + (agent is parallel), may_refuse=may_refuse)
         except AssertionError as error:
             wrong.append(f"{agent.__name__}: {error}")
     assert not wrong, "\n".join(wrong)

@@ -23,7 +23,7 @@ from langgraph.runtime import RunControl, get_runtime
 from langgraph.store.memory import InMemoryStore
 
 from tests.frameworks.killed_langgraph import State, chain
-from tests.frameworks.kills import attempt, check, die, effect, is_retry
+from tests.frameworks.kills import attempt, check, die, effect, is_retry, sampled
 from titan.integrations.langgraph import durable
 from titan.sdk import current, step
 
@@ -290,9 +290,9 @@ def main(_agents: str) -> None:
         (stopping, "signal-flag"): REFUSED,
         (impatient, "cancelled"): ["begun"],
     }
-    found = {key: [attempt(*key, number) for number in (1, 2)] for key in right}
+    found = {key: [attempt(*key, number) for number in (1, 2)] for key in sampled(right)}
     wrong = {key[1]: one for key, one in found.items() if one != ["killed", right[key]]}
     assert not wrong, wrong
     answers = [attempt(thrice, "thrice", number) for number in (1, 2, 3, 4)]
     assert answers == ["killed", "killed", "killed", "-0-1-2"], answers
-    check(everywhere, in_flight=1, every=9)
+    check(everywhere, in_flight=1)

@@ -862,8 +862,8 @@ def check_errors() -> None:
 def main(agents: str) -> None:
     warnings.filterwarnings("ignore", "create_react_agent has been moved")
     if agents == "basic":
-        check(react, in_flight=1, every=3)
-        check(streams, in_flight=1, every=4)
+        check(react, in_flight=1)
+        check(streams, in_flight=1)
         assert retried(changed_input) == ["killed", "step_changed"]
         threads = {one.key.split("/")[1] for one in current().client.store_list("langgraph/")}
         assert all(one.startswith(("react", "changed_input")) for one in threads), threads
@@ -876,13 +876,13 @@ def main(agents: str) -> None:
         check_wide()
         assert retried(queued_steps, attempts=1) == ["done"]
     elif agents == "tokens":
-        check(tokens, in_flight=1, every=9)
-        check(cached, in_flight=1, every=7)
-        check(expert, in_flight=1, every=7)
-        check(chains, in_flight=2, every=5)
-        check(limited, in_flight=1, every=9)
+        check(tokens, in_flight=1)
+        check(cached, in_flight=1)
+        check(expert, in_flight=1)
+        check(chains, in_flight=2)
+        check(limited, in_flight=1)
         assert not [one for one in current().client.store_list("langgraph/") if "/s/" in one.key]
-        check(left, in_flight=1, every=7)
+        check(left, in_flight=1)
     elif agents == "calls":
         check(conversation, in_flight=1)
         check(functional, in_flight=1)

@@ -31,7 +31,7 @@ from pydantic_ai.models.function import DeltaToolCall, FunctionModel
 
 from tests.frameworks.killed_langgraph import chain
 from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
-from tests.frameworks.kills import attempt, check, die, effect, is_retry
+from tests.frameworks.kills import attempt, check, die, effect, is_retry, sampled
 from titan.integrations.langgraph import durable
 from titan.integrations.pydantic_ai import TitanDurability
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
@@ -244,11 +244,11 @@ def main(agents):
     type(current())._is_strict = lambda _: True
     if agents == "sweeps":
         for agent in shared_state, shared_result, with_capability:
-            check(agent, in_flight=1, every=5)
+            check(agent, in_flight=1)
         for agent in seeded("nodes"), seeded("tools"), dialogue:
-            check(agent, in_flight=1, every=9)
+            check(agent, in_flight=1)
         return
     right = {f"{by}-{name}": one[-1] for name, one in cases().items() for by in ("nodes", "tools")}
-    found = {case: [attempt(twice, case, number) for number in (1, 2)] for case in right}
+    found = {case: [attempt(twice, case, number) for number in (1, 2)] for case in sampled(right)}
     wrong = {case: one for case, one in found.items() if one != ["killed", right[case]]}
     assert not wrong, wrong

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import itertools
 import os
+import re
 import sqlite3
 import threading
 from collections import deque
@@ -206,7 +207,7 @@ def check_usage() -> None:
     for case in "lingering-task", "lingering-thread", "lingering-generator":
         found = [attempt(lingering, case, number) for number in (1, 2)]
         assert found == ["killed", "step_not_replayable"], found
-    check(fanning_out, every=5)
+    check(fanning_out)
     refused = "step_not_replayable"
     right = {"runs": [6, 2, 240], "thread": refused, "details": refused}
     found = {one: [attempt(sharing, f"sharing-{one}", n) for n in (1, 2)] for one in right}
@@ -364,11 +365,11 @@ def indirect(_case: str) -> Any:
         table.append(0)
 
     count, orders, deps, cart, audit, table = 0, [], Deps(add), Cart(), [], [0] * 2000
-    with mock.patch("titan.integrations.outside_state._log") as log:
+    with mock.patch("titan.compat.agents.outside_state.warn") as warn:
         turns = [("order", {})], [("buy", {})] * 2, [("grow", {})]
         agent = scripted(*turns, tools=[order, cart.buy, grow])
         agent.run_sync("", deps=deps, capabilities=[Audit()])
-    warned = [one.args[1] for one in log.warning.call_args_list]
+    warned = re.findall(r"that (.*?) has changed outside", str(warn.mock_calls))
     found = [count, orders, deps.flag.is_set(), Deps.seen, cart.total, audit, warned]
     return found if is_retry() else die()
 
@@ -592,7 +593,7 @@ def main(agents: str) -> None:
         check(streaming)
         check(parallel, in_flight=2, may_refuse="step_not_replayable")
         return
-    check(analyst, every=2)
+    check(analyst)
     assert retried(writing, attempts=2) == ["killed", "text"]
     for agent in overtaken, unpicklable, secret, registering:
         answers = retried(agent, attempts=3)

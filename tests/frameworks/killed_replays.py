@@ -47,7 +47,7 @@ from pydantic_ai.models.wrapper import WrapperModel
 from tests.frameworks.killed_langgraph import chain, on
 from tests.frameworks.killed_memory import REFUSED, Added, Note, Payments
 from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
-from tests.frameworks.kills import _effects, attempt, check, die, effect, is_retry
+from tests.frameworks.kills import _effects, attempt, check, die, effect, is_retry, sampled
 from titan.errors import Conflict
 from titan.integrations.langgraph import TitanSaver, durable
 from titan.integrations.pydantic_ai import TitanDurability
@@ -429,9 +429,9 @@ def called(case):
 
 
 def plenty(case):
-    limit("integrations.agent_work.TOOL_EVENTS_MAX", 3)
+    limit("compat.agents.agent_work.TOOL_EVENTS_MAX", 3)
     limit("compat.steps.recorder.LOST_FILES_MAX", 3)
-    limit("integrations.langgraph.process_state.GRAPH_CHANGE_STEPS_MAX", 3)
+    limit("compat.langgraph.process_state.GRAPH_CHANGE_STEPS_MAX", 3)
 
     async def emit(ctx: RunContext):
         for count in range(5):
@@ -460,7 +460,7 @@ def tidied(case):
     if "early" in case:
         saver.delete_thread(case)
     if "large" in case:
-        limit("integrations.langgraph.saver.SAVER_LISTING_BYTES_MAX", 1)
+        limit("compat.langgraph.saver.SAVER_LISTING_BYTES_MAX", 1)
     graph = durable(chain(a=None).compile(checkpointer=saver))
     saver.delete_thread(case)
     seen = [saver.get(on(case))]
@@ -515,7 +515,9 @@ def wrong_cases(table, agents):
     type(current())._is_strict = lambda _: True
     wrong = []
     for agent, cases in table.items():
-        for name, right in cases.items() if agents == "all" or agent.__name__ in agents else ():
+        for name, right in (
+            sampled(cases.items()) if agents == "all" or agent.__name__ in agents else ()
+        ):
             found = [attempt(agent, f"{agent.__name__}-{name}", number) for number in (1, 2)]
             if (count := _effects().count("pay")) > 1 or found != ["killed", right]:
                 wrong.append(f"{agent.__name__}-{name}: paid {count}, {str(found)[-400:]}")
@@ -525,5 +527,5 @@ def wrong_cases(table, agents):
 
 def main(agents):
     wrong = wrong_cases(RIGHT, agents)
-    check(updated, in_flight=1, every=5)
+    check(updated, in_flight=1)
     assert not wrong

@@ -28,7 +28,7 @@ from pydantic_ai import RunContext
 
 from tests.frameworks.killed_langgraph import chain
 from tests.frameworks.killed_pydantic_ai import _warm_up, scripted
-from tests.frameworks.kills import attempt, check, die, effect, is_retry
+from tests.frameworks.kills import attempt, check, die, effect, is_retry, sampled
 from tests.sizes import LONG
 from titan.integrations.langgraph import durable
 from titan.limits import STEP_FILES_BYTES_MAX
@@ -316,7 +316,7 @@ def concurrent(case):
 
 
 def check_program(seed):
-    check(program(seed, ("pydantic_ai", "langgraph", "")[seed % 3]), in_flight=1, every=9)
+    check(program(seed, ("pydantic_ai", "langgraph", "")[seed % 3]), in_flight=1)
 
 
 def main(agents):
@@ -345,9 +345,9 @@ def main(agents):
     right |= {(unnoticed, "middle"): REFUSED, (unnoticed, "linked"): 2}
     np.random.seed(0)
     right |= {(opened, "named"): "b'x'", (opened, "seeded"): np.random.RandomState(0).rand(2)[1]}
-    found = {key: [attempt(*key, number) for number in (1, 2)] for key in right}
+    found = {key: [attempt(*key, number) for number in (1, 2)] for key in sampled(right)}
     wrong = {key[1]: one for key, one in found.items() if one != ["killed", right[key]]}
     assert not wrong, wrong
-    check(absolute, every=5)
-    for seed in () if LONG else range(3):
+    check(absolute)
+    for seed in () if LONG else range(1):
         check_program(seed)

@@ -1,4 +1,6 @@
-"""Kills an agent at each of its durable writes in turn, and compares it with an undisturbed run.
+"""Kills an agent at its durable writes, and compares it with an undisturbed run.
+
+By default, a sweep has a few fixed kill points and a table of cases is sampled. `LONG` runs them all.
 
 This runs inside one job. Each attempt at an agent is a fork, so the framework is imported once, and each
 case is a step of its own, so that it finds only its own records.
@@ -7,17 +9,21 @@ case is a step of its own, so that it finds only its own records.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import importlib
 import itertools
 import json
+import math
 import os
 import signal
+import sys
 import tempfile
 import threading
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 from tests.sizes import LONG
 from titan.api.coordination import KvDelete
@@ -29,8 +35,10 @@ from titan.sdk import AsyncClient, TitanJob, step
 from titan.sdk.task import async_context  # noqa: F401 - once, before the forks
 from titan.sdk.task.turns import _LATEST, Turns
 
+T = TypeVar("T")
 Agent = Callable[[str], Any]  # gets a name that is unique to the case, and returns its answer
 
+_PRELOADED = ("titan", "pydantic", "pydantic_ai", "genai_prices", "langgraph", "langchain_core")
 # How each case's last attempt has ended. The cluster sees them all as one attempt, and cannot tell.
 _WAS_KILLED: dict[str, bool] = {}
 _WRITES: dict[str, int] = {}  # of each case's last attempt that was not killed
@@ -107,7 +115,7 @@ def attempt(
     Path(os.environ["EFFECTS"]).touch()
     reading, writing = os.pipe()
     if (child := os.fork()) == 0:
-        count = itertools.count(1)
+        count, loaded = itertools.count(1), set(sys.modules)
         try:
             os.environ["TITAN_ATTEMPT_NUMBER"] = str(number)
             _enter_new_folders()
@@ -121,7 +129,8 @@ def attempt(
             print(case, error, flush=True)  # noqa: T201
         except BaseException:
             answer = traceback.format_exc()
-        os.write(writing, json.dumps([answer, next(count) - 1]).encode())
+        imported = [name for name in list(sys.modules) if name not in loaded]
+        os.write(writing, json.dumps([answer, next(count) - 1, imported]).encode())
         os._exit(0)
     os.close(writing)
     with open(reading) as file:
@@ -130,27 +139,32 @@ def attempt(
     _WAS_KILLED[case] = status == signal.SIGKILL
     if _WAS_KILLED[case]:
         return "killed"
-    answer, _WRITES[case] = json.loads(said)
+    answer, _WRITES[case], imported = json.loads(said)
+    for name in imported:  # so that later forks need not import them again
+        if name.partition(".")[0] in _PRELOADED:
+            with contextlib.suppress(ImportError):
+                importlib.import_module(name)
     return answer
 
 
-def check(agent: Agent, *, in_flight: int = 0, may_refuse: str = "", every: int = 1) -> None:
-    """`in_flight`: how many of the latest effects can be unrecorded just after a write.
+def check(agent: Agent, *, in_flight: int = 0, may_refuse: str = "", points: int = 1) -> None:
+    """Kill the agent after `points` evenly spaced writes, or with `LONG` around each, and at its end.
 
-    Just before a write, it is one more. Even so, each effect must be safe by the time of the last write.
-    `make test` kills only after `every` so many writes.
+    `in_flight` is how many of the latest effects can be unrecorded just after a write. Just before a
+    write, it is one more. Even so, each effect must be safe by the time of the last write.
     """
     name = agent.__name__
     right, effects = attempt(agent, name, 1), Counter(_effects())
     assert "Traceback" not in str(right), right
     assert effects
     assert _WRITES[name] >= 3, name
+    spaced = sorted({math.ceil(_WRITES[name] * (n + 1) / (points + 1)) for n in range(points)})
     for is_before in (False, True) if LONG else (False,):
-        for point in itertools.count(1, 1 if LONG else every):
+        for point in itertools.count(1) if LONG else spaced:
             case = f"{name}-{'before' if is_before else 'after'}-{point}"
             first = attempt(agent, case, 1, point, is_before=is_before)
             if first != "killed":
-                assert (first, point > 3) == (right, True), (case, first, right)
+                assert (first, LONG and point > 3) == (right, True), (case, first, right)
                 break
             unsafe = Counter(_effects()[::-1][: in_flight + is_before])
             answer = attempt(agent, case, 2)
@@ -166,6 +180,11 @@ def check(agent: Agent, *, in_flight: int = 0, may_refuse: str = "", every: int 
     answer = attempt(finishes, f"{name}-end", 2)
     assert (answer, Counter(_effects())) == (right, effects), (name, answer, right, _effects())
     print(name, "is right up to write", point, "with", right, flush=True)  # noqa: T201
+
+
+def sampled(cases: Iterable[T]) -> list[T]:
+    """Return every fourth case of a table, beginning with the first, or all of them with `LONG`."""
+    return list(cases)[:: 1 if LONG or os.environ.get("ALL_CASES") else 4]
 
 
 def retried(agent: Agent, *, attempts: int = 2) -> list[Any]:

@@ -17,8 +17,9 @@ from langgraph.types import Command, interrupt
 from tests.cluster.cluster import Cluster
 from tests.frameworks.agents import job, log_after_a_crash
 from tests.sizes import LONG
+from titan.compat.langgraph import executors
 from titan.errors import Conflict, TimedOut
-from titan.integrations.langgraph import TitanSaver, executors
+from titan.integrations.langgraph import TitanSaver
 from titan.sdk import TitanClient, TitanJob, current, task
 
 CONVERSATION = """

@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pydantic_ai._usage_attribution import record_request
 from pydantic_ai.usage import RunUsage
 
-from titan.integrations.usage_shares import measured
+from titan.compat.agents.usage_shares import measured
 
 
 def test_no_request_is_lost_between_threads():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 
 from titan.errors import TitanError
 from titan.project.edition import choose_edition, current_edition, follows_contract
@@ -24,6 +25,8 @@ def use_edition(edition: int) -> None:
     Raises `UserError` for an unknown edition.
     """
     choose_edition(edition)
+    if follows_contract() and (adapters := sys.modules.get("titan.compat.agents.entry")):
+        adapters.undo_preparations()
     prepare_process()
 
 

@@ -3,7 +3,7 @@
     c/NAMESPACE/ID      a checkpoint; ids are inverted, so that the newest is listed first
     w/NAMESPACE/ID/…    its pending writes
     d/DIGEST            the values of both (`chunks.py`)
-    s/CALL/…            what an unfinished call has streamed (`stream_journal.py`)
+    s/CALL/…            what an unfinished call has streamed (`stream_items.py`)
 
 A row is written after its chunks and deleted before them, so a crash leaves no partial checkpoint.
 """
@@ -15,12 +15,11 @@ import builtins
 import contextlib
 import hashlib
 import os
-import pickle
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Self, cast
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -37,26 +36,25 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from titan.errors import UserError
-from titan.integrations.langgraph import unrecorded
+from titan.integrations.editions import frozen_class, new_object
 from titan.integrations.langgraph.chunks import Chunks, Ref
-from titan.integrations.langgraph.exact_values import allows_pickle, exact_copy, pickled
-from titan.integrations.langgraph.process_state import note_changes
-from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_LISTING_BYTES_MAX, SAVER_REQUESTS_AT_ONCE
+from titan.integrations.langgraph.stream_items import StreamItems
+from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.record_threads import in_record_thread
-from titan.sdk import TitanClient, current, step
-from titan.user_log import UserLog
+from titan.sdk import TitanClient, current
 
-_log = UserLog(__name__)
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
 _INTERRUPT: Final = WRITES_IDX_MAP["__interrupt__"]
 _RESUME: Final = WRITES_IDX_MAP["__resume__"]
 _PAGE_ROWS: Final = 100
-_EXACT: Final = b"titan-exact"  # the kind of a serialized value that has a pickle beside it
+_EXACT: Final = b"titan-exact"  # a value that edition 1 or 2 has stored with a pickle beside it
 _Value = tuple[bool, Ref]  # whether it is a list that is stored element by element
 
 
 class _CallLinks(NamedTuple):
+    """A part of the stored format that only editions 1 and 2 use."""
+
     token: str  # of a call
     links: bytes  # see `shared_parts.py`
     generators: bytes = b""  # its seeded ones
@@ -89,6 +87,10 @@ class TitanSaver(BaseCheckpointSaver[int]):
     rejected. `prefix` begins every key.
     """
 
+    def __new__(cls, *_args: Any, **_options: Any) -> Self:
+        """Choose the implementation of the program's edition."""
+        return cast("Self", new_object(cls, implementation=frozen_class("TitanSaver")))
+
     def __init__(
         self,
         client: TitanClient | None = None,
@@ -99,15 +101,10 @@ class TitanSaver(BaseCheckpointSaver[int]):
         super().__init__(serde=serde)
         self._client = client or TitanClient()
         self._prefix = prefix
-        self.is_replayed = False  # by `durable`: a retry lists what it did at that point of the job
-        self.is_default = (
-            False  # `durable` has added it: the program may not expect threads to last
-        )
+        self.is_default = False  # whether `durable` has added it
         # The chunks of the checkpoint that was last read or written, with its id, by thread.
         self._recent: dict[tuple[str, str], tuple[str, dict[bytes, bytes]]] = {}
-        # By the token of a running call, and the id of a checkpoint or task: until that is written, or
-        # from a retry's read until its use.
-        self.links: dict[str, dict[str, tuple[str, bytes, bytes]]] = {}
+        self.streams: dict[str, StreamItems] = {}  # of unfinished durable calls, by thread
         self._lock = threading.Condition()
         self._writing: builtins.list[
             tuple[str, str, str | None]
@@ -115,47 +112,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that `config` names, or the newest of its thread."""
-        is_of_run = _is_of_run(config)
-        if not is_of_run and self._records() and not current()._is_in_adapter():
-            return step("graph checkpoint", key=_place(config))(lambda: self._read(config))
-        found = self._read(config)
-        if is_of_run and not _place(config)[1]:  # before its first node
-            self._before_write(config, continues=found is not None)
-        elif found and not self.is_replayed:
-            unrecorded.check_reached(_place(config)[0], found.metadata.get(CALL_MARK))
-        return found
-
-    def _records(self) -> bool:
-        """Whether the program's own calls are steps: a retry finds the threads in a later state."""
-        try:
-            return self.is_replayed and current() is not None
-        except UserError:  # it is no task
-            return False
-
-    def _change(self, name: str, threads: Sequence[str], change: Callable[[], None]) -> None:
-        if self._records():
-            step(f"graph {name}", key=[*map(str, threads)])(lambda: change())  # noqa: PLW0108 - its name
-            return
-        self._before_plain_change(threads)
-        change()
-
-    def _before_plain_change(self, threads: Iterable[str]) -> None:
-        """A retry's durable calls need their threads as the earlier attempt has left them."""
-        for thread in filter(unrecorded.was_called, map(str, threads)):
-            for _, row in islice(self._rows(thread, ""), 1):
-                token = self._load(row.metadata, self._chunks(thread)).get(CALL_MARK)
-                unrecorded.check_reached(thread, token)
-            unrecorded.uses().changed.add(thread)
-
-    def _before_write(self, config: RunnableConfig, *, continues: bool) -> None:
-        if CALL_MARK in (config.get("metadata") or {}):
-            return
-        if not self._records():
-            self._before_plain_change(_place(config)[:1])
-            if continues:
-                unrecorded.warn_of_repetition()
-        elif not current()._is_in_adapter():
-            unrecorded.check_first_write(_place(config)[0])
+        return self._read(config)
 
     def _read(self, config: RunnableConfig) -> CheckpointTuple | None:
         thread, namespace, id_ = _place(config)
@@ -197,34 +154,9 @@ class TitanSaver(BaseCheckpointSaver[int]):
                 own = chunks.setdefault(thread, self._chunks(thread))
                 metadata = self._load(row.metadata, own)
                 if all(metadata.get(name) == value for name, value in (filter or {}).items()):
-                    if not self.is_replayed:
-                        unrecorded.check_reached(thread, metadata.get(CALL_MARK))
                     yield self._tuple(thread, row, own)
 
-        found = islice(matching(), limit)
-        if not self._records() or CALL_MARK in (filter or {}) or current()._is_in_adapter():
-            return found
-        return self._as_first_listed(found, key=(str(place), before_id, limit, repr(filter)))
-
-    def _as_first_listed(
-        self, found: Iterator[CheckpointTuple], *, key: object
-    ) -> Iterator[CheckpointTuple]:
-        """The program may delete them later. Beyond a limit, only their places are recorded."""
-
-        def listed() -> builtins.list[Any]:
-            room, kept = SAVER_LISTING_BYTES_MAX, []
-            for one in found:
-                data = pickled(one) if room > 0 else b""
-                room -= len(data)
-                is_kept = data and room > 0 and not current()._holds_secret(data)
-                kept.append(one if is_kept else one.config)
-            return kept
-
-        for one in step("graph checkpoints", key=key)(listed):
-            if (whole := self._read(one) if type(one) is not CheckpointTuple else one) is None:
-                why = "a thread's history cannot be listed again, since it has been deleted"
-                raise unrecorded.refusal(why, "read it in a step")
-            yield whole
+        return islice(matching(), limit)
 
     def put(
         self,
@@ -235,10 +167,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
     ) -> RunnableConfig:
         """Stores a checkpoint, of which only the new parts are sent."""
         thread, namespace, parent = _place(config)
-        if not _is_of_run(config):
-            self._before_write(config, continues=parent is not None)
         chunks = self._chunks_of(thread, namespace, parent)
-        note_changes(thread)
         values = checkpoint["channel_values"]
         row = _Row(
             namespace=namespace,
@@ -250,6 +179,9 @@ class TitanSaver(BaseCheckpointSaver[int]):
             links=self._take_links(checkpoint["id"]),
         )
         chunks.store()
+        # The graph does not wait for the checkpoint of its input, so no items belong to that.
+        if not namespace and metadata.get("source") == "loop" and thread in self.streams:
+            self.streams[thread].store(row.id)
         with self._lock:  # LangGraph does not wait for the writes that lead to a checkpoint
             self._lock.wait_for(lambda: (thread, namespace, parent) not in self._writing)
         self._client.store_put(self._row_key(thread, row), msgspec.msgpack.encode(row))
@@ -264,8 +196,6 @@ class TitanSaver(BaseCheckpointSaver[int]):
         task_path: str = "",
     ) -> None:
         """Stores a task's writes. Its ordinary writes are stored together, and only the first time."""
-        if not _is_of_run(config):
-            self._before_write(config, continues=True)
         with self._writing_to(config):
             self._put_writes(config, writes, task_id, task_path)
 
@@ -288,7 +218,6 @@ class TitanSaver(BaseCheckpointSaver[int]):
     ) -> None:
         thread, namespace, id_ = _place(config)
         chunks = self._chunks_of(thread, namespace, id_)
-        note_changes(thread)
         groups: dict[int, builtins.list[_Write]] = {}
         for index, (channel, value) in enumerate(writes):
             special = WRITES_IDX_MAP.get(channel, 0)
@@ -312,7 +241,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
 
     def delete_thread(self, thread_id: str) -> None:
         """Deletes all checkpoints and writes of a thread."""
-        self._change("delete", [thread_id], lambda: self._delete_thread(thread_id))
+        self._delete_thread(thread_id)
 
     def _delete_thread(self, thread_id: str) -> None:
         self._forget(str(thread_id))
@@ -324,11 +253,6 @@ class TitanSaver(BaseCheckpointSaver[int]):
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
         """Copies all checkpoints and writes of a thread."""
-        self._change(
-            "copy", [target_thread_id], lambda: self._copy(source_thread_id, target_thread_id)
-        )
-
-    def _copy(self, source_thread_id: str, target_thread_id: str) -> None:
         for kind in "dwc":
             source, target = (
                 self._key(str(one), kind) for one in (source_thread_id, target_thread_id)
@@ -347,11 +271,7 @@ class TitanSaver(BaseCheckpointSaver[int]):
         """
         if strategy not in ("keep_latest", "delete"):
             raise ValueError(f'strategy must be "keep_latest" or "delete", not {strategy!r}')
-        threads = [*map(str, thread_ids)]
-        self._change("prune", threads, lambda: self._prune(threads, strategy=strategy))
-
-    def _prune(self, threads: Sequence[str], *, strategy: str) -> None:
-        for thread in threads:
+        for thread in map(str, thread_ids):
             if strategy == "delete":
                 self._delete_thread(thread)
             else:
@@ -359,20 +279,44 @@ class TitanSaver(BaseCheckpointSaver[int]):
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
         """Deletes the checkpoints and writes of LangGraph runs, whose threads must not be running."""
-        if self._records():
-            step("graph delete runs", key=[*map(str, run_ids)])(lambda: self._delete_runs(run_ids))
-        else:
-            self._delete_runs(run_ids)
+        for thread, rows in self._rows_of_runs(run_ids).items():
+            self._drop(thread, rows)
 
-    def _delete_runs(self, run_ids: Sequence[str]) -> None:
-        doomed: dict[str, builtins.list[_Row]] = {}
+    def _rows_of_runs(self, run_ids: Sequence[str]) -> dict[str, builtins.list[_Row]]:
+        found: dict[str, builtins.list[_Row]] = {}
         for thread, row in self._rows(None, None) if run_ids else ():
             if self._load(row.metadata, self._chunks(thread)).get("run_id") in run_ids:
-                doomed.setdefault(thread, []).append(row)
-        if not self._records():
-            self._before_plain_change(doomed)
-        for thread, rows in doomed.items():
-            self._drop(thread, rows)
+                found.setdefault(thread, []).append(row)
+        return found
+
+    # --- for durable calls --------------------------------------------------------------------
+
+    def _newest(self, thread: str, namespace: str) -> tuple[str | None, str | None]:
+        """Return the ID of the newest checkpoint, and the token of the call that wrote it."""
+        for item in self._client.store_list(self._key(thread, "c", namespace), limit=1):
+            row = msgspec.msgpack.decode(item.value, type=_Row)
+            return row.id, self._load(row.metadata, self._chunks(thread)).get(CALL_MARK)
+        return None, None
+
+    def _questions(self, thread: str, *, among: Sequence[str]) -> dict[str, Any]:
+        """Find the tasks, at any depth, that wait at these interrupts.
+
+        Returns the IDs of each task's interrupts and the number of its answers, by its key prefix.
+        """
+        found, chunks, suffix = {}, self._chunks(thread), f"{_INTERRUPT}/"
+        for item in self._items(self._key(thread, "w")) if among else ():
+            if item.key.endswith(f"/{suffix}"):
+                write, *_ = msgspec.msgpack.decode(chunks.read(item.value), type=tuple[_Write, ...])
+                asked = [interrupt.id for interrupt in self._load(write.value, chunks)]
+                if not set(asked).isdisjoint(among):
+                    task = item.key.removesuffix(suffix)
+                    found[task] = [asked, self._count_answers(thread, task=task)]
+        return found
+
+    def _count_answers(self, thread: str, *, task: str) -> int:
+        chunks = self._chunks(thread)
+        writes = (write for write in self._writes(task, chunks) if write.channel == "__resume__")
+        return max((len(self._load(write.value, chunks)) for write in writes), default=0)
 
     # --- asyncio ------------------------------------------------------------------------------
 
@@ -415,56 +359,37 @@ class TitanSaver(BaseCheckpointSaver[int]):
     # --- values -------------------------------------------------------------------------------
 
     def _dump(self, value: Any, chunks: Chunks) -> _Value:
-        def serialized(one: Any) -> bytes:
-            exact = exact_copy(one) if self.is_replayed and allows_pickle(self.serde) else b""
-            try:
-                kind, data = self.serde.dumps_typed(one)
-            except TypeError as error:
-                if not exact:
-                    error.add_note("a graph's state is stored; pass such objects in its context")
-                    raise
-                kind, data = "only a pickle", b""  # which the serializer refuses to load
-            usual = kind.encode() + b"\0" + data
-            if exact:
-                return _EXACT + b"\0" + msgspec.msgpack.encode((exact, usual))
-            return usual
-
         if type(value) is builtins.list and value and not isinstance(value[0], int | float):
-            return True, chunks.add_list(map(serialized, value))
-        return False, chunks.add(serialized(value))
+            return True, chunks.add_list(map(self._serialized, value))
+        return False, chunks.add(self._serialized(value))
+
+    def _serialized(self, value: Any) -> bytes:
+        try:
+            kind, data = self.serde.dumps_typed(value)
+        except TypeError as error:
+            error.add_note("a graph's state is stored; pass such objects in its context")
+            raise
+        return kind.encode() + b"\0" + data
 
     def _load(self, value: _Value, chunks: Chunks) -> Any:
-        def loaded(raw: bytes) -> Any:
-            kind, _, data = raw.partition(b"\0")
-            if kind != _EXACT:
-                return self.serde.loads_typed((kind.decode(), data))
-            exact, usual = msgspec.msgpack.decode(data)
-            if allows_pickle(self.serde):
-                try:
-                    return pickle.loads(exact)  # noqa: S301 - see `allows_pickle`
-                except Exception as error:  # another program may lack its classes
-                    if self.is_replayed:
-                        _log.warning(
-                            "titan: a checkpoint's value may have lost its type: %r", error
-                        )
-            return loaded(usual)
-
         is_list, ref = value
-        return [*map(loaded, chunks.read_list(ref))] if is_list else loaded(chunks.read(ref))
+        if is_list:
+            return [*map(self._loaded, chunks.read_list(ref))]
+        return self._loaded(chunks.read(ref))
+
+    def _loaded(self, raw: bytes) -> Any:
+        kind, _, data = raw.partition(b"\0")
+        if kind == _EXACT:
+            return self._loaded(msgspec.msgpack.decode(data)[1])
+        return self.serde.loads_typed((kind.decode(), data))
 
     def _take_links(self, id_: str) -> _Links:
-        found = (one.pop(id_, None) for one in [*self.links.values()])
-        return next((_CallLinks(*one) for one in found if one), None)
+        return None
 
     def _tuple(self, thread: str, row: _Row, chunks: Chunks) -> CheckpointTuple:
         checkpoint = self._load(row.checkpoint, chunks)
         values = {name: self._load(value, chunks) for name, value in row.channels.items()}
         writes = self._writes(self._key(thread, "w", row.namespace, row.id), chunks)
-        if os.environ.get("TITAN_ATTEMPT_NUMBER", "1") != "1":
-            links = (row.id, row.links), *((one.order[1], one.links) for one in writes)
-            for id_, one in links:
-                if one:
-                    self.links.get(one[0], {})[id_] = one
         return CheckpointTuple(
             config=_config(thread, row.namespace, row.id),
             checkpoint=checkpoint | {"channel_values": values},
@@ -579,11 +504,6 @@ class TitanSaver(BaseCheckpointSaver[int]):
     def _delete(self, keys: Sequence[str]) -> None:
         with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
             builtins.list(pool.map(self._client.store_delete, keys))
-
-
-def _is_of_run(config: RunnableConfig) -> bool:
-    """Whether a running graph asks, and not the program or `update_state`."""
-    return "__pregel_runtime" in config["configurable"]
 
 
 def _place(config: RunnableConfig) -> tuple[str, str, str | None]:

@@ -100,6 +100,7 @@ class Shared:
         self.repeats_after = ""  # such a task, if calls have followed it
         self.has_raced = False  # its futures, against others that no history records
         self.has_set_output = False  # through the SDK, which overrides the file
+        self.find_part: Callable[[], str] = str  # see `_find_parts_with`
         self.replays = False  # later attempts are to reuse its calls
 
 
@@ -107,6 +108,11 @@ class Shared:
 def shared_by(attempt: int) -> Shared:  # noqa: ARG001 - each has its own
     """That of the attempt which this process is."""
     return Shared()
+
+
+def part_here() -> str:
+    """Return the part of its step that this code is in, or "" if the step has no parts."""
+    return current_part.get() + shared_by(attempt_id(os.environ)).find_part()
 
 
 def _of_run(variable: str) -> str:
@@ -149,6 +155,10 @@ class TaskFacts:
         from titan.sdk.task.call_order import note_if_refusal
 
         return note_if_refusal(error)
+
+    def _find_parts_with(self, find: Callable[[], str]) -> None:
+        """For an adapter that cannot wrap its parts in `_in_part`: `find` names the running part."""
+        shared_by(self.attempt).find_part = find
 
     @contextlib.contextmanager
     def _in_part(self, name: str) -> Iterator[None]:

@@ -37,7 +37,7 @@ from titan.api.steps import (
 from titan.calls import exceptions
 from titan.errors import Conflict
 from titan.ids import AttemptId
-from titan.sdk.task.context import current_part, current_step, identity, shared_by
+from titan.sdk.task.context import current_step, identity, part_here, shared_by
 from titan.sdk.task.files.places import Move, places
 from titan.sdk.task.turns import CANCELLED, Turns, is_main_coroutine
 from titan.spec.file_names import readable
@@ -482,7 +482,7 @@ class History:
 
 def _scoped(kind: str, name: str) -> str:
     """A replay skips what happened inside a finished step."""
-    both = f"{current_step.get()}{current_part.get()} {name}".encode(errors="replace")
+    both = f"{current_step.get()}{part_here()} {name}".encode(errors="replace")
     return kind + hashlib.sha256(both).hexdigest()[:12]
 
 

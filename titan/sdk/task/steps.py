@@ -63,7 +63,7 @@ from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
-from titan.sdk.task.context import current_part, current_step, shared_by
+from titan.sdk.task.context import current_step, part_here, shared_by
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
 from titan.sdk.task.step_effects import Effects, InferredEffects
@@ -349,7 +349,8 @@ class Steps:
             doing.order, doing.follows_failure = order, order.note_step(is_users=is_users)
             doing.place = order.history.place() if is_users else None
             is_replayed = around is None or (around.turn_key and around.place is not None)
-            if is_replayed and not order.history.is_in_child():  # a framework may skip its nodes
+            may_be_skipped = shared_by(self._me.attempt).find_part()  # with its node
+            if is_replayed and not may_be_skipped and not order.history.is_in_child():
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
 
@@ -604,7 +605,7 @@ def _pass_files_up(doing: Doing, paths: Iterable[str]) -> None:
 
 def _call_parts(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[bytes]:
     named = [key.encode() + b"=" + of_data(kwargs[key]) for key in sorted(kwargs)]
-    texts = [one.encode(errors="surrogatepass") for one in (name, current_part.get())]
+    texts = [one.encode(errors="surrogatepass") for one in (name, part_here())]
     return [texts[0], *map(of_data, args), *named, *filter(None, texts[1:])]
 
 

@@ -1,0 +1,20 @@
+"""In edition 3, agents give the same answer and have the same effects, wherever they are killed."""
+
+import pytest
+
+from tests.frameworks.kills import job
+from tests.sizes import LONG
+
+SWEEPS = {
+    "agents": "stateful approved concurrent delegating custom streamed caught",
+    "graphs": "conversation approvals breakpoints streams left functional equal_steps deleted",
+}
+
+
+@pytest.mark.timeout(2400 if LONG else 400)
+@pytest.mark.parametrize("kind", SWEEPS)
+async def test_an_agent_is_right_after_a_kill(shared, tmp_path, monkeypatch, kind):
+    monkeypatch.setenv("TITAN_EDITION", "3")
+    run = await shared.client.submit_job(job(f"killed_contract_{kind}", SWEEPS[kind], tmp_path))
+    assert await run.wait() == "COMPLETED", await run.logs("agent")
+    assert "titan:" not in await run.logs("agent")

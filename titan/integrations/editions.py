@@ -1,0 +1,59 @@
+"""Gives each public class of the agent adapters the implementation of the program's edition.
+
+The choice is made when an object is created, because `use_edition` may follow the imports. This is the
+only module of the adapters that imports `titan.compat`.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+from typing import Any
+
+from titan.errors import UserError
+from titan.sdk import current
+from titan.sdk.edition import follows_contract
+
+
+def frozen_class(name: str) -> type | None:
+    """Return the subclass that replaces this public class in editions 1 and 2, if there is one."""
+    if follows_contract():
+        return None
+    from titan.compat.agents import entry
+
+    return entry.class_for(name)
+
+
+def new_object(asked: type, *, implementation: type | None) -> Any:
+    """Create an object of a public class, or of a user's subclass, with that implementation."""
+    if implementation is None or issubclass(asked, implementation):
+        return object.__new__(asked)
+    if issubclass(implementation, asked):
+        return object.__new__(implementation)
+    return object.__new__(_combined(asked, implementation))
+
+
+@functools.lru_cache(maxsize=64)
+def _combined(subclass: type, implementation: type) -> type:
+    return type(subclass.__name__, (subclass, implementation), {"__module__": subclass.__module__})
+
+
+def note_import(framework: str) -> None:
+    """Prepare a worker's process of edition 1 or 2. A later `use_edition(3)` undoes this."""
+    if "TITAN_WORKER_DIR" not in os.environ and "TITAN_ATTEMPT" not in os.environ:
+        return
+    if not follows_contract():
+        try:
+            from titan.compat.agents import entry
+        except ModuleNotFoundError:  # the script may yet choose edition 3, which does not need it
+            return
+        entry.prepare(framework)
+
+
+def is_in_job() -> bool:
+    """Tell whether this code runs in a job. Elsewhere, the adapters record nothing."""
+    try:
+        current()
+    except UserError:
+        return False
+    return True

@@ -1,0 +1,273 @@
+"""Titan as an engine of pydantic-ai's durable execution API. It uses only the framework's public names.
+
+An agent run begins with a step that gives it a token. Each of the framework's durable operations is then
+a step, whose key is that token and its place in the run. No step compares `deps` or the conversation
+again, so a turn costs the same however large they are.
+"""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+import uuid
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, ClassVar
+
+from pydantic_ai import RunContext, durable_exec
+from pydantic_ai.agent import AbstractAgent
+from pydantic_ai.capabilities import AbstractCapability
+from pydantic_ai.messages import ModelMessage, ModelResponse
+from pydantic_ai.tools import ToolDefinition
+from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
+
+from titan.errors import Conflict, UserError
+from titan.integrations import pydantic_ai as public
+from titan.integrations.editions import is_in_job
+from titan.sdk import current, step
+from titan.singletons import singleton
+
+_Body = Callable[[], Awaitable[Any]]
+_StateOf = Callable[[Any], object] | None
+
+
+class TitanDurability(public.TitanDurability, durable_exec.BaseDurabilityCapability[Any]):
+    """Implements the public class, whose name it keeps for the framework's messages."""
+
+    engine_spec: ClassVar = durable_exec.DurabilityEngineSpec(
+        engine_name="Titan",
+        durable_unit_noun="step",
+        durable_container_noun="job",
+        # The framework does not wrap these, so their tools would run again in every retry.
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
+        nondeterminism_error_types=(Conflict,),
+    )
+
+    def __init__(self, *, state: _StateOf = None, strict: bool = True, **options: Any) -> None:
+        if state is not None and not callable(state):
+            raise UserError(
+                f"state must be a function of deps, not a {type(state).__name__}",
+                hint="write state=lambda deps: deps.cart",
+            )
+        super().__init__(**options)
+        self._state_of = state
+
+    @property
+    def in_durable_context(self) -> bool:
+        """Tell whether the agent runs in a job."""
+        return is_in_job()
+
+    def get_durable_operation_backend(self) -> _Steps:
+        """Return the backend that makes each operation a step."""
+        return _Steps(self.name, state_of=self._state_of)
+
+    def for_agent(self, agent: AbstractAgent[Any, Any]) -> AbstractCapability[Any]:
+        """Bind to an agent. It needs no unique name, because its runs have tokens."""
+        named = copy.copy(self)
+        named.name = self.name or agent.name or "agent"
+        return super(TitanDurability, named).for_agent(agent)
+
+    def get_default_run_id(self) -> str | None:
+        """Return the same ID in every attempt, since capabilities keep their data under it."""
+        return step(f"{self.name} run ID", _new_id) if is_in_job() else None
+
+    def get_default_conversation_id(self, run_id: str) -> str | None:
+        """Return the same ID in every attempt."""
+        return durable_exec.conversation_id_from_run_id(run_id) if is_in_job() else None
+
+    async def for_run(self, ctx: RunContext[Any]) -> AbstractCapability[Any]:
+        """Identify the run by its inputs, so that concurrent runs may begin in any order."""
+        if self._state_of is not None:
+            _check_state(self._state_of(ctx.deps))
+        if is_in_job():
+            key = current()._digest_of_inputs(ctx.prompt, _texts_of(ctx.messages), ctx.deps)
+            token = await step(self.name, key=key)(_begin_run, ctx.prompt)
+            _tokens(current().attempt)[ctx.run_id] = token
+        return self
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: Any) -> Any:
+        """Keep replayed work out of the framework's traces and metrics."""
+        with durable_exec.replay_scope():
+            return await super().wrap_run(ctx, handler=handler)
+
+    async def prepare_tools(
+        self, ctx: RunContext[Any], tool_defs: list[ToolDefinition]
+    ) -> list[ToolDefinition]:
+        """Run tools one at a time if there is state, so that no record holds half of a tool's work."""
+        tools = await super().prepare_tools(ctx, tool_defs)
+        if self._state_of is None:
+            return tools
+        return [dataclasses.replace(tool, sequential=True) for tool in tools]
+
+    def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any]:
+        """Also record the calls of custom toolset classes, which the framework leaves alone."""
+
+        def recorded(leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
+            is_built_in = type(leaf).__module__.partition(".")[0] == "pydantic_ai"
+            return leaf if is_built_in else _CustomToolset(leaf, self._state_of)
+
+        wrapped = super().get_wrapper_toolset(toolset) or toolset
+        return wrapped.visit_and_replace(recorded) if is_in_job() else wrapped
+
+
+@dataclasses.dataclass
+class _CustomToolset(WrapperToolset[Any]):
+    state_of: _StateOf
+
+    async def call_tool(
+        self, name: str, tool_args: dict[str, Any], ctx: RunContext[Any], tool: ToolsetTool[Any]
+    ) -> Any:
+        async def call() -> Any:
+            return await self.wrapped.call_tool(name, tool_args, ctx, tool)
+
+        if tool.tool_def.durable is False:
+            return await call()
+        return await _step(f"tool {name}", call, ctx=ctx, shown=tool_args, state_of=self.state_of)
+
+
+class _AllParameters:
+    """Passes an operation's parameters to `execute` as its cache key."""
+
+    def project(self, params: object) -> tuple[object, ...]:
+        return (params,)
+
+
+class _Steps(durable_exec.JournalCallableOperationBackend[dict[str, Any]]):
+    def __init__(self, agent_name: str, *, state_of: _StateOf) -> None:
+        config = durable_exec.RoleBasedOperationConfig[dict[str, Any]]
+        super().__init__(
+            agent_name=agent_name, config=config(model={}, event={}, capability={}, tool={})
+        )
+        self._state_of = state_of
+
+    def bind(self, operation: durable_exec.DurableOperation[Any, Any, Any]) -> Any:
+        return super().bind(dataclasses.replace(operation, cache_identity=_AllParameters()))
+
+    def execution_attempt(self) -> int:
+        return current().number
+
+    async def execute(
+        self, *, operation_id: object, name: str, body: _Body, cache_key: tuple[Any, ...], **_: Any
+    ) -> object:
+        (params,) = cache_key
+        ctx = getattr(params, "ctx", None) or getattr(params, "run_context", None)
+        match operation_id:
+            case durable_exec.ModelRequestId(model_name=model):
+                newest = {"messages": _texts_of(params.messages[-1:])}
+                return await _step(f"model {model}", lambda: _paid(body), ctx=ctx, shown=newest)
+            case durable_exec.ModelCompactMessagesId():
+                return await _step(name, lambda: _paid(body), ctx=ctx)
+            case durable_exec.ToolsetCallToolId():
+                name, shown = f"tool {params.name}", params.tool_args
+                return await _step(name, body, ctx=ctx, shown=shown, state_of=self._state_of)
+            case durable_exec.EventStreamHandlerId():
+                event = params.event.event_kind, getattr(params.event, "tool_call_id", None)
+                return await _step(name, body, ctx=ctx, key=event)
+        return await _step(name, body, ctx=ctx, key=_plain_data(getattr(params, "arguments", None)))
+
+
+class _Record:
+    """The value of an operation's step. Recorded steps refer to this class by name."""
+
+    _fields = ("result",)  # what its preview shows
+
+    def __init__(self, result: object, state: object) -> None:
+        self.result, self.state = result, state
+
+
+async def _step(
+    name: str,
+    body: _Body,
+    *,
+    ctx: RunContext[Any] | None,
+    key: object = None,
+    shown: dict[str, Any] | None = None,
+    state_of: _StateOf = None,
+) -> Any:
+    """Run or replay one operation. `shown` is the input in its preview."""
+    has_run = False
+
+    def state() -> object:
+        return state_of(ctx.deps) if state_of and ctx else None
+
+    async def operation(**_shown: Any) -> _Record:  # recorded steps refer to it by name
+        nonlocal has_run
+        has_run = True
+        return _Record(await body(), state())
+
+    if ctx is not None:
+        token = _tokens(current().attempt).get(ctx.run_id, ctx.run_id)
+        key = token, ctx.run_step, ctx.tool_call_id, key
+    record = await step(name, key=[key])(operation, **(shown or {}))
+    if not has_run and record.state is not None:
+        _restore(state(), recorded=record.state)
+    durable_exec.record_durable_unit(executed=has_run)
+    return record.result
+
+
+async def _paid(request: _Body) -> object:
+    """Charge a response together with its record, so that no crash makes the job pay twice."""
+    result = await request()
+    response = result if isinstance(result, ModelResponse) else result.response
+    current()._spend_with_step(public.cost_of(response))
+    return result
+
+
+def _new_id() -> str:
+    return str(uuid.uuid4())
+
+
+async def _begin_run(_prompt: object) -> str:
+    return _new_id()
+
+
+@singleton
+def _tokens(_attempt: int) -> dict[str | None, str]:
+    """Map each `run_id` to its token. Each entry stands for a step, and steps are limited."""
+    return {}
+
+
+def _texts_of(messages: Sequence[ModelMessage]) -> list[object]:
+    """Return what the messages say, without the times and IDs that differ between attempts."""
+    parts = (part for message in messages for part in message.parts)
+    return [_plain_data(getattr(part, "content", getattr(part, "args", None))) for part in parts]
+
+
+def _plain_data(value: object) -> object:
+    """Return the numbers, strings, lists and dictionaries in a value, with None for other objects."""
+    if isinstance(value, dict):
+        return {str(key): _plain_data(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain_data(item) for item in value]
+    return value if isinstance(value, str | int | float) else None
+
+
+def _check_state(state: object) -> None:
+    """Refuse before the first tool, rather than in a retry, what `_restore` cannot change."""
+    if isinstance(state, dict | list | set):
+        return
+    if type(state).__new__ is not object.__new__ or type(state) is object:
+        raise UserError(
+            f"an agent's state cannot be restored in place if it is a {type(state).__name__}",
+            hint="keep it in a dictionary, list, set, data class or pydantic model",
+        )
+
+
+def _restore(state: Any, *, recorded: Any) -> None:
+    """Give the state its recorded contents in place, because the program holds references to it."""
+    if isinstance(state, list):
+        state[:] = recorded
+    elif isinstance(state, dict | set):
+        state.clear()
+        state.update(recorded)
+    attributes = _attributes_of(recorded)
+    if type(state).__getstate__ is object.__getstate__:  # otherwise the class may leave some out
+        for name in _attributes_of(state).keys() - attributes.keys():
+            object.__delattr__(state, name)
+    for name, value in attributes.items():
+        object.__setattr__(state, name, value)
+
+
+def _attributes_of(value: object) -> dict[str, Any]:
+    found: Any = object.__getstate__(value)
+    variables, slots = found if isinstance(found, tuple) else (found, {})
+    return {**(variables or {}), **slots}
