@@ -39,6 +39,7 @@ from titan.compat.agents.object_changes import States, View
 from titan.compat.agents.outside_state import WANTS_STRICT, OutsideState, is_strict, note_loss
 from titan.compat.agents.run_context import OtherParts, restorable_parts
 from titan.compat.agents.tool_steps import Tool, ToolStep, check_left
+from titan.compat.agents.unchanged import Reuse
 from titan.compat.agents.usage_shares import durable_run, measured
 from titan.errors import Conflict
 from titan.limits import REPLAYED_ORDER_WAIT_S, TOOL_EVENTS_BYTES_MAX, TOOL_EVENTS_MAX
@@ -180,9 +181,10 @@ class AgentRun:
                 (ctx.deps, ctx.pending_messages, ctx.metadata, self._given),
                 packages=self._packages,
                 special=special,
+                reuse=reuse,
             )
 
-        usage = self.ctx.usage
+        usage, reuse = self.ctx.usage, Reuse()
         return Journal(look)
 
     @contextlib.contextmanager

@@ -32,6 +32,7 @@ from typing import Any, Final, NamedTuple, cast
 from titan import local_classes
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.hidden_state import fingerprint, has_changed, is_database, pickle_digest
+from titan.compat.agents.unchanged import Entry, Reuse, Stretch
 from titan.errors import UserError
 from titan.limits import OUTSIDE_OBJECTS_MAX
 from titan.open_objects import open_state
@@ -84,26 +85,53 @@ class View:
         *,
         packages: Collection[str] = (),
         special: Callable[[Any], States | None] = lambda _: None,
+        reuse: Reuse | None = None,
     ) -> None:
         self.objects: dict[Path, Any] = {}
         self.paths: dict[int, Path] = {}
         self.nodes: dict[tuple[int, str], Node] = {}
-        waiting: deque[tuple[Path, Any]] = deque([((), root)])
-        while waiting:
-            path, value = waiting.popleft()
+
+        def visit(path: Path, value: Any, into: View | Stretch) -> list[Entry]:
+            """Add an object, and return those that it leads to."""
             if id(value) in self.paths or isinstance(value, Enum):
-                continue
+                return []
             states = special(value)
             if isinstance(value, types.ModuleType) and not states:
-                continue
-            self.objects[path], self.paths[id(value)] = value, path
+                return []
+            into.objects[path], into.paths[id(value)] = value, path
+            found: list[Entry] = []
             for kind, state in states_of(value, packages) if states is None else states:
-                self.nodes[id(value), kind] = Node(value, kind, state)
-                waiting.extend(
+                into.nodes[id(value), kind] = Node(value, kind, state)
+                found += [
                     ((*path, (kind, key)), one)
                     for key, one in _children(kind, state)
                     if type(one) not in _SCALARS
-                )
+                ]
+            return found
+
+        def visit_stretch(stretch: Stretch, reuse: Reuse) -> list[Entry | Stretch]:
+            if stretch.is_unchanged(self.paths, reuse=reuse):
+                reuse.counted += stretch.counted
+            else:
+                before = reuse.counted
+                stretch.begin()
+                found = [child for entry in stretch.entries for child in visit(*entry, stretch)]
+                stretch.end(found, counted=reuse.counted - before, others=reuse.others)
+            self.objects |= stretch.objects
+            self.paths |= stretch.paths
+            self.nodes |= stretch.nodes
+            return stretch.children
+
+        waiting = deque[Any]([((), root)])
+        with reuse.next_view() if reuse else contextlib.nullcontext():
+            while waiting:
+                item = waiting.popleft()
+                if reuse and (
+                    stretch := item if type(item) is Stretch else reuse.stretch_at(*item)
+                ):
+                    waiting += visit_stretch(stretch, reuse)
+                else:
+                    waiting += visit(item[0], item[1], self)
 
     def changes(self, later: View) -> list[tuple[Any, str, Any]]:
         """Each is an object, a kind and an edit. Pass them to `dump`, and then to `apply`.
@@ -111,7 +139,8 @@ class View:
         Those of the kind "hidden" cannot be applied.
         """
         found = _Changes()
-        for key, node in self.nodes.items():
+        is_new = map(operator.is_not, self.nodes.values(), map(later.nodes.get, self.nodes))
+        for key, node in itertools.compress(self.nodes.items(), is_new):
             now = later.nodes.get(key) or self._look_again(node, later)
             if now is not None and (edit := _edit(node, now.state)) is not None:
                 found.append((node.owner, node.kind, edit))

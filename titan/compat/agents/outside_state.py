@@ -16,7 +16,7 @@ import sys
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from contextvars import ContextVar
-from itertools import count, islice
+from itertools import islice
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
@@ -37,6 +37,7 @@ from titan.compat.agents.object_changes import (
     is_own,
     states_of,
 )
+from titan.compat.agents.unchanged import Reuse
 from titan.errors import Conflict
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.sdk import current
@@ -67,6 +68,7 @@ class OutsideState:
         self._code: dict[int, tuple[object, dict[int, object]]] = {}  # by the `id` of its holder
         self._root: dict[str, dict[int, object]] = {}
         self.has_stream_changes = False  # see `StreamMemory`
+        self._reuse = Reuse()
         self._journal = Journal(self._look, others=_OPEN, subject="a variable", drops_clients=True)
 
     def include(self, name: str, holder: object) -> None:
@@ -129,7 +131,8 @@ class OutsideState:
                 return []
             return self.states_of_framework(value)
 
-        return view_of_code(self._root, packages=self.packages, special=states)
+        self._reuse.others = self._inside._view.paths
+        return view_of_code(self._root, packages=self.packages, special=states, reuse=self._reuse)
 
     def states_of_framework(self, value: object) -> States | None:
         """Of such an object as an agent that a tool runs; None for others."""
@@ -169,9 +172,10 @@ def view_of_code(
     *,
     packages: Collection[str] = (),
     special: Callable[[Any], States | None] = lambda _: None,
+    reuse: Reuse | None = None,
 ) -> View:
     """A `View` that also enters the user's modules, and whose cost is bounded."""
-    counted, digests = count(), Digests()
+    tally, digests = reuse or Reuse(), Digests()
     _watch_imports()
 
     def states(value: Any) -> States | None:
@@ -186,14 +190,15 @@ def view_of_code(
             if not is_own(value.__name__, packages):
                 return [("hidden", stored)] if (stored := stored_in_module(value)) else []
             return [("attributes", {k: v for k, v in vars(value).copy().items() if k[:2] != "__"})]
-        is_beyond = next(counted) > OUTSIDE_OBJECTS_MAX and (
+        is_beyond = tally.counted > OUTSIDE_OBJECTS_MAX and (
             isinstance(value, CONTAINERS) or is_own(type(value).__module__, packages)
         )
+        tally.counted += 1
         if not (is_beyond or _is_large(value, packages)):
             return None
         return [("hidden", digests.of(value)), ("parts", _functions_in(value))]
 
-    return _CodeView(root, packages=packages, special=states)
+    return _CodeView(root, packages=packages, special=states, reuse=reuse)
 
 
 class _CodeView(View):

@@ -34,6 +34,7 @@ from langgraph.store.memory import InMemoryStore
 
 from titan.compat.agents.object_changes import States, View, attributes_of, is_library, states_of
 from titan.compat.agents.outside_state import view_of_code
+from titan.compat.agents.unchanged import Reuse
 from titan.compat.langgraph.input_digests import digest_of
 from titan.compat.langgraph.shared_objects import signal_handlers
 from titan.limits import OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
@@ -66,17 +67,19 @@ class GraphObjects:
 
     def __init__(self, *, code: Mapping[str, object], data: Mapping[str, object]) -> None:
         self._data, self._root = data, {**data, **code}
+        self._reused_data, self._reused = Reuse(), Reuse()
         self._parts: dict[int, tuple[object, dict[str, object]]] = {}  # by the `id` of their holder
 
     def look(self) -> View:
         """As they are now."""
-        data = View(self._data, special=self._states).paths
+        data = View(self._data, special=self._states, reuse=self._reused_data).paths
+        self._reused.others = data
 
         def states(value: Any) -> States | None:
             found = self._states(value)
             return states_of(value, ()) if found is None and id(value) in data else found
 
-        return view_of_code(self._root, special=states)
+        return view_of_code(self._root, special=states, reuse=self._reused)
 
     def look_at(self, given: object, *, beside: View, others: Iterable[View] = ()) -> View:
         """What the input of a node or `@task` adds to them."""
