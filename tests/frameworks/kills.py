@@ -28,10 +28,9 @@ from typing import Any, TypeVar
 from tests.sizes import LONG
 from titan.api.coordination import KvDelete
 from titan.api.steps import STEP_ENTRY
-from titan.compat.steps import steps  # noqa: F401 - once, before the forks
-from titan.compat.steps.history import OlderHistory
 from titan.errors import Conflict
 from titan.sdk import AsyncClient, TitanJob, step
+from titan.sdk.edition import follows_contract
 from titan.sdk.task import async_context  # noqa: F401 - once, before the forks
 from titan.sdk.task.turns import _LATEST, Turns
 
@@ -120,7 +119,9 @@ def attempt(
             os.environ["TITAN_ATTEMPT_NUMBER"] = str(number)
             _enter_new_folders()
             _forget_other_cases()
-            if not _WAS_KILLED.get(case):
+            if not (_WAS_KILLED.get(case) or follows_contract()):
+                from titan.compat.steps.history import OlderHistory
+
                 OlderHistory.error_before_kill = lambda *_, **__: None
             _die_at(point, is_before=is_before, count=count)
             answer = step(case, key=0)(lambda: json.loads(json.dumps(agent(case), default=repr)))
