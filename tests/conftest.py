@@ -20,7 +20,6 @@ from hypothesis.internal.conjecture import providers
 
 from titan.cli import local
 from titan.project import named_paths
-from titan.sdk.graph import changed_globals
 from titan.spec import fast_paths
 from titan.spec.field_rules import Fast
 from titan.user_log import warn_once
@@ -96,9 +95,9 @@ def pytest_runtest_setup():
     """Each test is a program of its own, which has submitted nothing and got no warning."""
     named_paths._words.clear()
     named_paths._warned.clear()
-    changed_globals._classes.clear()
-    changed_globals._known.clear()
-    changed_globals._guessed.clear()
+    if changed_globals := sys.modules.get("titan.compat.calls.changed_globals"):
+        changed_globals._classes.clear()
+        changed_globals._known.clear()
     warn_once.cache_clear()
 
 

@@ -9,11 +9,8 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 KINDS: Final = frozenset(("ndarray", "memmap", "Tensor", "Parameter"))  # of arrays and tensors
-_OF_SHARED_OBJECTS: Final = ("sharedctypes", "synchronize", "queues", "shared_memory")
 # Set while a call of joblib is serialized, whose own workers share memory maps, unlike a process pool's.
 expects_shared_maps: Final = ContextVar("expects_shared_maps", default=False)
-# Among the globals of a call's function: the variables that it shares with later calls of its process.
-LASTING_NAMES: Final = "__titan_lasting__"
 
 
 def warn_if_shared(values: Iterable[Any], *, name: str) -> None:
@@ -45,19 +42,6 @@ def is_local_handle(value: Any) -> bool:
     # A proxy is rebuilt with the key of the process, which a program may set on both sides.
     key = sys.modules["multiprocessing"].current_process().authkey
     return not (isinstance(value._token.address, tuple) and value._authkey == key)
-
-
-def is_shared_by_fork(value: Any) -> bool:
-    """Whether it is shared memory, or a lock, queue or proxy of `multiprocessing`."""
-    kind = type(value)
-    if kind.__name__ in KINDS:
-        return _is_shared(value)
-    package, _, module = str(kind.__module__).partition(".")
-    if package in ("multiprocessing", "multiprocess") and module in _OF_SHARED_OBJECTS:
-        return True
-    if any(one.__module__ == "_ctypes" for one in kind.__mro__):
-        return hasattr(value, "_wrapper")
-    return is_local_handle(value)
 
 
 def maps_for_writing(array: Any) -> bool:

@@ -42,17 +42,6 @@ async def test_a_backfill_runs_exactly_the_dates_that_lack_a_run(shared: Cluster
     ]
 
 
-@pytest.mark.parametrize(("code", "count"), [("date +%F", 1), ("echo $TITAN_RUN_DATE", 0)])
-async def test_a_backfill_that_reads_no_date_is_warned_of(shared, tmp_path, caplog, code, count):
-    path, name = tmp_path / f"clock{count}.yaml", f"clock{count}"
-    (tmp_path / "job.sh").write_text(code)
-    schedule = {"cron": "@daily", "paused": True}
-    write_pipeline(path, [{"id": "a", "file": "job.sh"}], schedule=schedule)
-    await call(shared, "deploy", str(path))
-    await shared.client.schedules.backfill(name, dates="2026-03-27")
-    assert [one.name for one in caplog.records].count("titan.sdk.undated") == count
-
-
 async def test_cancelling_a_pipeline_stops_its_backfill(shared: Cluster, tmp_path: Path):
     path, client = tmp_path / "slow.yaml", shared.client
     write_pipeline(

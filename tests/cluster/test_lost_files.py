@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import importlib
 import os
-import subprocess
-import sys
 from pathlib import Path
 from typing import Any
 
@@ -152,27 +150,6 @@ def test_calls_name_what_they_left(
         with pytest.raises(NotFound, match="results"):
             executor.download_files()
     assert (tmp_path / "kept").exists()
-
-
-FORGETS = """
-from titan.sdk import TitanClient, task
-
-@task
-def save():
-    open("/dev/null", "%s").close()
-
-if __name__ == "__main__":
-    TitanClient().submit(save)%s
-"""
-
-
-@pytest.mark.parametrize("case", [("w", ""), ("r", ""), ("w", ".result()")])
-def test_a_program_that_never_waits_is_told_of_files(shared, tmp_path, case):
-    (tmp_path / "a.py").write_text(FORGETS % case)
-    env = os.environ | {"TITAN_MASTERS": shared.addresses[0]}
-    how = {"cwd": tmp_path, "env": env, "capture_output": True}
-    said = subprocess.run([sys.executable, "a.py"], check=True, **how).stderr
-    assert (b"artifacts=" in said) == (case == ("w", ""))
 
 
 async def test_a_command_that_was_retried_says_so(shared, tmp_path):

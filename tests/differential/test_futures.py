@@ -26,13 +26,13 @@ import pandas as pd
 import pytest
 
 from tests.cluster.cluster import titan
+from titan.compat.calls import sources
 from titan.errors import Conflict, UserError
 from titan.integrations.futures import TitanExecutor
 from titan.limits import CALL_INPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from titan.sdk import TaskFuture, TitanClient, TitanJob, pipeline, task
 from titan.sdk.futures import session
 from titan.sdk.futures.fixed_code import FixedCode
-from titan.sdk.graph import sources
 from titan.sdk.graph.node import NotThereYet
 from titan.sdk.graph.pipeline import default_client
 from titan.sdk.open_runs import sender
@@ -877,12 +877,8 @@ def test_a_map_shares_what_is_not_iterable(cluster):
                 mix.map(items, salt=salt)
 
 
-def test_a_keyword_that_could_be_mapped_over_is_named(cluster, caplog):
+def test_a_map_that_would_never_end_is_refused(cluster):
     pair = task(lambda a, **rest: a)
-    ways = {"lazy": (one for one in (1, 2)), "single": [1], "ranged": range(2)}
-    for name, items in ways.items():
-        pair.map(items, **{name: [3] if name == "single" else [3, 4]}).result()
-    assert [name for name in ways if f"`{name}`" not in caplog.text] == []
     with pytest.raises(TypeError, match="never end"):
         pair.map(itertools.repeat([1, 2]), n=[1, 2, 3])
 
@@ -1057,14 +1053,10 @@ def test_habits_from_other_libraries_work_or_are_named(cluster, caplog):
     assert add.map([[1], [2]], b=[3, 4]).result() == [[1, 3, 4], [2, 3, 4]]
     with pytest.raises(ValueError, match="lengths"):
         add.map([1, 2], iter([3]))
-    assert "`b`" in caplog.text
     pair = task(lambda a, other: (a, other))
     assert pair.map([1, 2], other=add.map([1, 2], b=1)).result()[0] == (1, [2, 3])
-    assert "`other`" in caplog.text
     later = task(lambda a, late, array: a).map([1, 2], late=add.submit([1], [2]), array=np.ones(2))
     assert later.result() == [1, 2]
-    assert "`late`" in caplog.text
-    assert "`array`" in caplog.text
 
     def reusing():
         row = {}

@@ -117,7 +117,7 @@ if __name__ == "__main__":
 
 
 def named(said: str) -> set[str]:
-    return set(re.findall(r"(?:has|may have) (?:set|changed) ([\w.]+)", said))
+    return set(re.findall(r"has (?:set|changed) ([\w.]+)", said))
 
 
 async def test_changed_globals_travel_or_are_named_and_others_stay_the_workers(
@@ -127,8 +127,7 @@ async def test_changed_globals_travel_or_are_named_and_others_stay_the_workers(
         (tmp_path / f"{name}.py").write_text(text)
     found, said = await python(shared, tmp_path, "main.py")
     assert found == [[True, 1], [True, 1], [4, 8], 9, [1] * 11, [2] * 11, [3] * 11]
-    first, then = said.split("\n", 1)
-    assert ("settings.TOKEN" in first, then.startswith("quiet")) == (True, True)
+    assert said.startswith("quiet")
     names = "CONFIG RATE EPOCHS ARRAY FRAME LARGE Limits.most default.__defaults__"
     names += " Limits.Inner.least OPTIONS"
     assert named(said) == {f"settings.{one}" for one in names.split()}
@@ -151,13 +150,8 @@ LATER = dict(n=1)
 if __name__ == "__main__":
     for one in (globals()["OWN"], ):
         one["n"] = 2
-    later = LATER
-    later["n"] = 2
     print(KEPT, FILLED, file=sys.stderr)
     TitanClient().submit(own).result()
-    print("then", file=sys.stderr)
-    import tasks
-    TitanClient().submit(tasks.early).result()
     print(0)
 """
 
@@ -169,9 +163,8 @@ async def test_changes_are_named_where_no_import_was_seen(shared: Cluster, tmp_p
         ("main", SCRIPT.format(head=HEAD)),
     ):
         (tmp_path / f"{name}.py").write_text(text)
-    first, _, then = (await python(shared, tmp_path, "main.py"))[1].partition("then")
-    assert named(first) == {"OWN", "LATER"}  # workers import the script, and repeat the rest
-    assert named(then) == {"settings.EARLY", "tasks.EARLY", "tasks.DERIVED"}
+    _, said = await python(shared, tmp_path, "main.py")
+    assert named(said) == {"OWN"}  # workers import the script, and repeat the rest
 
 
 HIDDEN = """
@@ -253,9 +246,6 @@ def read():
 def by_name():
     return vars(importlib.import_module("hid" + "den"))["BY" + "_NAME"]
 
-def files():
-    return len(list(DATA.glob("*")))
-
 if __name__ == "__main__":
     table = hidden.only_read()
     print(table["rate"], unchanged(), file=open(os.devnull, "w"))
@@ -271,7 +261,6 @@ if __name__ == "__main__":
     chosen.rate = 2
     hidden.show.register(float, abs)
     task(read).submit().result()
-    task(files).submit().result()
     print(task(by_name).submit().result())
 """
 
@@ -281,10 +270,9 @@ async def test_state_that_cannot_travel_is_named(shared: Cluster, tmp_path: Path
     (tmp_path / "main.py").write_text(HEAD + HIDDEN_CHANGES)
     found, said = await python(shared, tmp_path, "main.py")
     assert (found, said[:5]) == (2, "quiet")
-    expected = {"VARIABLE", "LOCAL", "get", "settings", "show", "RNG", "NUMPY", "IDS", "MODELS"}
+    expected = {"VARIABLE", "LOCAL", "get", "show", "RNG", "NUMPY", "IDS", "MODELS"}
     expected |= {"Level", "Size", "CHOSEN", "Table"}
     assert set(re.findall(r"\bhidden\.(\w+)", said)) == expected
-    assert set(re.findall(r"\b(?:DATA|HERE|NAME)\b", said)) == {"DATA"}
 
 
 KEPT = """
@@ -349,12 +337,10 @@ print(json.dumps([*found, task(third).submit().result(), TitanExecutor().submit(
 """
 
 
-async def test_a_decimal_context_that_calls_lack_is_named_whenever_it_is_set(
-    shared: Cluster, tmp_path: Path
-) -> None:
+async def test_only_submit_takes_along_the_decimal_context(shared: Cluster, tmp_path: Path) -> None:
     (tmp_path / "main.py").write_text(HEAD + DIGITS)
     found, said = await python(shared, tmp_path, "main.py")
-    assert (found, said[:5], "decimal" in said) == ([28, 50, 28], "quiet", True)
+    assert (found, said) == ([28, 50, 28], "quiet\n")
 
 
 MODELS = """
@@ -467,7 +453,6 @@ if __name__ == "__main__":
         found.append(applies.submit(10).result())
         core.apply.more = 1
         executor.submit(core.apply, 10).result()
-        executor.submit(core.rules, 10).result()
     print(json.dumps(found))
 """
 
@@ -484,12 +469,8 @@ async def test_what_another_import_has_registered_travels_or_is_named(
     assert found[:2] == [[[[20], 1], [30]]] * 2
     assert first or said.startswith("quiet")  # of earlier imports, only the source can tell
     assert found[2][0] == [20]
-    assert set(re.findall(r"\b(?:core|plugin)\.\w+", said)) == {
-        "core.STEPS",
-        "core.BY_NAME",
-        "core.apply",
-        "plugin.Triple",
-    }
+    registries = set() if first else {"core.STEPS", "core.BY_NAME"}
+    assert set(re.findall(r"\b(?:core|plugin)\.\w+", said)) == {"core.apply", *registries}
 
 
 FROM_FILES = {
@@ -571,38 +552,13 @@ async def test_a_global_from_a_file_that_has_changed_stays_the_callers_or_is_nam
 
 
 COPIES = """
-import functools, io, random, urllib.parse
-from common import *
 import numpy as np, pandas as pd
 
-context = DefaultContext
-context.prec = 5
-urllib.parse.uses_relative.append("s3")
+FRAME, LEAST, TABLE = pd.DataFrame(dict(a=[1, 2, 2])), 1, {}
+COLUMN = np.arange(4, dtype=">u2")[::2]
 
-class Noise:
-    rng, seen = random.Random(1), set()
-    def __init__(self):
-        self.parts = dict(seeds=np.random.SeedSequence(1))
-    @functools.cached_property
-    def size(self):
-        return 1
-
-NOISE, READ, TEXT, OWN = Noise(), Noise(), io.StringIO("a\\nb\\n"), random.Random()
-IDS = __import__("itertools").count()
-FRAME, LEAST, TABLE = pd.DataFrame(dict(a=[1, 2, 2])), 1, {1: [np.nan]}
-
-def jittered(function):
-    hidden = np.random.default_rng()
-    return lambda: function() + hidden.random()
-
-def quiet(given):
-    given.append(OWN.seed(1) or OWN.random())
-    return READ.size + FRAME.query("a > @LEAST").a.sum() + len(TABLE[1]) + scaled(0)
-
-def draws(rng=np.random.default_rng()):
-    NOISE.parts["seeds"].spawn(1), NOISE.seen.add(1), TEXT.readline()
-    random.seed(1), next(IDS)
-    return rng.random() + NOISE.rng.random()
+def read():
+    return int(FRAME.query("a > @LEAST").a.sum()), len(TABLE), COLUMN.tobytes().hex()
 
 def scaled(x):
     return x * getattr(scaled, "by", 1)
@@ -610,30 +566,17 @@ def scaled(x):
 def initialize(by):
     scaled.by = by
 
-if __name__ == "__main__":
-    with TitanExecutor(1, initializer=initialize, initargs=(5,)) as pool:
-        TABLE["map"] = pool.map
-        found = [pool.submit(scaled, 2).result(), int(pool.submit(quiet, []).result())]
-    print("quiet", file=sys.stderr)
-    task(jittered(draws)).submit().result()
-    print(json.dumps(found))
+with TitanExecutor(1, initializer=initialize, initargs=(5,)) as pool:
+    TABLE["map"] = pool.map
+    print(json.dumps([pool.submit(scaled, 2).result(), *pool.submit(read).result()]))
 """
 
 
-async def test_what_a_call_changes_in_its_copy_of_a_script_is_named(
+async def test_the_copy_of_a_script_has_queried_globals_and_initialized_attributes(
     shared: Cluster, tmp_path: Path
 ) -> None:
-    (tmp_path / "common.py").write_text("from decimal import *")
     (tmp_path / "main.py").write_text(HEAD + COPIES)
-    found, said = await python(shared, tmp_path, "main.py")
-    first, _, then = said.partition("quiet")
-    assert found == [10, 6]
-    assert set(re.findall(r"program's ([\w.]+)|copy of", first)) == {
-        "decimal.DefaultContext.prec",
-        "urllib.parse.uses_relative.append",
-    }
-    names = {"IDS", "NOISE", "TEXT", "Noise.rng", "Noise.seen", "hidden", "the default of rng"}
-    assert set(re.findall(r"copy of ([\w. ]+):", then)) == names
+    assert await python(shared, tmp_path, "main.py") == ([10, 4, 1, "00000002"], "")
 
 
 DRAWN = """
@@ -656,132 +599,32 @@ def read():
 """
 
 
-async def test_what_an_import_draws_by_chance_travels_or_is_named(shared, tmp_path):
+async def test_what_an_import_draws_by_chance_travels(shared, tmp_path):
     (tmp_path / "data.py").write_text(DRAWN)
     script = "import data\nprint(json.dumps(task(data.read).submit().result() == data.read()))"
     (tmp_path / "main.py").write_text(HEAD + script)
     found, said = await python(shared, tmp_path, "main.py")
-    assert (found, re.findall(r"data\.([A-Z]+)", said)) == (True, ["OUT"])
-
-
-IDENTITIES = """
-import argparse, weakref, msgpack, fast
-sys.modules["slow"] = fast
-from urllib.parse import uses_netloc, uses_relative
-import numpy as np
-
-class Node:
-    every = weakref.WeakSet()
-
-MISSING, SERIES, COLUMN = [None, np.nan], [1, np.nan], np.arange(4, dtype=">u2")[::2]
-Node.every.add(kept := Node())
-SIZES = {id(kept): 1}
-for schemes in (uses_netloc, uses_relative):
-    schemes.append("s3")
-
-def read():
-    import slow
-    np.nan in MISSING, SERIES, SIZES.get(id(Node)), argparse.ArgumentParser().parse_known_args()
-    return COLUMN.tobytes().hex()
-
-print(json.dumps(task(read).submit().result()))
-"""
-
-
-async def test_globals_whose_copies_behave_differently_are_named(shared, tmp_path):
-    (tmp_path / "main.py").write_text(HEAD + IDENTITIES)
-    for name in "fast.py", "slow.py":
-        (tmp_path / name).touch()
-    found, said = await python(shared, tmp_path, "main.py", "--fast")
-    assert found == "00000002"
-    assert re.findall(r"copy of (\w+), which", said) == ["MISSING", "Node", "SIZES"]
-    assert ("sys.argv" in said, "uses_netloc" in said) == (True, True)
-    assert re.findall(r"(?:module as|not import) (\w+)", said) == ["slow", "msgpack"]
-
-
-WRAPPED = """
-import inspect, random, joblib, numpy as np
-import titan.integrations.joblib
-
-RNG = random.Random(0)
-
-def draw():
-    return random.random()
-
-def seeded(n):
-    random.seed(n)
-    return draw()
-
-def reads(n):
-    return RNG.random(), sys.argv[0], inspect.currentframe().f_code.co_filename
-
-random.seed(0)
-with joblib.parallel_config("titan", n_jobs=2):
-    found = joblib.Parallel()(map(joblib.delayed(seeded), [1]))
-    print("quiet", file=sys.stderr)
-    np.seterr(all="raise")
-    joblib.Parallel()(map(joblib.delayed(reads), [1]))
-print(json.dumps(found == [seeded(1)]))
-"""
-
-
-async def test_a_function_inside_a_librarys_object_is_checked_like_any_other(shared, tmp_path):
-    (tmp_path / "main.py").write_text(HEAD + WRAPPED)
-    found, said = await python(shared, tmp_path, "main.py")
-    assert (found, said[:5]) == (True, "quiet")
-    names = {"RNG", "sys.argv", "numpy.seterr", "co_filename"}
-    assert set(re.findall("|".join(names), said)) == names
+    assert (found, said) == (True, "")
 
 
 UNSENT = """
-import logging.handlers, multiprocessing
+import multiprocessing
 
 LOCK = multiprocessing.Lock()
 
 def locked():
     return LOCK.acquire()
 
-def logs():
-    logging.warning("lost")
-
-logging.getLogger().addHandler(logging.handlers.RotatingFileHandler("run.log"))
 with TitanExecutor() as pool:
-    pool.submit(locked), pool.submit(logs)
+    pool.submit(locked)
 print(0)
 """
 
 
-async def test_an_unsent_call_and_a_log_handler_that_calls_lack_are_named(shared, tmp_path):
+async def test_an_unsent_call_is_named(shared, tmp_path):
     (tmp_path / "main.py").write_text(HEAD + UNSENT)
     _, said = await python(shared, tmp_path, "main.py")
-    assert re.findall("RotatingFileHandler|locked:", said) == ["RotatingFileHandler", "locked:"]
-
-
-FORKED = """
-import logging, multiprocessing as mp, numpy as np
-
-RAW, COUNTS, OWN, UNUSED = mp.RawArray("d", 2), dict(a=mp.Value("i")), np.ones(2), mp.Lock()
-VIEW = np.ctypeslib.as_array(RAW).reshape(1, 2)
-
-def fill():
-    RAW[0] = VIEW[0, 1] = COUNTS["a"].value = int(OWN[0])
-    logging.info("filled")
-"""
-QUEUED_LOG = """
-import forked, logging.handlers, queue
-
-logging.root.handlers = [logging.handlers.QueueHandler(queue.Queue())]
-logging.root.setLevel("INFO")
-print(json.dumps(task(forked.fill).submit().result()))
-"""
-
-
-async def test_shared_memory_of_a_module_is_named_wherever_the_log_goes(shared, tmp_path):
-    (tmp_path / "forked.py").write_text(FORKED)
-    (tmp_path / "main.py").write_text(HEAD + QUEUED_LOG)
-    _, said = await python(shared, tmp_path, "main.py")
-    assert set(re.findall(r"forked\.(\w+)", said)) == {"RAW", "VIEW", "COUNTS"}
-    assert "logging level" in said
+    assert said.count("locked:") == 1
 
 
 COUNTED = """
@@ -846,7 +689,7 @@ async def test_arguments_and_functions_are_pickled_as_for_a_process_pool(shared,
     found, said = await python(shared, tmp_path, "main.py")
     assert found[:4] == [[count, size, 2] for size in (1, 100_000) for count in (1, 2)]
     assert found[4:] == [3, [0, 0], [1, 2], [2, 4], [3, 6]]
-    assert ("logging level" in said, said.count("titan logs ")) == (True, 1)
+    assert said.count("[hidden_output]") == 1
 
 
 HASHES = """
@@ -869,20 +712,7 @@ async def test_calls_share_a_hash_seed(shared, tmp_path, monkeypatch, seed):
     (tmp_path / "main.py").write_text(HEAD + HASHES)
     (own, *found), said = await python(shared, tmp_path, "main.py")
     assert found == [[found[0][0], seed if seed == "7" else None, False]] * 4
-    assert (own != found[0][0], "hash()" in said) == (seed == "random",) * 2
-    assert "current_process()" in said
-
-
-async def test_options_of_the_callers_interpreter_are_named(shared, tmp_path, monkeypatch):
-    given = {"PYTHONOPTIMIZE": "1", "PYTHONWARNINGS": "error::UserWarning", "TZ": "JST-9"}
-    for name, value in given.items():
-        monkeypatch.setenv(name, value)
-    call = "import time\nprint(task(lambda: time.localtime(0).tm_hour).options(env=%s).submit().result())"
-    for env in {}, given:
-        (tmp_path / "main.py").write_text(HEAD + call % env)
-        found, said = await python(shared, tmp_path, "main.py")
-        assert set(re.findall(r"env=\{'(\w+)", said)) == given.keys() - env
-    assert found == 9
+    assert (own != found[0][0], said) == (seed == "random", "")
 
 
 CACHED_PATH = """
@@ -898,16 +728,3 @@ async def test_a_cached_call_with_a_file_outside_the_project_is_warned_of(shared
     (tmp_path / "main.py").write_text(HEAD + CACHED_PATH)
     found, said = await python(shared, tmp_path, "main.py")
     assert (found, said[:5], "cache" in said) == (True, "quiet", True)
-
-
-async def test_a_global_image_that_loses_its_frames_is_named(shared, tmp_path):
-    script = """
-from PIL import Image
-Image.new("L", (1, 1)).save("a.tif", append_images=[Image.new("L", (1, 1))], save_all=True)
-FILM, STILL = Image.open("a.tif"), Image.new("L", (1, 1))
-def read(): return hasattr(FILM, "n_frames"), STILL.size
-print(json.dumps(task(read).submit().result()))
-"""
-    (tmp_path / "main.py").write_text(HEAD + script)
-    _, said = await python(shared, tmp_path, "main.py")
-    assert re.findall("FILM|STILL", said) == ["FILM"]

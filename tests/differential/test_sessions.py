@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -71,9 +70,6 @@ if __name__ == "__main__":
 STATE = """
 import numpy as np
 
-def draw():
-    return np.random.randint(9) + random.random()
-
 def own():
     return np.random.default_rng(1).random() / 2
 
@@ -86,12 +82,9 @@ def leave():
     threading.Thread(target=time.sleep, args=(600,), name="saver").start()
 
 if __name__ == "__main__":
-    np.random.seed(0)
     with TitanExecutor() as pool:
         pool.submit(own).result()
         print("quiet", file=sys.stderr)
-        np.seterr(all="raise")
-        pool.submit(draw).result()
         got = pool.submit(take, np.random.default_rng(1)).result()
         pool.submit(os.system, "sleep 600 &").result()
     TitanClient().submit(leave).result()
@@ -129,14 +122,12 @@ async def test_each_call_of_a_graph_gets_the_files_of_its_moment(
     assert later == ["later", 0]
 
 
-async def test_the_caller_hears_of_lost_state_and_lost_work(
-    shared: Cluster, tmp_path: Path
-) -> None:
+async def test_the_caller_hears_of_lost_work(shared: Cluster, tmp_path: Path) -> None:
     (tmp_path / "main.py").write_text(HEAD + STATE)
     is_equal, said = await python(shared, tmp_path, "main.py")
     assert is_equal
     assert said.startswith("quiet")
-    assert [one for one in ("seed", "seterr", "(sleep)", "'saver'") if one not in said] == []
+    assert [one for one in ("(sleep)", "'saver'") if one not in said] == []
 
 
 TYPED = """
@@ -163,38 +154,6 @@ async def test_commands_read_the_json_value_of_a_function(shared: Cluster, tmp_p
     rows = json.loads((await titan("output", "made", "--json", env=env))[1])
     assert rows["output"] == ["2026-12-01", "12.50"]
     assert (await titan("output", "shown", env=env))[1] == "2026-12-01 12.50\n"
-
-
-REPEATS = """
-import itertools
-from titan.sdk import task
-
-drawn, unused, seeded = random.Random(0), itertools.count(), random.Random()
-
-@task
-def draw(_n):
-    return drawn.random()
-
-@task
-def own(n):
-    seeded.seed(n)
-    return seeded.random()
-
-@task
-def flow() -> int:
-    return len(draw.map(range(2)).result() + own.map(range(2)).result())
-"""
-
-
-async def test_a_task_hears_that_its_calls_repeat_a_generator_of_its_module(
-    shared: Cluster, tmp_path: Path
-) -> None:
-    (tmp_path / "draws.py").write_text("import random" + REPEATS)
-    env = {"TITAN_MASTERS": shared.addresses[0]}
-    code, out, err = await titan("run", "draws.py:flow", env=env, cwd=tmp_path)
-    assert code == 0, out + err
-    log = (await titan("logs", "flow", env=env))[1]
-    assert [log.count(f"draws.{one}") for one in ("drawn", "unused", "seeded")] == [1, 0, 0]
 
 
 TABLES = """
@@ -368,80 +327,6 @@ async def test_calls_get_the_globals_of_their_file_as_a_script_and_as_a_module(
     assert await python(shared, tmp_path, "main.py") == ([1, 3, 1], "")
 
 
-LIBRARIES = """
-import calendar, csv, logging, mimetypes, warnings
-import numpy as np
-import pandas as pd
-from pandas import options
-from unittest import mock
-import yaml
-
-def configure():
-    calendar.setfirstweekday(6)
-    csv.field_size_limit(10)
-
-def initialize():
-    csv.field_size_limit(10)
-
-def never_called():
-    mimetypes.add_type("x/y", ".y")
-
-def work():
-    yaml.safe_load(os.path.expandvars("$EXPANDED"))
-    np.set_printoptions(precision=2)
-
-if __name__ == "__main__":
-    logging.basicConfig()
-    warnings.simplefilter("ignore", DeprecationWarning)
-    np.set_printoptions(precision=2)
-    configure()
-    yaml.add_implicit_resolver("!x", None, "x")
-    yaml.warnings({})
-    yaml.safe_dump(1)
-    text = yaml.safe_dump(1)
-    before = pd.set_option("display.max_rows", 9)
-    vars(yaml).update(seed=int, scope=lambda: open(os.devnull))
-    yaml.seed()
-    vars(yaml).update(seterr=int, get_config=dict)
-    config = yaml.get_config()
-    config["width"] = 9
-    yaml.seterr()
-    mock.patch("csv.excel").start()
-    options.display.precision = 2
-    os.environ["TZ"] = os.environ["GIVEN"] = "UTC"
-    os.environ.update(LOADED="1", EXPANDED="1")
-    with TitanExecutor(initializer=initialize, env={"GIVEN": "UTC"}) as pool:
-        def ask():
-            return pool.submit(work).result()
-        with pd.option_context("display.width", 9), yaml.scope(), warnings.catch_warnings(record=True):
-            print(json.dumps(ask()))
-"""
-
-
-async def test_settings_of_libraries_that_only_the_caller_makes_are_named(
-    shared: Cluster, tmp_path: Path
-) -> None:
-    (tmp_path / "main.py").write_text(HEAD + LIBRARIES)
-    _, said = await python(shared, tmp_path, "main.py")
-    assert set(re.findall(r"(?:program's|variable) ([\w.]+)", said)) == {
-        "calendar.setfirstweekday",
-        "pandas.options.display.precision",
-        "pandas.option_context",
-        "TZ",
-        "EXPANDED",
-        "yaml.add_implicit_resolver",
-        "yaml.warnings",
-        "yaml.seed",
-        "yaml.seterr",
-        "yaml.get_config",
-        "yaml.scope",
-        "warnings.catch_warnings",
-        "pandas.set_option",
-        "unittest.mock.patch",
-    }
-    assert re.findall("LOADED|GIVEN", said) == ["LOADED"]
-
-
 IN_APP = "import os, sys; os.chdir('app'); os.execv(sys.executable, [sys.executable, 'main.py'])"
 DRAWS = """
 from dataclasses import MISSING
@@ -492,14 +377,7 @@ async def test_a_script_s_function_shares_the_objects_of_libraries_and_its_copie
     (tmp_path / "app" / "main.py").write_text(HEAD + DRAWS)
     found, said = await python(shared, tmp_path, "-c", IN_APP)
     assert (found, said[:5]) == ([10, 10, 1, True], "quiet")
-    causes = (
-        "of rng",
-        "of seen",
-        "__subclasses__",
-        "shared memory",
-        "file mapped",
-        f"{tmp_path}/app:",
-    )
+    causes = ("[unshared_memory]", "[copied_file]")
     assert [one for one in causes if one not in said] == []
 
 
@@ -592,7 +470,7 @@ async def test_initargs_are_checked_as_arguments_and_a_class_body_gets_its_globa
     (tmp_path / "main.py").write_text(HEAD + INITIALIZED)
     found, said = await python(shared, tmp_path, "main.py")
     assert found == [[3, 4, 2], "argument 'seen' of count", "initargs[1]"]
-    causes = ("initargs[0] and initargs[1] share memory", "settings.SCALE", "variable MODE")
+    causes = ("initargs[0] and initargs[1] share memory", "settings.SCALE", "MODE in os.environ")
     causes += ("head and tail share memory", "whole and tail share memory")
     assert [one for one in causes if one not in said] == []
     assert "copy of scale" not in said
@@ -639,7 +517,7 @@ async def test_submit_takes_along_the_directory_plain_variables_and_decimal_cont
     found, said = await python(shared, tmp_path, "main.py")
     assert found == ["below", [["below", "prod", "0.333"]] * 6, True, [None] * 3]
     assert said.startswith("quiet")
-    named = ("calls start in", "MODE", "decimal", "DB_PASS", "LOADED", "LEVEL")
+    named = ("calls start in", "MODE", "DB_PASS", "LOADED", "LEVEL")
     assert [one for one in named if one not in said] == []
 
 
@@ -725,25 +603,20 @@ import os, subprocess
 def commit():
     return subprocess.getstatusoutput("git rev-parse HEAD")[0] == 0
 
-@task
-def mode():
-    return os.stat(".").st_mode > 0
-
 if __name__ == "__main__":
-    getattr(os, "umask")(0o77)
-    print(json.dumps([commit.submit().result(), mode.submit().result()]))
+    print(json.dumps(commit.submit().result()))
 """
 
 
-async def test_a_call_that_lacks_the_repository_or_umask_is_named(shared, tmp_path):
+async def test_a_call_gets_the_repository_on_request(shared, tmp_path):
     (tmp_path / "main.py").write_text(HEAD + ASKS_GIT)
     git = "git init -q && git add . && git -c user.name=a -c user.email=a@b commit -qm a"
     await (await asyncio.create_subprocess_shell(git, cwd=tmp_path)).wait()
     found, said = await python(shared, tmp_path, "main.py")
-    assert (found[0], "!.git" in said, "umask" in said) == (False, True, True)
+    assert (found, said) == (False, "")
     (tmp_path / ".titanignore").write_text("!.git")
     found, said = await python(shared, tmp_path, "main.py")
-    assert (found[0], "!.git" in said) == (True, False)
+    assert (found, said) == (True, "")
 
 
 AFRESH = """
@@ -764,7 +637,6 @@ async def test_two_executions_of_a_program_share_no_process(shared, tmp_path):
 
 INDIRECT = """
 import multiprocessing.util, pathlib
-from numpy.random import seed, rand
 
 def scale(x):
     return x / 10
@@ -778,16 +650,16 @@ def fit():
 def prepare(path):
     multiprocessing.util.Finalize(None, pathlib.Path(path).touch, exitpriority=1)
 
-seed(1)
 with TitanExecutor(initializer=prepare, initargs=sys.argv[1:], keep_warm="1s") as pool:
-    pool.submit(lambda: rand()).result()
     print(json.dumps(pool.submit(fit).result()))
 """
 
 
-async def test_formulas_finalizers_and_an_imported_seed(shared, tmp_path, tmp_path_factory):
+async def test_formulas_get_their_globals_and_a_finalizer_is_named(
+    shared, tmp_path, tmp_path_factory
+):
     (tmp_path / "main.py").write_text(HEAD + INDIRECT)
     finalized = tmp_path_factory.mktemp("finalized") / "file"
     found, said = await python(shared, tmp_path, "main.py", str(finalized))
-    assert (found, "finalizer" in said, "seed" in said) == (["pathlib", "scale"], True, True)
+    assert (found, "finalizer" in said) == (["pathlib", "scale"], True)
     await shared.wait_until(lambda: asyncio.to_thread(finalized.exists), bool, timeout_s=40)

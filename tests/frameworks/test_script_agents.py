@@ -176,3 +176,25 @@ if __name__ == "__main__":
 
 def test_a_graph_is_refused_if_calls_would_not_share_its_memory(shared, tmp_path):
     assert output_of(REMEMBERING, shared, tmp_path) == ["CannotTravel", True]
+
+
+ENGINE = """
+from sqlalchemy import create_engine, text
+from titan.sdk import task
+
+engine = create_engine("sqlite://")
+
+@task
+def double(number):
+    with engine.connect() as connection:
+        return connection.scalar(text("select 2 * :number"), {"number": number})
+
+if __name__ == "__main__":
+    with engine.connect() as connection:
+        numbers = connection.scalars(text("select 1 union select 2")).all()
+    print(double.map(numbers).result())
+"""
+
+
+def test_a_script_may_use_the_engine_that_its_tasks_use(shared, tmp_path):
+    assert output_of(ENGINE, shared, tmp_path) == [2, 4]

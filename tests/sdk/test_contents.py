@@ -8,9 +8,8 @@ from typing import Any
 
 import pytest
 
+from titan.compat.calls import changed_globals
 from titan.sdk import pipeline, task
-from titan.sdk.graph import changed_globals, script_paths
-from titan.sdk.graph.script_paths import folder_named_by
 
 
 @dataclass
@@ -28,18 +27,15 @@ def buried(value: object) -> object:
 
 @pytest.mark.parametrize("serializer", ["", "pickle", "cloudpickle"])
 @pytest.mark.parametrize("kind", [str, Path])
-def test_a_path_into_the_project_is_found(serializer, kind, monkeypatch):
-    folder = Path(__file__).parent
-    monkeypatch.setattr(script_paths, "_own_folders", lambda _: [str(folder)])
-
-    def found(value: object) -> str:
-        made = task(serializer=serializer)(take)
-        return folder_named_by(made.encode((buried(value),), {}, where=None).contents)
-
-    assert found(Box(kind(folder / "data"))) == str(folder)
-    assert found(kind(f"{folder}-other/data")) == ""
-    if serializer == "cloudpickle":
-        assert found(lambda: 0) == ""  # its pickle names this file
+def test_an_absolute_path_of_a_cached_call_is_found(serializer, kind, caplog):
+    folder, cached = Path(__file__).parent, task(serializer=serializer, cache="1h")(take)
+    with pipeline("graph"):
+        cached(buried(kind(f"{folder}-other/data")))
+        if serializer == "cloudpickle":
+            cached(lambda: 0)  # its pickle names this file
+        assert "[cached_path]" not in caplog.text
+        cached(buried(Box(kind(folder / "*.csv"))))
+    assert "[cached_path]" in caplog.text
 
 
 @pytest.mark.parametrize("serializer", ["", "pickle"])

@@ -21,11 +21,11 @@ import titan.sdk
 from tests.sdk.fake_cluster import FakeCluster
 from titan.calls import pickles
 from titan.calls.values import decode_call
+from titan.compat.calls.main_guard import is_done_on_import
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.sdk import Node, Task, TitanClient, TitanJob, pipeline, task
 from titan.sdk.calls import CallFailed
 from titan.sdk.graph import task as functions
-from titan.sdk.graph.main_guard import is_done_on_import
 from titan.sdk.graph.node import NotThereYet
 from titan.sdk.graph.pipeline import call_graph
 from titan.sdk.graph.project_layout import layout_for

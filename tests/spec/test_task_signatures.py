@@ -15,6 +15,7 @@ from titan.calls.signature import arguments_of, inputs_of, summary_of
 from titan.errors import InvalidSpec
 from titan.master.http.yaml_bodies import Draft, problems_of
 from titan.pipeline_file.loader import load_pipeline
+from titan.sdk.graph.entry import entry_graph
 from titan.spec.inputs import with_date
 from titan.spec.model import Input
 
@@ -100,7 +101,7 @@ def test_a_default_that_would_stay_the_day_of_the_deploy_is_refused():
 
     for function in (frozen, as_text, by_name):
         with pytest.raises(InvalidSpec, match="'day'"):
-            inputs_of(function)
+            entry_graph(function)
 
 
 def test_an_optional_date_that_falls_back_to_the_clock_is_refused():
@@ -116,8 +117,8 @@ def test_an_optional_date_that_falls_back_to_the_clock_is_refused():
 
     for function in (with_or, with_if):
         with pytest.raises(InvalidSpec, match="'day'"):
-            inputs_of(function)
-    assert not inputs_of(unbounded)["since"].required
+            entry_graph(function)
+    assert not entry_graph(unbounded)[1]["since"].required
 
 
 def test_a_path_is_given_as_text():

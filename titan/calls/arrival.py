@@ -38,7 +38,7 @@ from titan.calls.values import decode_argument, decode_result, notes_in
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Readable
 from titan.spec.call_marks import NOT_NOTED
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 _COLLECTIONS: Final = frozenset((list, tuple, set, frozenset))
 _MISSING: Final = object()
@@ -52,7 +52,7 @@ def received(data: Readable, sealed: bytes, hint: Any, *, where: str) -> Any:
     if noted.refusal and hint is not None:
         raise TypeError(noted.refusal)
     if noted.warning and hint is not None:
-        warn_once(noted.warning)
+        warn("changed_type", noted.warning)
     return arrived
 
 
@@ -64,10 +64,10 @@ def unannotated(data: Readable, sealed: bytes, *, where: str) -> Any:
     try:
         arrival.typed(value, None, where=where, classes=[noted.classes])
     except TypeError as error:
-        warn_once(str(error))
+        warn("changed_type", str(error))
     else:
         if noted.refusal:
-            warn_once(noted.refusal)
+            warn("changed_type", noted.refusal)
     return value
 
 
@@ -105,13 +105,14 @@ class Arrival:
     def load(self, data: Readable, sealed: bytes = b"") -> tuple[Any, notes.Notes]:
         """A result or a stored value before annotations, and its notes."""
         if sealed == NOT_NOTED:
-            warn_once(
+            warn(
+                "changed_type",
                 "a worker of an earlier release made a result, in which types like Counter and NumPy "
-                "scalars are plain data; upgrade it, or give the task serializer='pickle'"
+                "scalars are plain data; upgrade it, or give the task serializer='pickle'",
             )
         noted = notes_in(data, sealed)
         if noted.views:
-            warn_once(noted.views)
+            warn("unshared_memory", noted.views)
         return self.restored(decode_result(data), noted.types), noted
 
     def restored(self, plain: Any, types: Any) -> Any:
@@ -172,7 +173,7 @@ class Arrival:
                 path = f", {change.path}" if change.path else ""
                 raise TypeError(f"{where}{path}: {change}") from None
             for text, path in check.warnings.items():
-                warn_once(f"{where}, {path}: {text}" if path else f"{where}: {text}")
+                warn("changed_type", f"{where}, {path}: {text}" if path else f"{where}: {text}")
         return arrived
 
     def class_of(self, text: str) -> Any:

@@ -10,12 +10,12 @@ calls a quarter of their rate, so they have the name `INVOKE` instead, which als
 from __future__ import annotations
 
 import functools
-import itertools
 import sys
 from collections.abc import Callable
 from types import CodeType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
+from titan.project.edition import follows_contract
 from titan.spec.call_buffers import Readable
 from titan.spec.call_marks import INVOKE_PREFIX
 
@@ -26,10 +26,6 @@ IMPORTING: Final = (
 _PYTHON: Final = f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor}"
 _PYTHON_CHARS_MAX: Final = 64
 INVOKE: Final = INVOKE_PREFIX + _PYTHON
-# Functions of patsy, formulaic and statsmodels, which evaluate a text among their caller's globals.
-FORMULAS: Final = frozenset(
-    ("dmatrix", "dmatrices", "model_matrix", "from_formula", "smf", "ols", "glm", "wls", "mixedlm")
-)
 
 
 class OtherPython(Exception):
@@ -93,69 +89,39 @@ def check_python(python: str) -> None:
         )
 
 
-@functools.lru_cache(maxsize=1024)
 def globals_named_by(code: CodeType) -> frozenset[str]:
-    """Also in the functions inside of it, but without the names of attributes."""
+    """Return the globals that the code and the functions inside it name, without attributes."""
+    return _operands(code).union(further_globals(code))
+
+
+@functools.lru_cache(maxsize=1024)
+def _operands(code: CodeType) -> frozenset[str]:
     import dis
 
     kinds = ("_GLOBAL", "_NAME", "_GLOBALS")
     steps = (one for one in dis.get_instructions(code) if one.opname != "IMPORT_NAME")
-    inner = (globals_named_by(one) for one in code.co_consts if isinstance(one, CodeType))
-    own = frozenset(one.argval for one in steps if one.opname.endswith(kinds))
-    return own.union(looked_up_by(code).names, *inner)
+    inner = (_operands(one) for one in code.co_consts if isinstance(one, CodeType))
+    return frozenset(one.argval for one in steps if one.opname.endswith(kinds)).union(*inner)
 
 
-class LookedUp(NamedTuple):
-    """What code asks `globals()` for, and the globals that its class bodies read."""
-
-    names: tuple[str, ...] = ()
-    is_open: bool = False  # also for others, in a way that does not fail if one is missing
+def further_globals(code: CodeType) -> tuple[str, ...]:
+    """Return the globals that must travel with the code, although cloudpickle overlooks them."""
+    return _further_globals(code, infers=not follows_contract())
 
 
 @functools.lru_cache(maxsize=1024)
-def looked_up_by(code: CodeType) -> LookedUp:
-    """Also in the functions inside of it."""
-    import dis
+def _further_globals(code: CodeType, *, infers: bool) -> tuple[str, ...]:
     import inspect
-    import re
 
-    found = [looked_up_by(one) for one in code.co_consts if isinstance(one, CodeType)]
-    if not code.co_flags & inspect.CO_OPTIMIZED:
-        found.append(LookedUp(_read_by_class(code)))
-    if "query" in code.co_names or "eval" in code.co_names:  # pandas reads `@name` from the caller
-        texts = (one for one in code.co_consts if type(one) is str and "@" in one)
-        found += (LookedUp(tuple(re.findall(r"@(\w+)", one))) for one in texts)
-    if not FORMULAS.isdisjoint(code.co_names) or _evaluates(code):
-        texts = (one for one in code.co_consts if type(one) is str and re.search("[~(]", one))
-        found += (LookedUp(tuple(re.findall(r"(?<![\w.])(\w+)[(.]", one))) for one in texts)
-    steps = dis.get_instructions(code) if "globals" in code.co_names else ()
-    words = [
-        (one.opname, one.argval)
-        for one in steps
-        if one.opname not in ("PRECALL", "PUSH_NULL", "EXTENDED_ARG")
-    ]
-    for at in (at for at, one in enumerate(words) if one == ("LOAD_GLOBAL", "globals")):
-        match words[at - 1], words[at + 2 : at + 5]:
-            case (
-                (("LOAD_CONST", str(name)), [("CONTAINS_OP", _), *_])
-                | (_, [("LOAD_CONST", str(name)), *_])
-                | (_, [(_, "get" | "setdefault"), ("LOAD_CONST", str(name)), *_])
-            ) if name.isidentifier():
-                found.append(LookedUp((name,)))
-                found.append(LookedUp(is_open=_is_computed(words[at + 2 :])))
-            case (_, [(str(step), _), *_]):
-                is_key = step.startswith("LOAD_") and step not in ("LOAD_ATTR", "LOAD_METHOD")
-                found.append(LookedUp(is_open=not is_key))
-    names = dict.fromkeys(name for one in found for name in one.names)
-    return LookedUp(tuple(names), any(one.is_open for one in found))
+    if infers:
+        from titan.compat.calls import lookups
 
-
-def _evaluates(code: CodeType) -> bool:
-    """With the built-in function, not a method of that name."""
-    import dis
-
-    steps = dis.get_instructions(code) if "eval" in code.co_names else ()
-    return any((one.opname, one.argval) == ("LOAD_GLOBAL", "eval") for one in steps)
+        return lookups.looked_up_by(code).names
+    names = () if code.co_flags & inspect.CO_OPTIMIZED else _read_by_class(code)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names += _further_globals(constant, infers=False)
+    return names
 
 
 def _read_by_class(body: CodeType) -> tuple[str, ...]:
@@ -171,14 +137,6 @@ def _read_by_class(body: CodeType) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _is_computed(words: list[tuple[str, Any]]) -> bool:
-    """Whether the text that follows `.get` only begins its key, as in `get("run_" + name)`."""
-    if words[0][1] != "get":
-        return False
-    until_call = itertools.takewhile(lambda one: one[0] != "CALL", words[1:])
-    return any(step in ("BINARY_OP", "BUILD_STRING", "LOAD_METHOD") for step, _ in until_call)
-
-
 def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
     """The global and enclosing variables that a function uses, also in functions inside of it."""
     import contextlib
@@ -192,7 +150,7 @@ def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
         code = codes.pop()
         found |= {name: known[name] for name in code.co_names if name in known}
         codes += [one for one in code.co_consts if isinstance(one, types.CodeType)]
-    found |= {name: known[name] for name in looked_up_by(function.__code__).names if name in known}
+    found |= {name: known[name] for name in further_globals(function.__code__) if name in known}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         with contextlib.suppress(ValueError):  # not assigned yet
             found[name] = cell.cell_contents

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from types import FunctionType
 from typing import Any, Final
 
-from titan.calls import class_copies, copied_state, libraries, script_classes
+from titan.calls import class_copies, libraries, script_classes
 from titan.calls.by_value import globals_named_by
 from titan.calls.notes import SINGLE
 
@@ -69,7 +69,6 @@ def filled(fill: Callable[[type, Any], type], kind: type, state: Any) -> type:
         class_copies.complete(kind, state)
         _copies[kind] = set(state[0])
         script_classes.publish(kind)
-        copied_state.note(kind)
     return kind
 
 

@@ -2,41 +2,56 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
 from pathlib import PurePath
 from typing import Any, Final
 
-WORD_CHARS_MAX: Final = 255
+_GENERATORS: Final = frozenset(
+    (
+        ("random", "Random"),
+        ("numpy.random._generator", "Generator"),
+        ("numpy.random.mtrand", "RandomState"),
+    )
+)
 
 
 class Contents:
     """The encoder fills it, so no check walks the arguments again."""
 
-    __slots__ = ("arrays", "code", "paths", "sources", "words")
+    __slots__ = ("arrays", "code", "generators", "paths", "sources")
 
     def __init__(self) -> None:
         self.arrays: list[Any] = []
         self.code: dict[int, Any] = {}  # by `id`: what is callable, and the classes of the rest
         self.paths: list[str] = []  # strings that begin with a slash, and absolute `Path` objects
         self.sources: list[object] = []  # those that only say where pickled code was defined
-        self.words: list[str] = []  # other short strings and paths, which may name a file
+        self.generators: list[object] = []  # of random numbers
 
     def meet(self, value: object) -> None:
         """Take note of a value that is not one of the built-in containers, numbers and strings."""
-        code = value if callable(value) else type(value)
+        kind = type(value)
+        code = value if callable(value) else kind
         self.code[id(code)] = code
-        if issubclass(type(value), PurePath):
-            path = os.fspath(value)  # type: ignore[call-overload]
-            (self.paths if path.startswith("/") else self.words).append(path)
+        if issubclass(kind, PurePath) and str(value).startswith("/"):
+            self.paths.append(str(value))
+        elif (kind.__module__, kind.__name__) in _GENERATORS:
+            self.generators.append(value)
+
+    def add(self, other: Contents) -> None:
+        """Add what serializing another argument has met."""
+        self.arrays[:] = {id(array): array for array in (*self.arrays, *other.arrays)}.values()
+        self.code |= other.code
+        self.generators += other.generators
+        self.paths += other.paths
+        self.sources += other.sources
 
     def warn_of_copies(self, parts: Iterable[tuple[str, Any]], *, name: str) -> None:
         """Of arrays that share memory here, and do not in the calls of `name`. `parts`: what was
         serialized, by name."""
         from titan.calls.views import warning_for
         from titan.shared_memory import warn_if_shared
-        from titan.user_log import warn_once
+        from titan.user_log import warn
 
         warn_if_shared(self.arrays, name=name)
         if text := warning_for(self.arrays, parts):
-            warn_once(f"{name}: {text}")
+            warn("unshared_memory", f"{name}: {text}")

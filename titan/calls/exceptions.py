@@ -18,7 +18,7 @@ import msgspec
 
 from titan.limits import CALL_ERROR_BYTES_MAX, CALL_TRACEBACK_CHARS_MAX, OUTPUT_BLOB_BYTES_MAX
 from titan.spec.call_marks import RAISED
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 ORIGINAL: Final = "__titan_original__"  # of a `CallFailed`: the remote exception that it stands for
 _MESSAGE: Final = "__titan_message__"  # of a `_Guarded` exception
@@ -147,9 +147,10 @@ def restore(raised: Raised, *, unpickles: bool, modules: Mapping[str, str]) -> B
                 advice = "give the task serializer='pickle'"
                 if unpickles or raised.blob:
                     advice = "catch it in the function, and return what you need"
-                warn_once(
+                warn(
+                    "changed_exception",
                     f"{raised.classes[0][1]} arrives without the original "
-                    f"{', '.join(raised.changed)}; {advice}"
+                    f"{', '.join(raised.changed)}; {advice}",
                 )
             return _usable(error, raised.message)
     return None

@@ -15,6 +15,7 @@ from typing import Any, Final, Generic, cast
 
 from titan.calls import libraries, markers
 from titan.calls.object_copies import Calling
+from titan.project.edition import follows_contract
 
 # By the name of their class.
 _OF_THE_PROCESS: Final = {
@@ -40,12 +41,8 @@ def by_name(value: Any) -> Any:
     """What `__reduce__` would return for such an object; None for any other. Raises `TypeError` for one
     that can travel in neither way."""
     kind = type(value)
-    if markers.is_bare(value):
-        if place := name_of_marker(value) or markers.in_module(value):
-            return getattr, (_Module(place[0]), place[1])
-        is_users = kind is object or kind.__module__ not in sys.stdlib_module_names
-        if is_users and (token := markers.in_script(value)):
-            return markers.reduced(value, token)
+    if markers.is_bare(value) and (marker := _of_marker(value)):
+        return marker
     if is_graph_with_memory(value):
         raise TypeError(
             "each call would get its own copy of the graph's memory; compile it inside the function"
@@ -70,6 +67,17 @@ def by_name(value: Any) -> Any:
         is_installed = libraries.is_installed(package)
         return _attribute(package, value) if is_installed and package != "titan" else None
     return None
+
+
+def _of_marker(value: object) -> Any:
+    of_library = name_of_marker(value)
+    if place := of_library or markers.in_module(value):
+        if follows_contract() and not of_library:
+            return markers.reduced_in(place[0], value)
+        return getattr, (_Module(place[0]), place[1])
+    is_users = type(value) is object or type(value).__module__ not in sys.stdlib_module_names
+    token = markers.in_script(value) if is_users else None
+    return token and markers.reduced(value, token)
 
 
 def is_graph_with_memory(value: object) -> bool:

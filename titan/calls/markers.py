@@ -6,19 +6,16 @@ object for each of its markers, as cloudpickle does for classes. Any other unpic
 
 from __future__ import annotations
 
-import ast
-import contextlib
 import copyreg
 import functools
+import importlib
 import sys
-from collections import Counter
-from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
-from titan import syntax_trees
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.calls.libraries import is_in_package
+from titan.project.edition import follows_contract
 
 _OF_A_MARKER: Final = frozenset((
     "__module__", "__doc__", "__dict__", "__weakref__", "__slots__", "__slotnames__", "__qualname__",
@@ -32,18 +29,20 @@ _of_script: Final[dict[Token, object]] = {}
 
 def is_bare(value: object) -> bool:
     """Whether it has nothing but its class and its identity."""
-    kind = type(value)
+    return can_be_bare(type(value)) and not getattr(value, "__dict__", None)
+
+
+def can_be_bare(kind: type) -> bool:
+    """Tell whether the objects of this class are bare while they have no attributes."""
     is_plain = type(kind) is type and kind.__bases__ == (object,)
-    return kind is object or (
-        is_plain and vars(kind).keys() <= _OF_A_MARKER and not getattr(value, "__dict__", None)
-    )
+    return kind is object or (is_plain and vars(kind).keys() <= _OF_A_MARKER)
 
 
 def in_module(value: object) -> tuple[str, str] | None:
-    """The module and name of a bare object, if its import makes it."""
+    """The module and name of a bare object that is a global of the user's."""
     import cloudpickle
 
-    place = _of_modules(len(sys.modules)).get(id(value))
+    place = _of_modules(len(sys.modules), infers=not follows_contract()).get(id(value))
     if place is None or getattr(sys.modules.get(place[0]), place[1], None) is not value:
         return None
     by_value = cloudpickle.list_registry_pickle_by_value()
@@ -51,7 +50,7 @@ def in_module(value: object) -> tuple[str, str] | None:
 
 
 @functools.lru_cache(maxsize=1)
-def _of_modules(_module_count: int) -> dict[int, tuple[str, str]]:
+def _of_modules(_module_count: int, *, infers: bool) -> dict[int, tuple[str, str]]:
     found: dict[int, tuple[str, str]] = {}
     for module, loaded in sys.modules.copy().items():
         scope = vars(loaded).copy() if type(loaded) is ModuleType else {}
@@ -60,31 +59,27 @@ def _of_modules(_module_count: int) -> dict[int, tuple[str, str]]:
         if is_other or package in sys.stdlib_module_names or is_in_package(file):
             continue
         is_named = getattr(scope.get("__spec__"), "name", None) == module
-        if is_named and (bare := {name for name, one in scope.items() if is_bare(one)}):
-            for name in filter(bare.__contains__, _made_once(file)):
+        if is_named and (bare := [name for name, one in scope.items() if is_bare(one)]):
+            if infers:
+                from titan.compat.calls import lookups
+
+                bare = [name for name in lookups.made_once(file) if name in bare]
+            for name in bare:
                 found.setdefault(id(scope[name]), (module, name))
     return found
 
 
-def _made_once(file: str) -> list[str]:
-    """The globals that the source sets only by `NAME = Class()`, and never gives an attribute."""
-    tree = ast.Module([], [])
-    with contextlib.suppress(OSError, SyntaxError, ValueError):
-        tree = syntax_trees.parse(Path(file).read_bytes())
-    stored = (one for one in ast.walk(tree) if isinstance(getattr(one, "ctx", None), ast.Store))
-    stores = Counter(getattr(getattr(one, "value", one), "id", "") for one in stored)
-    pairs: list[tuple[ast.expr, ast.expr | None]] = []
-    for statement in tree.body:
-        match statement:
-            case ast.Assign(targets=[ast.Tuple(elts=names)], value=ast.Tuple(elts=values)):
-                pairs += zip(names, values, strict=False)
-            case ast.Assign(targets=[name, *_]) | ast.AnnAssign(target=name):
-                pairs.append((name, statement.value))
-    return [
-        name.id
-        for name, value in pairs
-        if isinstance(name, ast.Name) and isinstance(value, ast.Call) and stores[name.id] == 1
-    ]
+def reduced_in(module: str, value: object) -> Any:
+    """Return what `__reduce__` would return for a marker of this module in edition 3."""
+    names = [name for name, held in vars(sys.modules[module]).copy().items() if held is value]
+    return imported_marker, (module, names, type(value))
+
+
+def imported_marker(module: str, names: list[str], kind: type) -> object:
+    """Return the marker that the import has made, or a copy if only the sender has set these names."""
+    held = map(vars(importlib.import_module(module)).get, names)
+    markers = (value for value in held if type(value) is kind and is_bare(value))
+    return next(markers, object.__new__(kind))
 
 
 def in_script(value: object) -> Token | None:

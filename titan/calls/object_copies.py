@@ -64,6 +64,11 @@ def corrected(value: Any) -> Any:
     return correct(value) if correct and kind not in copyreg.dispatch_table else None
 
 
+def has_correction(kind: Any) -> bool:
+    """Tell whether `corrected` may return a pickle for some object of this class."""
+    return type(kind).__hash__ is not None and _correction_of(kind.__mro__) is not None
+
+
 @functools.lru_cache(maxsize=1024)
 def _correction_of(classes: tuple[Any, ...]) -> Callable[[Any], Any] | None:
     kind = classes[0]

@@ -16,7 +16,7 @@ from titan.calls.subclasses import SCRIPTS
 from titan.calls.values import decode_argument, types_of
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Buffers, Readable, Serialized
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 _FIXED: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _HARMLESS: Final = (
@@ -91,7 +91,7 @@ class Parameters:
         classes = [classes_of(sent)] if survey.has_named or survey.has_other else []
         arrived = arrival.typed(value, hint, where=where, classes=classes)
         if warning := check_arrival(sent, arrived, hint, where=where):
-            warn_once(warning)
+            warn("changed_type", warning)
         return arrival.needs_classes
 
     def _at(self, place: int | str) -> tuple[str, Any]:

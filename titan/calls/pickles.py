@@ -24,7 +24,7 @@ import sys
 import types
 import uuid
 import warnings
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any, Final, NoReturn
 
@@ -32,7 +32,7 @@ from titan.calls import (
     class_copies,
     class_ids,
     class_loading,
-    copied_state,
+    libraries,
     markers,
     object_copies,
     reductions,
@@ -41,8 +41,8 @@ from titan.calls import (
     views,
 )
 from titan.calls.arrival import received
-from titan.calls.by_value import looked_up_by
-from titan.calls.contents import WORD_CHARS_MAX, Contents
+from titan.calls.by_value import further_globals
+from titan.calls.contents import Contents
 from titan.calls.object_copies import Calling
 from titan.calls.values import MARK, PICKLED
 from titan.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
@@ -75,13 +75,17 @@ class _Output:
     """Collects what a pickler writes. The pickler hands over each large buffer as it is, directly after
     its opcode and outside any frame."""
 
-    def __init__(self, prefix: bytes) -> None:
+    def __init__(self, prefix: bytes, bytes_max: int = sys.maxsize) -> None:
+        self._bytes_left = bytes_max
         self._out = Buffers(prefix)
         self._start = len(prefix)
         self._last = b""  # held back: it may end with the opcode of a buffer
         self._places: list[bytes] = []
 
     def write(self, piece: Any) -> None:
+        self._bytes_left -= memoryview(piece).nbytes
+        if self._bytes_left < 0:
+            raise TooLarge
         last, self._last = self._last, b""
         if not isinstance(piece, pickle.PickleBuffer):
             self._out.write(last)
@@ -138,29 +142,34 @@ def _split(data: Readable) -> tuple[Readable, list[memoryview]]:
     return rest + view[done:], buffers
 
 
+class TooLarge(Exception):
+    """A pickle has exceeded the `bytes_max` of `Pickled`."""
+
+
+class _HasReference(Exception):
+    """The value holds a `Ref` or a `Large`, which only a pickler from `_referring` can write."""
+
+
 class _Pickler(pickle.Pickler):
-    """What is referred to is a number: a job's result from 0 on, a large argument from -1 down."""
+    """Has no `persistent_id`, which would cost a Python call for every number and string."""
 
     def __init__(self, out: _Output, large: Mapping[int, int]) -> None:
         super().__init__(out, protocol=5)
         self._large = large
+        self._plain: set[int] = set()  # the `id` of each class whose objects need no attention
         self.contents = Contents()
 
-    def persistent_id(self, value: Any) -> int | None:
-        kind = type(value)  # this runs for every object
-        if kind is str:
-            if value.startswith("/"):
-                self.contents.paths.append(value)
-            elif len(value) <= WORD_CHARS_MAX:
-                self.contents.words.append(value)
-        elif kind is Ref:
-            return int(value.position)
-        elif kind is Large:
-            return -1 - int(value.position)
-        place = self._large.get(id(value))
-        return None if place is None else -1 - place
-
     def reducer_override(self, value: Any) -> Any:
+        if id(kind := type(value)) in self._plain:
+            return NotImplemented
+        if kind is Ref or kind is Large:
+            raise _HasReference
+        reduced = self._reduced(value)
+        if reduced is NotImplemented and not callable(value) and _is_plain_class(kind):
+            self._plain.add(id(kind))
+        return reduced
+
+    def _reduced(self, value: Any) -> Any:
         """NumPy's own pickle of a masked array forgets that its mask is hard, and cloudpickle's of a
         memoryview the type of its items."""
         self.contents.meet(value)
@@ -191,6 +200,36 @@ class _Pickler(pickle.Pickler):
         return reductions.once(value) if reduced is NotImplemented else reduced
 
 
+def _is_plain_class(kind: Any) -> bool:
+    """Tell whether pickle itself can be left with all objects of the class, whatever they hold."""
+    if kind.__module__ in ("datetime", "decimal"):
+        return True
+    if libraries.is_standard(kind.__module__) or libraries.is_installed(kind.__module__):
+        return False
+    bases = (base for base in kind.__mro__ if base.__module__ not in ("builtins", "typing", "abc"))
+    return not (
+        any(libraries.is_standard(base.__module__) for base in bases)
+        or kind.__name__ in KINDS
+        or markers.can_be_bare(kind)
+        or object_copies.has_correction(kind)
+    )
+
+
+@functools.cache
+def _referring(*, with_code: bool) -> type[_Pickler]:
+    """A reference is a number: a job's result from 0 on, a large argument from -1 down."""
+
+    class Referring(_code_pickler() if with_code else _Pickler):  # type: ignore[misc]
+        def persistent_id(self, value: Any) -> int | None:
+            kind = type(value)
+            if kind is Ref:
+                return int(value.position)
+            place = value.position if kind is Large else self._large.get(id(value))
+            return None if place is None else -1 - int(place)
+
+    return Referring
+
+
 def _by_metaclass(kind: Any) -> Any:
     """cloudpickle ignores the reducer that a library has registered for the classes that it makes."""
     reduce = copyreg.dispatch_table.get(type(kind))
@@ -217,22 +256,23 @@ def _code_pickler() -> type[_Pickler]:
     import cloudpickle
 
     from titan.calls.library_objects import by_name, of_dispatcher
-    from titan.user_log import warn_once
+    from titan.user_log import warn
 
     class CodePickler(_Pickler, cloudpickle.Pickler):  # type: ignore[misc]
         @functools.cached_property
         def _cells(self) -> dict[int, Any]:
             return {}
 
-        def reducer_override(self, value: Any) -> Any:
+        def _reduced(self, value: Any) -> Any:
             if _is_plainly_importable(value) and not cloudpickle.list_registry_pickle_by_value():
                 self.contents.code[id(value)] = value
                 return NotImplemented  # the usual function of an executor, without the checks below
             if (copy := script_classes.copies.get(id(value))) is not None:
                 return loads, (copy,)
             if type(value) is io.TextIOWrapper and "+" in getattr(value, "mode", ""):
-                warn_once(
-                    f"calls get a copy of the open file {value.name}, so their writes are lost"
+                warn(
+                    "copied_file",
+                    f"calls get a copy of the open file {value.name}, so their writes are lost",
                 )
             elif type(value) is types.CodeType:
                 self.contents.sources.append(value.co_filename)
@@ -241,7 +281,7 @@ def _code_pickler() -> type[_Pickler]:
             elif issubclass(type(value), type):
                 class_ids.id_of(value)
             reduced = by_name(value) or of_dispatcher(value) or type_parameters.reduced(value)
-            reduced = reduced or super().reducer_override(value)
+            reduced = reduced or super()._reduced(value)
             if type(value) is types.FunctionType:
                 _add_looked_up(value, reduced)
                 if value.__closure__:
@@ -269,7 +309,7 @@ def _add_looked_up(function: types.FunctionType, reduced: Any) -> None:
     """cloudpickle takes along only the globals that functions write as names."""
     match reduced:
         case (_, _, (_, {"__globals__": dict() as sent}), *_):
-            names, scope = looked_up_by(function.__code__).names, function.__globals__
+            names, scope = further_globals(function.__code__), function.__globals__
             sent.update((one, scope[one]) for one in names if one in scope)
 
 
@@ -334,7 +374,6 @@ class _Unpickler(pickle.Unpickler):
 
 def _filled_function(fill: Callable[[Any, Any], None], function: Any, state: Any) -> None:
     fill(function, state)
-    copied_state.note(function)
     script_classes.publish_at_fork(function)
 
 
@@ -344,6 +383,7 @@ class Pickled:
     `large`: the positions of the objects, by their `id`, that are blobs of their own.
     `borrowed`: objects that an earlier blob holds, each with the position of that blob, which is a tuple,
     and its index there.
+    `has_references`: the value is known to hold a `Ref` or a `Large`, which spares a first try.
     """
 
     def __init__(
@@ -355,17 +395,30 @@ class Pickled:
         borrowed: Sequence[tuple[Any, int, int]] = (),
         with_code: bool = False,
         prefix: bytes = b"",
+        has_references: bool = False,
+        bytes_max: int = sys.maxsize,
     ) -> None:
-        out = _Output(prefix)
-        self._pickler = (_code_pickler() if with_code else _Pickler)(out, large)
-        if borrowed:
-            # Both memos start with these objects. That takes only standard opcodes and the references
-            # that every release reads.
-            self._pickler.memo = {id(one): (n, one) for n, (one, _, _) in enumerate(borrowed)}
-            out.write(b"".join(_memoized(place, index) for _, place, index in borrowed))
-        failure = None
-        try:
+        def dump(pickler: type[_Pickler]) -> Buffers:
+            self._pickler = pickler(out := _Output(prefix, bytes_max), large)
+            if borrowed:
+                # Both memos start with these objects. That takes only standard opcodes and the
+                # references that every release reads.
+                self._pickler.memo = {id(one): (n, one) for n, (one, _, _) in enumerate(borrowed)}
+                out.write(b"".join(_memoized(place, index) for _, place, index in borrowed))
             self._pickler.dump(value)
+            return out.finish()
+
+        self.has_references, failure = has_references or bool(large), None
+        try:
+            if not self.has_references:
+                try:
+                    self.data = dump(_code_pickler() if with_code else _Pickler)
+                except _HasReference:
+                    self.has_references = True
+            if self.has_references:
+                self.data = dump(_referring(with_code=with_code))
+        except TooLarge:
+            raise
         except NoValue as missing:
             failure = missing.error
         except Exception as error:
@@ -374,11 +427,17 @@ class Pickled:
             raise CannotTravel(value, where, f"it cannot be pickled: {why}") from None
         if failure is not None:
             raise failure
-        self.data, self.contents = out.finish(), self._pickler.contents
+        self.contents = self._pickler.contents
 
+    @functools.cached_property
     def objects(self) -> dict[int, tuple[int, Any]]:
-        """By `id`, each with its number."""
+        """Return the objects in the pickle by `id`, each with its number."""
         return self._pickler.memo.copy()
+
+    @functools.cached_property
+    def paths(self) -> list[str]:
+        """Return the strings in the pickle that begin with a slash."""
+        return [text for _, text in self.objects.values() if type(text) is str and text[:1] == "/"]
 
 
 def _memoized(place: int, index: int) -> bytes:
@@ -400,20 +459,20 @@ def has_identity(value: Any) -> bool:
 
 
 def parts_among(
-    value: Any, known: Collection[int], *, with_code: bool
-) -> tuple[list[Any], list[Any]]:
-    """The objects whose `id` is `known` that pickling the value reaches first, and those on the way."""
+    value: Any, is_known: Callable[[Any], bool], *, with_code: bool
+) -> tuple[list[Any], dict[int, tuple[int, Any]]]:
+    """Return the known objects that pickling the value reaches first, and by `id` those on the way."""
     reached: dict[int, Any] = {}
 
     class Probe(_code_pickler() if with_code else _Pickler):  # type: ignore[misc]
         def persistent_id(self, one: Any) -> int | None:
-            if id(one) in known:
+            if is_known(one):
                 reached[id(one)] = one
-            return 0 if id(one) in known or type(one) in (Ref, Large) else None
+            return 0 if id(one) in reached or type(one) in (Ref, Large) else None
 
     probe = Probe(_Output(b""), {})
     probe.dump(value)
-    return list(reached.values()), [one for _, one in probe.memo.copy().values()]
+    return list(reached.values()), probe.memo.copy()
 
 
 def serialize(value: Any, where: str, *, with_code: bool = False, prefix: bytes = b"") -> Buffers:

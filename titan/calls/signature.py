@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import ast
 import copy
 import dataclasses
 import enum
 import functools
 import inspect
 import re
-import textwrap
 import types
 import typing
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -23,12 +20,11 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from titan import syntax_trees
 from titan.calls.parameters import hints_of
 from titan.errors import InvalidSpec
 from titan.limits import DESCRIPTION_CHARS_MAX
 from titan.spec.call_annotations import Unknown
-from titan.spec.inputs import date_parameter, read_value
+from titan.spec.inputs import read_value
 from titan.spec.model import Input, Scalar
 
 _TYPES: Final = {str: "string", int: "int", float: "float", bool: "bool", date: "date"}
@@ -44,12 +40,6 @@ _IN_TEXT: Final[Mapping[type, tuple[Callable[[str], Any], str]]] = {
 _IN_JSON: Final = (list, tuple, set, frozenset, dict, Sequence, Mapping)
 _EMPTY: Final = inspect.Parameter.empty
 _SECTION: Final = re.compile(r"^(?:(?:Args|Arguments|Parameters):?$|:param )", re.MULTILINE)
-# In the name of a function whose result differs for each call.
-VARYING_CALL: Final = re.compile(
-    r"today|yesterday|(?<![a-z])(?:(?:utc)?now|uuid[147])(?![a-z])"
-    r"|^(?:time\.)?(?:time(?:_ns)?|strftime|localtime|gmtime)$|^(?:random|secrets)\.",
-    re.IGNORECASE,
-)
 
 
 class _Parameter(NamedTuple):
@@ -65,30 +55,10 @@ class _Parameter(NamedTuple):
 def inputs_of(function: Callable[..., Any]) -> dict[str, Input]:
     """Raises `InvalidSpec` that names each parameter that a run cannot have."""
     text = inspect.getdoc(function) or ""
-    found = {
+    return {
         name: replace(one.declared, help=_help(text, name) or one.declared.help)
         for name, one in _parameters(function).items()
     }
-    for name, one in found.items():
-        if one.default is not None and _changes_with_time(function, name):
-            remedy = (
-                f"as `{name}: date`, it gets the run's date; "
-                "for another value, default to None and compute it in the function"
-            )
-            remedy = f"as `{name}: date`, it gets the run's date" if one.type == "date" else remedy
-            why = f"its default would stay {one.default}; {remedy}"
-            raise InvalidSpec(problems=(_about(function, name, why),))
-        if (
-            one.type == "date"
-            and not date_parameter(found)
-            and _falls_back_to_clock(function, name)
-        ):
-            why = (
-                "it falls back to the clock, so a backfill would run the same day for every date; "
-                f"write `{name}: date`, which gets the run's date"
-            )
-            raise InvalidSpec(problems=(_about(function, name, why),))
-    return found
 
 
 def summary_of(function: Callable[..., Any]) -> str:
@@ -255,61 +225,3 @@ def _help(docstring: str, name: str) -> str:
     """The first line about it in a Google or Sphinx docstring."""
     found = re.search(rf"^(?:[ ]+|:param (?:\w+ )?){name}(?: \(.*?\))?: +(.+)", docstring, re.M)
     return found[1] if found else ""
-
-
-def _changes_with_time(function: Callable[..., Any], name: str) -> bool:
-    """Whether the default, or a global that it is made of, calls the clock or draws a random value."""
-    parts, seen = _default_of(function, name), set[str]()
-    for part in parts:
-        for node in ast.walk(part):
-            if isinstance(node, ast.Call) and VARYING_CALL.search(ast.unparse(node.func)):
-                return True
-            if isinstance(node, ast.Name) and node.id not in seen:
-                seen.add(node.id)
-                parts += _values_of(function, node.id)
-    return False
-
-
-def _falls_back_to_clock(function: Callable[..., Any], name: str) -> bool:
-    """As in `day or date.today()`, or in an assignment to the parameter. Not if it is one of a range."""
-    if sum(one.declared.type == "date" for one in _parameters(function).values()) > 1:
-        return False
-    parts: list[ast.expr] = []
-    with suppress(OSError, TypeError, SyntaxError):
-        for node in ast.walk(syntax_trees.parse(textwrap.dedent(inspect.getsource(function)))):
-            match node:
-                case ast.BoolOp(ast.Or(), [ast.Name(used), *_]) if used == name:
-                    parts.append(node)
-                case ast.IfExp(test) if name in re.findall(r"\w+", ast.unparse(test)):
-                    parts.append(node)
-                case ast.Assign([ast.Name(used)], value) if used == name:
-                    parts.append(value)
-    calls = (one for part in parts for one in ast.walk(part) if isinstance(one, ast.Call))
-    return any(VARYING_CALL.search(ast.unparse(one.func)) for one in calls)
-
-
-def _default_of(function: Callable[..., Any], name: str) -> list[ast.expr]:
-    with suppress(OSError, TypeError, SyntaxError):
-        node = syntax_trees.parse(textwrap.dedent(inspect.getsource(function))).body[0]
-        if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            given = node.args
-            names = reversed([*given.posonlyargs, *given.args, *given.kwonlyargs])
-            defaults = reversed([*given.defaults, *given.kw_defaults])
-            return [
-                one for key, one in zip(names, defaults, strict=False) if one and key.arg == name
-            ]
-    return []
-
-
-def _values_of(function: Callable[..., Any], name: str) -> list[ast.expr]:
-    """What the function's module assigns to a global. One that is imported counts by its name."""
-    found: list[ast.expr] = []
-    with suppress(OSError, TypeError, SyntaxError):
-        for node in syntax_trees.parse(
-            inspect.getsource(inspect.getmodule(function) or function)
-        ).body:
-            if isinstance(node, ast.Assign | ast.AnnAssign) and node.value is not None:
-                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-                if any(getattr(it, "id", "") == name for one in targets for it in ast.walk(one)):
-                    found.append(node.value)
-    return found or [ast.Call(ast.Name(name), [], [])] * name.isupper()

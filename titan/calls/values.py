@@ -26,7 +26,6 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from titan.calls import arrays, notes, views
-from titan.calls.contents import WORD_CHARS_MAX
 from titan.calls.data_classes import fields_of
 from titan.calls.noted_types import is_fraction, note_of_number
 from titan.calls.notes import Notes, Survey
@@ -231,8 +230,6 @@ class _Lowering:
         if kind in _SAME:
             if kind is str and value.startswith("/"):
                 self.survey.contents.paths.append(value)
-            elif kind is str and len(value) <= WORD_CHARS_MAX:
-                self.survey.contents.words.append(value)
             return value
         if kind is int:
             is_exact = -_EXACT_INT_MAX <= value < _EXACT_INT_MAX

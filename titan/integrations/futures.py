@@ -114,7 +114,8 @@ class TitanExecutor(Executor):
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
         if chunksize == 1 or _is_task(fn):
-            return super().map(fn, *iterables, timeout=timeout, **options)
+            with self._run._mapping(fn, iterables):
+                return super().map(fn, *iterables, timeout=timeout, **options)
 
         def call_each(function: Callable[..., T], rows: list[Any]) -> list[T]:
             return [function(*row) for row in rows]
@@ -122,9 +123,10 @@ class TitanExecutor(Executor):
         call_each.__name__ = _name_of(fn)
         rows = zip(*iterables, strict=False)
         chunks = iter(lambda: list(islice(rows, chunksize)), [])
-        return chain.from_iterable(
-            super().map(call_each, repeat(fn), chunks, timeout=timeout, **options)
-        )
+        with self._run._mapping(fn, iterables):
+            return chain.from_iterable(
+                super().map(call_each, repeat(fn), chunks, timeout=timeout, **options)
+            )
 
     def download_files(
         self, to: str | os.PathLike[str] | None = None, *, overwrite: bool = False

@@ -21,7 +21,6 @@ from typing import Any, Final, TypeVar
 
 from titan.integrations.aliases import names_sharing
 from titan.sdk import Task
-from titan.shared_memory import LASTING_NAMES
 
 T = TypeVar("T")
 
@@ -108,11 +107,6 @@ class _Variables:
                     "__main__",
                 ):
                     one.__dict__ = attributes
-        copy[LASTING_NAMES] = {
-            *self._names,
-            *self._functions,
-            *(it.__name__ for it in self._classes),
-        }
 
     def take_back(self, copy: dict[str, Any], *, lent: dict[str, Any]) -> None:
         """Keeps what the call has assigned."""

@@ -20,9 +20,8 @@ from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_par
 from titan.integrations.futures import TitanExecutor, cluster_slots
 from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
 from titan.shared_memory import expects_shared_maps
-from titan.user_log import UserLog
+from titan.user_log import warn
 
-_log = UserLog(__name__)
 _PROGRAM: Final = secrets.token_hex(8)
 _OF_DATA: Final = ("numpy", "pandas", "scipy", "pyarrow", "polars", "torch", "xarray")
 _ITEMS_MANY: Final = 1000  # a container of so many is data itself
@@ -126,10 +125,11 @@ def _place_in_users_code() -> str:
 
 @functools.lru_cache(maxsize=64)
 def _warn_of_threads(place: str) -> None:
-    _log.warning(
-        "titan: %s prefers threads, but its calls run on workers with copies of their arguments, so "
-        "changes to those are lost; to share them, use require='sharedmem', which runs here",
-        place,
+    warn(
+        "preferred_threads",
+        f"{place} prefers threads, but its calls run on workers with copies of their "
+        f"arguments, so changes to those are lost; to share them, use require='sharedmem', "
+        f"which runs here",
     )
 
 

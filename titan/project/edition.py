@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from titan.errors import InvalidSpec, UserError
-from titan.spec.call_marks import EDITION_VARIABLE
 
+EDITION_VARIABLE: Final = "TITAN_EDITION"  # workers set it for the jobs of edition 3 and later
 _FIRST: Final = 1
 _CONTRACT: Final = 3
 _chosen: Final[list[int]] = []  # holds the argument of the last `use_edition`

@@ -36,7 +36,7 @@ from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - released programs import it here
 from titan.sdk.call_failed import call_failed
 from titan.sdk.caller import date_of, description_of, execution, labels_of, owner, several
-from titan.sdk.graph import main_guard, unread_calls
+from titan.sdk.graph import main_guard
 from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, settle_in
@@ -56,13 +56,12 @@ from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import UserLog, warn_once
+from titan.user_log import warn
 from titan.wire.attempt_details import (
     CALL_FILES_DROPPED,
     CALL_FILES_UNKNOWN,
     LEFT_FINALIZERS,
     OUTDATED,
-    changed_copies,
     has_lost_work,
     is_of_call,
     read_call_finding,
@@ -329,7 +328,6 @@ class CallsApi(RunsApi, ValuesApi):
         )
         with if_interrupted(f"{'the run' if key else f'run {command.run}'} may have started"):
             started = await self._submit(command, key=key)
-        unread_calls.note(started.id, [*graph._tasks.values()])
         return self._handle(started.id, graph)
 
     async def _store_graph(
@@ -514,8 +512,10 @@ class CallsApi(RunsApi, ValuesApi):
         if skip_transient and not nodes:  # from the handle of a run that was submitted without any
             nodes = await self._declared_calls(str(run))
         if skip_transient and not nodes:
-            UserLog(__name__).warning(
-                "titan: no nodes of run %s are known here; use result(JOB_ID)", run
+            warn(
+                "unknown_nodes",
+                f"no nodes of run {run} are known here; use result(JOB_ID)",
+                once=False,
             )
         found = await self._results(
             str(run), nodes, timeout=timeout, skips_transient=skip_transient
@@ -612,7 +612,6 @@ class CallsApi(RunsApi, ValuesApi):
         for view in views:
             if view.over and view.id in wanted:
                 _note_read(view)
-                unread_calls.unread.pop(run, None)
                 if view.finding and attempt_id(os.environ):
                     self._warn_of_files(run, view)
                 if view.state != "COMPLETED":
@@ -646,12 +645,12 @@ class CallsApi(RunsApi, ValuesApi):
     def _warn_of_dropped(self, view: ResultView) -> None:
         if CALL_FILES_DROPPED in view.finding and not self._has_warned_of_dropped:
             self._has_warned_of_dropped = True
-            UserLog(__name__).warning(
-                "titan: call %s: %s. Other calls may do the same. To keep a file, write it inside the "
-                "project, declare it with @task(artifacts={'out': ['NAME']}) and fetch it with "
-                "client.artifacts.download(run). Put scratch files in $TMPDIR",
-                view.id,
-                view.reason,
+            warn(
+                "discarded_files",
+                f"call {view.id}: {view.reason}. Other calls may do the same. To keep a file, write it"
+                f" inside the project, declare it with @task(artifacts={{'out': ['NAME']}}) and fetch "
+                f"it with client.artifacts.download(run). Put scratch files in $TMPDIR",
+                once=False,
             )
 
     def _warn_of_files(self, run: str, view: ResultView) -> None:
@@ -659,13 +658,12 @@ class CallsApi(RunsApi, ValuesApi):
         is_known = is_of_call(view.finding) and view.finding[0] != CALL_FILES_UNKNOWN
         if is_known and not self._has_warned_of_files:
             self._has_warned_of_files = True
-            UserLog(__name__).warning(
-                "titan: call %s changed files in its own copy of the project, not in this task's: %s. "
-                "Return their contents, or fetch them with client.artifacts.download(%r, %r)",
-                view.id,
-                read_call_finding(view.finding)[1],
-                str(run),
-                view.id,
+            warn(
+                "discarded_files",
+                f"call {view.id} changed files in its own copy of the project, not in this task's: "
+                f"{read_call_finding(view.finding)[1]}. Return their contents, or fetch them with "
+                f"client.artifacts.download({str(run)!r}, {view.id!r})",
+                once=False,
             )
 
     async def _result_pages(
@@ -719,34 +717,32 @@ class CallsApi(RunsApi, ValuesApi):
         printing = (one.id for one in with_log if not has_lost_work(one.reason))  # Titan logs that
         if not _has_warned_of_output and (job := next(printing, "")):
             _has_warned_of_output = True
-            UserLog(__name__).warning(
-                "titan: what calls print is not shown here; see `titan logs %s %s`, or use task.submit",
-                *(run, job),
+            warn(
+                "hidden_output",
+                f"what calls print is not shown here; see `titan logs {run} {job}`, or use task.submit",
+                once=False,
             )
 
     def _warn_of_findings(self, view: ResultView) -> None:
         if SETUP_KILLED in view.finding and not self._has_warned_of_setup:
             self._has_warned_of_setup = True
-            UserLog(__name__).warning("titan: call %s: %s", view.id, view.reason)
+            warn("call_finding", f"call {view.id}: {view.reason}", once=False)
         elif CHILD_KILLED in view.finding or OUTDATED in view.reason:  # each result may be wrong
-            UserLog(__name__).warning("titan: call %s: %s", view.id, view.reason)
+            warn("call_finding", f"call {view.id}: {view.reason}", once=False)
         elif view.reason and not self._has_warned_of_work and has_lost_work(view.reason):
             self._has_warned_of_work = True
-            UserLog(__name__).warning(
-                "titan: call %s: %s. That work is lost, and other calls may do the same. Wait for "
-                "threads and processes before the function returns",
-                view.id,
-                view.reason,
+            warn(
+                "killed_threads",
+                f"call {view.id}: {view.reason}. That work is lost, and other calls may do the same. "
+                f"Wait for threads and processes before the function returns",
+                once=False,
             )
         if LEFT_FINALIZERS in view.reason:
-            warn_once(
+            warn(
+                "late_finalizer",
                 "a finalizer of multiprocessing runs only when its idle worker process exits, so files "
-                "and results lack its work; commit and close in each call"
+                "and results lack its work; commit and close in each call",
             )
-        for name in changed_copies(view.reason) if view.reason else ():
-            from titan.calls import copied_state
-
-            warn_once(copied_state.warning(name))
         self._warn_of_dropped(view)
         _warn_of_worker_path(view.output)
 
@@ -838,7 +834,8 @@ def _job_id(job: Any) -> str:
 
 def _warn_of_worker_path(result: bytes | bytearray) -> None:
     if _WORKER_PATH.search(result, 0, _SEARCHED_BYTES_MAX):
-        warn_once(
+        warn(
+            "worker_path",
             "a result holds an absolute path in a worker's temporary copy of the project; return "
-            "relative paths"
+            "relative paths",
         )

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import sys
+from typing import Final
 
 from titan.errors import TitanError
 from titan.project.edition import choose_edition, current_edition, follows_contract
-from titan.sdk.graph import imports
+from titan.sdk.graph import loaded_code  # noqa: F401 - it notes the directory and variables now
 
 __all__ = ["current_edition", "follows_contract", "prepare_process", "use_edition"]
+
+IMPORT_WATCHER: Final = "titan.compat.calls.imports"
 
 
 def use_edition(edition: int) -> None:
@@ -32,8 +35,12 @@ def use_edition(edition: int) -> None:
 
 def prepare_process() -> None:
     """Start or stop watching the program's imports, which only editions 1 and 2 need."""
-    with contextlib.suppress(TitanError):  # a submission reports an invalid edition
-        if follows_contract():
-            imports.unwatch()
-        else:
+    # A submission reports an invalid edition. A script that is about to call `use_edition` must not
+    # depend on `titan.compat`.
+    with contextlib.suppress(TitanError, ModuleNotFoundError):
+        if not follows_contract():
+            from titan.compat.calls import imports
+
             imports.watch()
+        elif watcher := sys.modules.get(IMPORT_WATCHER):
+            watcher.unwatch()

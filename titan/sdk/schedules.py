@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import time
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
@@ -20,7 +19,7 @@ from titan.api.schedules import (
     SetSchedule,
     TriggerSchedule,
 )
-from titan.errors import InvalidSpec, NotFound, TitanError, UserError
+from titan.errors import InvalidSpec, NotFound, UserError
 from titan.limits import LIST_PAGE_MAX
 from titan.moments import Moment, timestamp_of
 from titan.sdk.caller import date_of, dates_of, owner
@@ -169,7 +168,6 @@ class SchedulesApi(PipelinesApi):
             raise UserError("until must be later than since")
         if not dry_run:
             await self._write(BackfillSchedule(name=name, from_ms=from_ms, until_ms=until_ms))
-            await self._warn_if_undated(name)
             return None
         firings = Calendar(spec.cron, timezone=spec.timezone).firings(from_ms - 1)
         times = list(islice(takewhile(lambda at_ms: at_ms < until_ms, firings), _PREVIEWED_MAX + 1))
@@ -199,17 +197,6 @@ class SchedulesApi(PipelinesApi):
 
         if times:
             await self._write(backfills.command_for(name, times))
-            await self._warn_if_undated(name)
-
-    async def _warn_if_undated(self, name: str) -> None:
-        """A pipeline without a schedule follows the dates of others."""
-        from titan.sdk.undated import warn_if_undated
-
-        with contextlib.suppress(TitanError):  # the backfill has started
-            one = await self.get_schedule(name)
-            pipeline = await self.get_saved_dag(one.pipeline, one.version)
-            given = (one.parameters, one.spec.parameters)
-            await warn_if_undated(pipeline, parameters=given, get=self._get_bundle)
 
     async def _explain(
         self,

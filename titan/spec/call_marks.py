@@ -13,7 +13,6 @@ PROGRAM_VARIABLE: Final = "TITAN_CALL_PROGRAM"  # `JobSpec.program`, which a cal
 EACH_RUN: Final = "run"  # as a program: that of a saved pipeline
 
 # Between a function's process and the SDK in it: see `titan/sdk/task/folder.py`.
-EDITION_VARIABLE: Final = "TITAN_EDITION"  # set for the jobs of edition 3 and later
 FOLDER_VARIABLE: Final = "TITAN_CALL_FOLDER"
 GIVEN_VARIABLE: Final = "TITAN_CALL_GIVEN"
 LOADED_VARIABLE: Final = "TITAN_CALL_LOADED_NS"

@@ -27,7 +27,6 @@ ONLY_RANK_0: Final = "only rank 0's files are kept"  # ends the remark of anothe
 LEFT_RUNNING: Final = "it left background"
 BACKGROUND_KILLED: Final = "its background processes were killed"
 LEFT_FINALIZERS: Final = "its process has finalizers that have not run"
-CHANGED_COPIES: Final = "it changed its own copy of "  # followed by the names of variables
 OUTDATED: Final = "it got the project's own"  # followed by the names of files
 CALL_CHANGES_FILE: Final = ".titan-changes"  # the artifact with a call's `CallChanges`, if any
 
@@ -67,12 +66,6 @@ def is_of_call(finding: Finding) -> bool:
 def has_lost_work(detail: str) -> bool:
     """Whether threads or processes were still running when the attempt ended."""
     return LEFT_RUNNING in detail or BACKGROUND_KILLED in detail
-
-
-def changed_copies(detail: str) -> list[str]:
-    """The variables that a call has changed, although no other call sees that."""
-    names = detail.partition(CHANGED_COPIES)[2].partition(";")[0]
-    return names.split(", ") if names else []
 
 
 def program_not_found(name: str, *, path: str) -> str:

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import msgspec
 
-from titan.calls import copied_state, notes, script_classes
+from titan.calls import notes, script_classes
 from titan.calls.arrival import Arrival
 from titan.calls.by_value import IMPORTING, SCRIPT_MODULE, OtherPython, check_python, load_function
 from titan.calls.conversion import check_arrival, is_plain, keeps_plain
@@ -95,10 +95,7 @@ class Functions:
         CONSOLE.begin(order.console)
         script_classes.begin_call(None, has_setup=bool(order.setup))
         if order.setup:
-            ready = self._set_up(order)
-            copied_state.begin_loading()  # what the setup has loaded lasts
-            return ready
-        copied_state.begin_loading()
+            return self._set_up(order)
         if order.module == BY_VALUE:
             return Target(self._unpickled(order), order.name)
         key = (order.path, order.module, order.name)
@@ -167,7 +164,6 @@ class Functions:
         elif order.args or order.args_are_blob:
             args, kwargs = _arguments(order, target, self._files.read)
         CONSOLE.set_loggers()
-        copied_state.begin_call()
         result = target.function(*args, **kwargs)
         if isinstance(result, CoroutineType):
             result = run_coroutine(result)

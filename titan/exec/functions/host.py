@@ -20,7 +20,6 @@ import traceback
 from typing import Any, Final, NoReturn
 
 from titan import hash_seed
-from titan.calls import copied_state
 from titan.calls.exceptions import dump_error, make_printable
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
@@ -50,7 +49,7 @@ from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEX
 from titan.project import import_roots
 from titan.spec.call_buffers import Serialized
 from titan.spec.call_marks import BY_VALUE, FILE_CLOCK, LOADED_VARIABLE, STARTED_VARIABLE
-from titan.wire.attempt_details import CHANGED_COPIES, LEFT_FINALIZERS, LEFT_RUNNING
+from titan.wire.attempt_details import LEFT_FINALIZERS, LEFT_RUNNING
 
 _READ_BYTES: Final = 1 << 16
 _NAMES_SHOWN: Final = 3
@@ -137,8 +136,6 @@ class Host:
             left = f"{LEFT_RUNNING} processes running ({', '.join(names[:_NAMES_SHOWN])})"
             self._call_logs.say(f"{left}, which can be killed at any time; wait for them to finish")
             detail = detail or left
-        if not (exit_code or detail) and (copies := copied_state.changed()):
-            detail = CHANGED_COPIES + ", ".join(copies)
         if not exit_code and _finalizers():
             detail = "; ".join(filter(None, (detail, LEFT_FINALIZERS)))
         return CallEnd(

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from titan.exec.functions.import_path import ONLY_DECLARED
 from titan.exec.functions.protocol import CallOrder
 from titan.ids import Digest
+from titan.project.edition import EDITION_VARIABLE
 from titan.spec import environments, fast_paths, traceparent
-from titan.spec.call_marks import EACH_RUN, EDITION_VARIABLE, GROUP_VARIABLE, PROGRAM_VARIABLE
+from titan.spec.call_marks import EACH_RUN, GROUP_VARIABLE, PROGRAM_VARIABLE
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt

@@ -24,7 +24,8 @@ from titan.exec.host import gpus, resources, site
 from titan.exec.host.job_user import JobUser
 from titan.exec.launch import secret_env
 from titan.files.data_folders import CREDENTIALS
-from titan.spec.call_marks import EDITION_VARIABLE, GROUP_VARIABLE
+from titan.project.edition import EDITION_VARIABLE
+from titan.spec.call_marks import GROUP_VARIABLE
 from titan.spec.edition_rules import Rule
 from titan.wire.messages import RunAttempt
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args, get_origin
 
 from titan.calls.portable import is_portable, plain_form
-from titan.sdk.futures.as_imported import literal_defaults
+from titan.project.edition import follows_contract
 from titan.sdk.futures.cache_key import as_one_call, key_of
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task, by_its_name
@@ -33,11 +33,20 @@ def alias_of(
     if task._is_entry or (is_by_name and by_its_name(function) is None):
         return ()
     with contextlib.suppress(TypeError, ValueError):  # no signature, or the call fails for it
-        known = literal_defaults(function) if is_by_name else None
+        known = _imported_defaults(function) if is_by_name else None
         args, kwargs = as_one_call(function, inspect.signature(function), args, kwargs, known=known)
     if not task.is_pickled and not _arrive_unchanged(task, args, kwargs):
         return ()
     return key_of(function, args, kwargs, place=place, setup=task.setup, is_by_name=is_by_name)
+
+
+def _imported_defaults(function: Any) -> set[str]:
+    """Return the parameters whose default is known to be the same on a worker."""
+    if follows_contract():
+        return set()
+    from titan.compat.calls import entry
+
+    return entry.literal_defaults(function)
 
 
 def _arrive_unchanged(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:

@@ -6,6 +6,7 @@ may tell equal calls apart, which costs a cache hit, but must never be equal for
 
 from __future__ import annotations
 
+import copy
 import hashlib
 import inspect
 import sys
@@ -13,19 +14,17 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.calls import markers
+from titan.calls import maps, markers
 from titan.calls.by_value import SCRIPT_MODULE, globals_named_by, variables_of
 from titan.calls.class_ids import id_of
 from titan.calls.library_objects import name_of_marker
 from titan.calls.pickles import has_identity
 from titan.calls.portable import plain_form
-from titan.calls.script_classes import classes_of
 from titan.limits import CALL_KEY_ARGUMENTS_MAX
+from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, parts_of
-from titan.sdk.futures.as_imported import is_as_imported
-from titan.sdk.futures.imported_script import Imported
 from titan.sdk.futures.libraries import libraries_of
-from titan.sdk.graph.imports import SCRIPTS
+from titan.sdk.graph.loaded_code import SCRIPTS
 from titan.sdk.graph.node import Node, placing
 from titan.sdk.graph.projects import home_of
 from titan.sdk.graph.task import Task
@@ -61,7 +60,14 @@ def key_of(
     walk, values = _SentWalk(), [*args, *kwargs.values()]
     token = placing.set(lambda future: walk.note_entangled(place(future)))
     try:
-        code = [walk.code(one, is_by_name=is_by_name) for one in (function, setup)]
+
+        def read_code() -> tuple[list[bytes], _SentWalk]:
+            return [walk.code(one, is_by_name=is_by_name) for one in (function, setup)], walk
+
+        code, after_code = maps.once(function, "key", read_code, variant=(is_by_name, id(setup)))
+        if after_code.has_futures:  # each call numbers its own inputs
+            maps.unshare(function)
+        walk = after_code.copy()
         outside = (*variables.items(), *libraries_of(function).items())
         head = digest(*code, walk.content(list(kwargs)), *map(walk.content, outside))
         walk.is_entangled = walk.has_futures or len(values) > CALL_KEY_ARGUMENTS_MAX
@@ -129,6 +135,11 @@ class _SentWalk(Walk):
         self.is_entangled = self.has_futures = self._copies_script = False
         self._seen: dict[int, tuple[Any, bytes, int]] = {}  # holds them, so that their ids stay
 
+    def copy(self) -> _SentWalk:
+        walk = copy.copy(self)
+        walk._seen, walk._above = self._seen.copy(), {}
+        return walk
+
     def note_entangled(self, ref: Ref) -> Ref:
         self.is_entangled = self.has_futures = True
         return ref
@@ -141,7 +152,7 @@ class _SentWalk(Walk):
             return self.content(function)
         if function.__module__ not in SCRIPTS:
             return digest(b"module", name_of(function).encode())
-        if not is_as_imported(function):
+        if not _is_as_imported(function):
             return digest(b"script", *(one.encode() for one in home_of(function)[:3]))
         self._copies_script = True
         try:
@@ -177,10 +188,8 @@ class _SentWalk(Walk):
         kind = type(value)
         if kind is ValueRef:
             return [value.digest]
-        if kind is Imported:
-            function, classes = value.__wrapped__, classes_of(sys.modules["__main__"])
-            about = home_of(function).path, function.__qualname__, value.expected, value.environment
-            return [*about, *map(id_of, classes)]
+        if kind.__module__ == "titan.sdk.futures.imported_script":  # only in editions 1 and 2
+            return list(value.key_parts())
         if markers.is_bare(value) and (
             marker := name_of_marker(value) or markers.in_module(value) or markers.in_script(value)
         ):
@@ -207,6 +216,15 @@ class _SentWalk(Walk):
         if kind in (staticmethod, classmethod):
             return [value.__func__]
         return None if is_importable(value) else parts_of(value)
+
+
+def _is_as_imported(function: Any) -> bool:
+    """Tell whether a copy of the script's function is known to do what the imported one does."""
+    if follows_contract():
+        return False
+    from titan.compat.calls import entry
+
+    return entry.is_as_imported(function)
 
 
 def _is_imported(module: str) -> bool:

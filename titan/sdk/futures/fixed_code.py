@@ -1,27 +1,23 @@
 """Pickles a function once, if that is certain to give what pickling it for each call would.
 
 Pickling a script's function takes half the time of a `submit`. It can be skipped while the function reads
-the same constants, modules and importable names, and assigns to none of them.
+the same constants, modules and importable names.
 """
 
 from __future__ import annotations
 
-import dis
 import operator
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import dump_function, load_fixed, variables_of
-from titan.calls.contents import WORD_CHARS_MAX
-from titan.project.named_paths import note_arguments
+from titan.calls.by_value import dump_function, load_fixed, load_function, variables_of
+from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import is_importable
 from titan.sdk.task.context import attempt_id
 
 _CONSTANT: Final = (type(None), bool, int, float, complex, str, bytes)
-_WRITES: Final = ("STORE_GLOBAL", "DELETE_GLOBAL", "STORE_DEREF", "DELETE_DEREF")
-_REFLECTION: Final = frozenset(("globals", "eval", "exec", "__globals__"))
 _BYTES_MAX: Final = 8192  # each call carries it
 
 
@@ -30,6 +26,7 @@ class _Pickled:
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self.__wrapped__ = function
+        self._load = load_function if follows_contract() else load_fixed
         self.data = dump_function(function)
         self.__module__ = function.__module__  # which project is uploaded
 
@@ -37,7 +34,7 @@ class _Pickled:
         return self.__wrapped__(*args, **kwargs)
 
     def __reduce__(self) -> Any:
-        return load_fixed, (self.data,)
+        return self._load, (self.data,)
 
 
 def unpickled(sent: Callable[..., Any]) -> Callable[..., Any]:
@@ -73,29 +70,22 @@ class FixedCode:
         ):
             is_fixed = (
                 all(map(_is_constant, used))
-                and _only_reads(function.__code__)
+                and _may_reuse(function.__code__)
                 and all(map(_is_named, function.__annotations__.values()))
             )
-            note_arguments([one for one in used if type(one) is str and len(one) <= WORD_CHARS_MAX])
             pickled = _Pickled(function) if is_fixed else None
             sent = pickled if pickled and len(pickled.data) <= _BYTES_MAX else function
             known = self._known = (state, sent)
         return known[1]
 
 
-def _codes(code: CodeType) -> Iterator[CodeType]:
-    yield code
-    for one in code.co_consts:
-        if isinstance(one, CodeType):
-            yield from _codes(one)
+def _may_reuse(code: CodeType) -> bool:
+    """In editions 1 and 2, the calls of a process share one copy, so it must assign no variable."""
+    if follows_contract():
+        return True
+    from titan.compat.calls import lookups
 
-
-def _only_reads(code: CodeType) -> bool:
-    return not any(
-        not _REFLECTION.isdisjoint(one.co_names)
-        or any(step.opname in _WRITES for step in dis.get_instructions(one))
-        for one in _codes(code)
-    )
+    return lookups.only_reads(code)
 
 
 def _is_named(annotation: object) -> bool:

@@ -6,12 +6,15 @@ import contextlib
 import functools
 import hashlib
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 from types import FunctionType, ModuleType
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from titan.sdk.graph import sources
+from titan.calls.by_value import variables_of
+from titan.project.edition import follows_contract
+from titan.sdk.graph.loaded_code import SCRIPTS, functions_of, own_file, plain
 from titan.sdk.graph.projects import is_users_module
 
 _known: Final[WeakKeyDictionary[FunctionType, tuple[int, dict[str, bytes]]]] = WeakKeyDictionary()
@@ -19,7 +22,7 @@ _known: Final[WeakKeyDictionary[FunctionType, tuple[int, dict[str, bytes]]]] = W
 
 def libraries_of(function: Any) -> dict[str, bytes]:
     """By module: the content of the user's own, such as an editable install, or a library's version."""
-    if type(function := sources.plain(function)) is not FunctionType:
+    if type(function := plain(function)) is not FunctionType:
         return {}
     if (known := _known.get(function)) is None or known[0] != len(sys.modules):
         found = dict(sorted(_used_by(function).items()))
@@ -28,16 +31,19 @@ def libraries_of(function: Any) -> dict[str, bytes]:
 
 
 def _used_by(function: FunctionType) -> dict[str, bytes]:
-    reads, modules = sources.reach(function)
+    modules: Iterable[str]
+    if follows_contract():
+        modules, values = filter(is_users_module, sys.modules.copy()), _referred_to(function)
+    else:
+        from titan.compat.calls import entry
+
+        modules, values = entry.reached_code(function)
     found, roots = {}, _project_folders(function)
-    for name in sources.imported_by(one for one in modules if one.__name__ != "__main__"):
-        file = sources.own_file(sys.modules[name])
+    for name in modules:
+        file = own_file(sys.modules[name])
         if file is not None and not any(map(file.resolve().is_relative_to, roots)):
             found[name] = _content(file)
-    for value in (vars(one)[name] for one in modules for name in reads & vars(one).keys()):
-        is_code = issubclass(type(value), FunctionType | type)
-        name = value.__name__ if type(value) is ModuleType else value.__module__ if is_code else ""
-        package = str(name).partition(".")[0]
+    for package in {_module_of(value).partition(".")[0] for value in values}:
         is_other = package in ("titan", *sys.stdlib_module_names) or is_users_module(package)
         scope = {} if is_other else getattr(sys.modules.get(package), "__dict__", {})
         if type(version := scope.get("__version__")) is str:
@@ -45,15 +51,39 @@ def _used_by(function: FunctionType) -> dict[str, bytes]:
     return found
 
 
+def _referred_to(function: FunctionType) -> list[object]:
+    """Return what a script's function names, and all globals of the user's modules behind that."""
+    values: list[object] = [function]
+    seen: set[object] = set()
+    for value in values:
+        functions = functions_of(value) if id(value) not in seen else []
+        seen.add(id(value))
+        for code in (value, *functions):
+            name = _module_of(code)
+            if name in SCRIPTS and type(code) is FunctionType and code not in seen:
+                seen.add(code)
+                values += variables_of(code).values()
+            elif name not in (*SCRIPTS, "") and name not in seen:
+                seen.add(name)
+                values += vars(sys.modules[name]).copy().values() if is_users_module(name) else ()
+    return values
+
+
+def _module_of(value: Any) -> str:
+    if type(value) is ModuleType:
+        return value.__name__
+    return str(value.__module__) if issubclass(type(value), FunctionType | type) else ""
+
+
 def _project_folders(function: FunctionType) -> list[Path]:
     """Those that are uploaded, and so count anyway."""
-    files = (sources.own_file(sys.modules.get(one)) for one in ("__main__", function.__module__))
+    files = (own_file(sys.modules.get(one)) for one in ("__main__", function.__module__))
     folders = [Path.cwd(), *(one.resolve().parent for one in files if one is not None)]
     above = (it for one in folders for it in one.parents if (it / "pyproject.toml").is_file())
     return [*folders, *above]
 
 
-@functools.lru_cache(maxsize=sources.FILES_MAX)
+@functools.lru_cache(maxsize=4096)
 def _content(file: Path) -> bytes:
     """As first seen: the processes of this program's calls keep what they have imported."""
     with contextlib.suppress(OSError):

@@ -25,14 +25,13 @@ from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.context import attempt_id, current_step
 from titan.spec.namespaces import VARIABLE
-from titan.user_log import UserLog
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.graph.pipeline import Revise
     from titan.sdk.graph.task import Task
     from titan.sdk.sync_client import TitanClient
 
-_log = UserLog(__name__)
 NewFuture = Callable[..., JobFuture[Any]]
 
 
@@ -235,7 +234,11 @@ def _report_failures() -> bool:
         job, error = unseen[0].job_id, unseen[0]._failure()
         text = str(error) if getattr(error, "job", "") else f"{job}: {error!r}"
         more = f" So did {len(unseen) - 1} more." if unseen[1:] else ""
-        _log.warning("titan: a call failed, and nothing asked for its result: %s.%s", text, more)
+        warn(
+            "unread_failure",
+            f"a call failed, and nothing asked for its result: {text}.{more}",
+            once=False,
+        )
     return bool(unseen)
 
 

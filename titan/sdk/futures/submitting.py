@@ -6,6 +6,7 @@ sent by name if workers can import it, and otherwise by value.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import functools
 import inspect
@@ -15,11 +16,12 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
-from concurrent.futures import Future
 from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
+from titan.calls import maps
+from titan.project.edition import follows_contract
 from titan.sdk.futures import session
 from titan.sdk.futures.cache_key import as_one_call, key_of
 from titan.sdk.futures.chained_maps import EarlierMap, Failed
@@ -33,17 +35,6 @@ from titan.sdk.futures.future import (
     TaskFuture,
 )
 from titan.sdk.futures.holders import Resolved, has_futures
-from titan.sdk.futures.imported_script import CannotImport, Imported, can_pickle
-from titan.sdk.futures.module_state import (
-    Values,
-    applied,
-    call_with,
-    carried_globals,
-    check_globals,
-    check_lookups,
-)
-from titan.sdk.futures.variables import Digests, WithVariables, expected_by
-from titan.sdk.graph.changed_globals import say
 from titan.sdk.graph.children import is_call
 from titan.sdk.graph.pipeline import Revise
 from titan.sdk.graph.task import (
@@ -54,7 +45,7 @@ from titan.sdk.graph.task import (
     without_default_retries,
 )
 from titan.sdk.task.context import attempt_id, identity, shared_by
-from titan.spec.call_values import CannotTravel
+from titan.user_log import warn
 
 # What a job needs to read the values of a task and import its module.
 _OF_THE_ENVIRONMENT: Final = ("python", "requirements", "environment", "env", "secrets")
@@ -99,20 +90,6 @@ class _ByName:
         return getattr, (self._task, "__wrapped__")
 
 
-class _WithGlobals:
-    """Pickles as the function with the globals that this process has changed."""
-
-    def __init__(self, code: Callable[..., Any], values: Values) -> None:
-        self.__wrapped__, self._values = code, values
-        self.__module__ = code.__module__
-
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return self.__wrapped__(*args, **kwargs)
-
-    def __reduce__(self) -> Any:
-        return functools.partial, (call_with, self.__wrapped__, self._values)
-
-
 def sent_form(task: Task[..., Any]) -> Sent:
     """The task with the defaults of `submit`."""
     options = without_default_retries(task.task_options)
@@ -151,9 +128,13 @@ def sent_form(task: Task[..., Any]) -> Sent:
 def _key_of_named(
     task: Task[..., Any], is_by_name: bool, args: Any, kwargs: Any, *, place: Any
 ) -> tuple[bytes, ...]:
-    function, variables = task.__wrapped__, _variables_of(task)
+    variables: Mapping[str, bytes] = {}
+    if not follows_contract():
+        from titan.compat.calls import entry
+
+        variables = entry.variables_of(task)
     return key_of(
-        function,
+        task.__wrapped__,
         args,
         kwargs,
         place=place,
@@ -161,16 +142,6 @@ def _key_of_named(
         is_by_name=is_by_name,
         variables=variables,
     )
-
-
-def _variables_of(task: Task[..., Any]) -> Digests:
-    options = task.task_options
-    return expected_by(task.__wrapped__, options) if options.get("cache") else {}
-
-
-def _with_variables(task: Task[..., Any], function: Callable[..., Any]) -> Callable[..., Any]:
-    expected = _variables_of(task)
-    return WithVariables(function, expected) if expected else function
 
 
 def _key_of_invoked(
@@ -211,24 +182,17 @@ def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any])
     if task.task_options.get("cache"):
         args, kwargs = as_one_call(task.__wrapped__, task._signature, args, kwargs)
     sent, code, is_by_name = task._sent_form
-    if is_by_name:
-        check_globals(task.__wrapped__, setup=task.setup)
-    else:
-        check_lookups(task.__wrapped__)
+    if not follows_contract():
+        from titan.compat.calls import entry
+
+        entry.check_function(task, is_by_name=is_by_name)
     if code is None:
         return session.submit(sent, args, kwargs)
     if sent._key_of is not None:
         args, kwargs = _with_parts_selected(task, args, kwargs)
-
-    def send(function: Callable[..., Any]) -> JobFuture[Any]:
-        def with_globals(beside: Sequence[object]) -> Sequence[Any] | None:
-            values = _globals_of(task, function, beside)
-            whole = _with_variables(task, _WithGlobals(function, values) if values else function)
-            return None if whole is function else (whole,)
-
-        return session.submit(sent, (function, *args), kwargs, revise=with_globals)
-
-    return _sent_or_imported(task, send, code.now)
+    if follows_contract():
+        return session.submit(sent, (code.now(), *args), kwargs)
+    return entry.submit_call(task, code.now, args, kwargs)
 
 
 def _values_if_kept(
@@ -239,9 +203,10 @@ def _values_if_kept(
     if not is_kept or not (attempt := attempt_id(os.environ)):
         return args, kwargs
     if is_call(job := identity().job) and not shared_by(attempt).replays:
-        say(
+        warn(
+            "unkept_parent",
             f"after=[] keeps {task.__qualname__} only while {job} is kept, and fails it "
-            "otherwise; give the call of that task after=[] too, or use cache"
+            "otherwise; give the call of that task after=[] too, or use cache",
         )
     failures: list[BaseException] = []
 
@@ -251,32 +216,6 @@ def _values_if_kept(
 
     given: tuple[Sequence[Any], Mapping[str, Any]] = Resolved((args, kwargs), value_of).value
     return (args, kwargs) if failures else given  # the call then fails with its input
-
-
-def _sent_or_imported(
-    task: Task[..., Any],
-    send: Callable[[Callable[..., Any]], JobFuture[Any]],
-    function: Callable[[], Callable[..., Any]],
-) -> JobFuture[Any]:
-    """A script's function that cannot be pickled is imported instead, if that gives the same."""
-    try:
-        return send(function())
-    except CannotTravel as error:
-        if can_pickle(task.__wrapped__):
-            raise
-        try:
-            imported = Imported(task.__wrapped__)
-        except CannotImport as why:
-            if str(why):
-                error.add_note(f"hint: {why}")
-            raise error from None
-    return send(imported)
-
-
-def _globals_of(task: Task[..., Any], function: object, beside: Sequence[object]) -> Values:
-    if not isinstance(function, Imported):
-        return carried_globals(task.__wrapped__, beside)
-    return {**carried_globals(task.__wrapped__, (*beside, *function.functions)), **function.values}
 
 
 def _with_parts_selected(
@@ -406,45 +345,32 @@ def map_over(
         iterables, kwargs = _values_if_kept(task, iterables, kwargs)
     if any(isinstance(one, TaskFuture) and not isinstance(one, ListFuture) for one in iterables):
         _check(task, (*first, *iterables), kwargs)
-        check_lookups(task.__wrapped__)
         options = {key: one for key, one in task.task_options.items() if key != "after"}
         after = task._sent_form.task.task_options.get("after", ())
         follows = _chained(task, iterables, (kwargs, first))
         future = functools.partial(MapFuture, of=task._sent_form.task, follows=follows)
         items = _bounded(iterables) if follows is None else EarlierMap(follows.job_id)
         rest = (options, items, kwargs, first, after)
+        send = functools.partial(
+            submit_beside, task, "map", map_on_worker, future=future, follows=follows
+        )
+        if follows_contract():
+            return send((_portable(task), {}), *rest)
+        from titan.compat.calls import entry
 
-        def send(function: Callable[..., Any]) -> JobFuture[Any]:
-            def with_globals(beside: Sequence[object]) -> Sequence[Any] | None:
-                values = _globals_of(task, function, beside)
-                whole = _with_variables(task, function)
-                is_same = whole is function and not values
-                return None if is_same else (map_on_worker, (whole, values))
-
-            script = (function,) if isinstance(function, Imported) else ()  # for the job's project
-            given = ((function, {}), *rest, *script)
-            return submit_beside(
-                task,
-                "map",
-                map_on_worker,
-                *given,
-                future=future,
-                revise=with_globals,
-                follows=follows,
-            )
-
-        return _sent_or_imported(task, send, lambda: _portable(task))
+        return entry.submit_map(task, _portable(task), rest, send)
     if not all(map(_has_items, iterables)):
         kind = type(iterables[0]).__name__
         raise TypeError(f"{task.__qualname__}.map: {kind!r} object is not iterable")
     sizes = sorted({len(one) for one in iterables if isinstance(one, Sized)})
     _check_lengths(task, sizes)
     rows = _rows(task, iterables) if iterables[1:] else zip(*iterables, strict=False)
-    made = ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
+    shared = (task._sent_form.task, task.__wrapped__, *first, *kwargs.values())
+    with maps.sharing(shared, iterables=iterables):
+        made = ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
     if len(iterables) > 1 and sizes and len(made) < sizes[0]:  # an iterator was too short
         made.cancel()
         _check_lengths(task, (len(made), sizes[0]))
-    _warn_of_shared(task, kwargs, count=len(made), has_range=range in map(type, iterables))
     return made
 
 
@@ -491,7 +417,10 @@ def _rows(task: Task[..., Any], iterables: Sequence[Any]) -> Iterator[tuple[Any,
         if any(one in generators for one in ahead) or any(
             next(one, end) is not end for one in behind if one in generators
         ):
-            say(f"{task.__qualname__}.map takes only the first {count} items of each generator")
+            warn(
+                "uneven_map",
+                f"{task.__qualname__}.map takes only the first {count} items of each generator",
+            )
         return
 
 
@@ -515,39 +444,6 @@ def _filled(task: Task[..., Any], count: int) -> list[str]:
     """The parameters that so many positional arguments fill, and that a keyword could fill too."""
     leading = list(task._signature.parameters.values())[:count]
     return [one.name for one in leading if one.kind is one.POSITIONAL_OR_KEYWORD]
-
-
-def _warn_of_shared(
-    task: Task[..., Any], kwargs: Mapping[str, Any], *, count: int, has_range: bool
-) -> None:
-    """Prefect maps over keyword arguments too. A future is looked at once it has a small result.
-
-    An array beside a `range` is what the numbers index.
-    """
-
-    def check(name: str, value: Any) -> None:
-        if isinstance(value, JobFuture):
-            if value._failure() is not None or not value._is_at_hand():
-                return
-            try:
-                value = value._decoded()
-            except Exception:  # such as a class that only workers can import
-                return
-        try:
-            is_as_long = not isinstance(value, str | bytes | Mapping) and len(value) == count
-        except (TypeError, ValueError, OverflowError, NotImplementedError):  # it has no length
-            return
-        if is_as_long and count and not (has_range and hasattr(value, "shape")):
-            say(
-                f"every call of {task.__qualname__}.map gets all of `{name}`; to map over it, "
-                "pass it by position"
-            )
-
-    for name, one in kwargs.items():
-        if isinstance(one, JobFuture):
-            Future.add_done_callback(one, functools.partial(check, name))
-        else:
-            check(name, one)
 
 
 def _bounded(iterables: Sequence[Any]) -> list[Any]:
@@ -580,7 +476,7 @@ def _as_it_is(item: Any) -> Any:
 
 
 def map_on_worker(
-    code: tuple[Callable[..., Any], Values],
+    code: tuple[Callable[..., Any], Mapping[Any, Any]],
     options: TaskOptions,
     iterables: Sequence[Any] | EarlierMap,
     kwargs: Mapping[str, Any],
@@ -596,7 +492,11 @@ def map_on_worker(
         items = iterables.outcomes(_invoking("map", {}))
         earlier = {at: one for at, one in enumerate(items) if type(one) is Failed}
         iterables = [[one for one in items if type(one) is not Failed]]
-    with applied(code[1]):
+    with contextlib.ExitStack() as carried:
+        if code[1]:  # the changed globals that editions 1 and 2 send
+            from titan.compat.calls import entry
+
+            carried.enter_context(entry.applied(code[1]))
         calls = list(map_over(Task(code[0], options), iterables, kwargs, first=first)._calls())
     failed = [Failed(one.job_id, error) for one in calls if (error := one.exception()) is not None]
     if failed and not all(one.run_id for one in calls):  # it could not be sent

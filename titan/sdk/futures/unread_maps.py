@@ -9,9 +9,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from titan.user_log import UserLog
-
-_log = UserLog(__name__)
+from titan.user_log import warn
 
 
 class MapUse:
@@ -35,11 +33,11 @@ def report() -> None:
     unread = [name for name, one in _iterated.copy().items() if not one.is_used]
     _iterated.clear()
     for name in unread:
-        _log.warning(
-            "titan: iterating over %s(…) gave futures, not results, and nothing has used them; "
-            "to wait for the results, write %s(…).result()",
-            name,
-            name,
+        warn(
+            "unread_map",
+            f"iterating over {name}(…) gave futures, not results, and nothing has used them; to "
+            f"wait for the results, write {name}(…).result()",
+            once=False,
         )
 
 

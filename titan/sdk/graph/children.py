@@ -7,17 +7,20 @@ changed, and how many equal calls the attempt has made before: the attempt may g
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import itertools
 import os
 import re
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from titan.calls import maps
+from titan.calls.arguments import is_reused
 from titan.ids import JobId
-from titan.sdk.fingerprint import of_content
+from titan.sdk.fingerprint import Walk
 from titan.singletons import singleton
 
 if TYPE_CHECKING:
@@ -25,6 +28,7 @@ if TYPE_CHECKING:
 
 _KEY_CHARS: Final = 12
 _ID_CHARS: Final = 120  # with room for a number
+_ARGUMENT_DEPTH: Final = 2  # of the positional arguments in `pickled`
 _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
@@ -45,7 +49,7 @@ def child_id(
 def id_below(parent: str, *, spec: JobSpec, name: str, pickled: object, files: bytes) -> str:
     """That of the first of equal calls."""
     if pickled is not None and spec.call is not None:
-        call = spec.call.without_arguments(instead=of_content(pickled))
+        call = spec.call.without_arguments(instead=_CallWalk().content(pickled))
         spec = msgspec.structs.replace(spec, call=call)
     elif spec.call is not None and spec.call.alias:
         spec = msgspec.structs.replace(spec, call=spec.call.without_alias())
@@ -56,6 +60,15 @@ def id_below(parent: str, *, spec: JobSpec, name: str, pickled: object, files: b
     if len(found) > _ID_CHARS:  # deep below others: the key knows the parent
         found = f"{name[: _ID_CHARS - _KEY_CHARS - 1]}.{key}"
     return found
+
+
+class _CallWalk(Walk):
+    """Goes through a large argument that the calls of a map share only once."""
+
+    def content(self, value: Any) -> bytes:
+        if len(self._above) != _ARGUMENT_DEPTH or not is_reused(value):
+            return super().content(value)
+        return maps.once(value, "name", functools.partial(super().content, value))
 
 
 def is_call(job: str) -> bool:

@@ -21,9 +21,7 @@ from titan.calls.signature import inputs_of, summary_of
 from titan.errors import InvalidSpec, TitanError, UserError
 from titan.project.edition import edition_for
 from titan.project.layout import is_no_project
-from titan.sdk.edition import use_edition
-from titan.sdk.futures.module_state import uses_written_globals
-from titan.sdk.graph import cached_paths
+from titan.sdk.edition import follows_contract, use_edition
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.project_layout import environment_root, layout_of
 from titan.sdk.graph.projects import home_of
@@ -53,8 +51,10 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     if options.get("after"):
         raise UserError(f"{task.__qualname__}: a pipeline cannot run `after` another call")
     options["serializer"] = "" if _is_importable(task) else "cloudpickle"
-    if not options["serializer"] and not task.keep_warm_ms and uses_written_globals(function):
-        options.setdefault("isolated", True)  # as a script does, it starts from a fresh import
+    if not follows_contract():
+        from titan.compat.calls.entry import prepare_saved
+
+        prepare_saved(task, options, inputs)
     entry: Task[..., Any] = Task(function, cast("TaskOptions", options))
     entry._signature = inspect.Signature()  # its arguments come later
     entry._is_entry = True
@@ -63,8 +63,6 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     graph.add(entry, (), {})
     (spec,) = graph.specs()
     assert spec.call is not None
-    if spec.cache_ms:
-        cached_paths.warn_of_code(task.job_name, function)
     graph._specs = [replace(spec, call=replace(spec.call, takes_parameters=True))]
     return graph, inputs
 

@@ -24,13 +24,11 @@ from titan.project.bundle import Bundle, bundle_files
 from titan.project.ignore_rules import IGNORE_FILES
 from titan.project.layout import is_no_project
 from titan.project.watch import ProjectWatch
-from titan.sdk.graph import imports
+from titan.sdk.edition import IMPORT_WATCHER
 from titan.sdk.graph.early_edits import differs_from_import
-from titan.sdk.graph.imports import Loaded
+from titan.sdk.graph.loaded_code import Loaded
 from titan.sdk.graph.project_layout import ProjectLayout, packed, start_of
-from titan.user_log import UserLog, warn_once
-
-log = UserLog(__name__)
+from titan.user_log import warn
 
 _AUTORELOAD: Final = "IPython.extensions.autoreload"
 
@@ -89,7 +87,8 @@ def _loaded(
     module: Any, path: str, file: str, known: Loaded | None, *, reloaded_s: float | None
 ) -> Loaded:
     """Warns if the source that runs here is lost. Raises `OSError`."""
-    imported = imports.of(module)
+    imports = sys.modules.get(IMPORT_WATCHER)  # editions 1 and 2 keep the source at each import
+    imported = imports.of(module) if imports else None
     found = known or (imported.loaded if imported else None)
     if found is None or (
         reloaded_s not in (None, found.changed_s) and not found.is_untouched(module)
@@ -100,15 +99,17 @@ def _loaded(
             imported.loaded = found
         is_lost = reloaded_s not in (None, found.changed_s)
         if not is_patched and not is_lost:
-            is_newer = found.changed_s > imports.times_s.get(module.__name__, math.inf)
+            times_s = imports.times_s if imports else {}
+            is_newer = found.changed_s > times_s.get(module.__name__, math.inf)
             is_lost = is_newer or differs_from_import(module, path, found.source)
     else:
         is_new = known is None and reloaded_s is None
         is_lost = is_new and differs_from_import(module, path, found.source)
     if is_lost:
-        warn_once(
+        warn(
+            "edited_module",
             f"{file} was edited after this process imported it, and calls that import it run the "
-            "edited code; reload it, or restart"
+            "edited code; reload it, or restart",
         )
     return found
 
@@ -226,12 +227,11 @@ class LiveProject:
             return
         self._changes += 1
         if self._changes == PROJECT_CHANGES_QUIET_MAX + 1:
-            log.warning(
-                "titan: the project has changed before %d submissions, last at %s. Each change is "
-                "uploaded and starts new processes; add files that calls do not read to %s",
-                self._changes,
-                change,
-                self._layout.root / ".titanignore",
+            warn(
+                "changing_project",
+                f"the project has changed before {self._changes} submissions, last at {change}. Each "
+                "change is uploaded and starts new processes; add files that calls do not read to "
+                f"{self._layout.root / '.titanignore'}",
             )
 
     def _count_log_change(self, name: str) -> None:
@@ -240,11 +240,10 @@ class LiveProject:
         self._log_changes += 1
         if self._log_changes == PROJECT_CHANGES_QUIET_MAX + 1:
             self._watch.omits_logs = True
-            log.warning(
-                "titan: calls no longer get %s, this program's log, because it keeps changing; add it "
-                "to %s, and pass what they need of it as an argument",
-                name,
-                self._layout.root / ".titanignore",
+            warn(
+                "partial_project",
+                f"calls no longer get {name}, this program's log, because it keeps changing; add it to "
+                f"{self._layout.root / '.titanignore'}, and pass what they need of it as an argument",
             )
 
     def _pack(self) -> Bundle:
@@ -273,14 +272,19 @@ class LiveProject:
                 # Not after a first success: calls would lose files that earlier ones had.
                 if not folders or fallback is None or fallback == root or not self._watch.is_first:
                     raise
-                log.warning("uploading only %s, not the whole project: %s", fallback, error)
+                warn(
+                    "partial_project", f"uploading only {fallback}, not the whole project: {error}"
+                )
                 self._follow(ProjectLayout(fallback))
 
     def _without_files(self, why: str) -> Bundle:
         """Notebooks often lie among large data that their calls do not read. Only a change of the ignore
         files is worth another walk through such a folder."""
         root = self._layout.root
-        warn_once(f"calls get no files of {root}, so relative paths find nothing: {why}")
+        warn(
+            "partial_project",
+            f"calls get no files of {root}, so relative paths find nothing: {why}",
+        )
         self._watch = ProjectWatch(root)
         self._watch.begin()
         self._watch.depends_on(root / name for name in IGNORE_FILES)

@@ -17,7 +17,7 @@ from titan.sdk.graph.live_project import LiveProject, live_project
 from titan.sdk.graph.project_layout import ProjectLayout
 from titan.sdk.graph.projects import bundle_here
 from titan.sdk.task.folder import changed_project
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 # A loop that writes one new file for each call must not pack the project thousands of times.
 _ADDITIONS_MAX: Final = 10
@@ -124,7 +124,8 @@ def _only_adds(old: Bundle | None, new: Bundle | None) -> bool:
 
 
 def _warn_from(count: int) -> None:
-    warn_once(
+    warn(
+        "changing_project",
         f"the project keeps changing while a graph is built, so calls after the first {count} may not "
-        "get the files of their own moment; write the files first, or use task.submit"
+        "get the files of their own moment; write the files first, or use task.submit",
     )

@@ -6,16 +6,16 @@ import contextlib
 import functools
 import operator
 import os
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextvars import Token
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from titan.calls import reductions
+from titan.calls import maps, reductions
 from titan.calls.by_value import INVOKE
 from titan.errors import LimitExceeded, TitanError, UserError
 from titan.limits import CALL_BLOBS_MAX
+from titan.project.edition import follows_contract
 from titan.sdk.graph.node import Node, placing
 from titan.sdk.graph.projects import FunctionHome, home_by_name, home_by_value, home_in_module
 from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
@@ -129,7 +129,6 @@ class Pipeline:
         self._snapshots = Snapshots()
         self._references: dict[Digest, None] = {}
         self._homes: dict[FunctionHome, None] = {}
-        self._tasks: dict[FunctionHome, Task[..., Any]] = {}  # one for each function
         self._files = b""  # inside a task: the key of its changes to the project
         self._numbers: dict[str, int] = {}
         self._number = 0  # of its only call, in an open run
@@ -138,8 +137,7 @@ class Pipeline:
         self._inherits = False  # its calls: see `Call.inherited`
         self._revise: Revise | None = None
         self._namer: Callable[[str], str] | None = None  # of a task's future: see `call_order.py`
-        self._blocks: dict[tuple[str, int], None] = {}  # the file and line of each `with`
-        self._submitted = ""  # a task that has run at once in one of them
+        self._submitted = ""  # a task that has run at once in its `with` block
         self._tokens: list[Token[Graph | None]] = []
         self._moments: Moments | None = None  # once the caller's code can run between calls
         self._layout: ProjectLayout | None = None
@@ -150,8 +148,6 @@ class Pipeline:
 
     def __enter__(self) -> Pipeline:
         self._follow_project()
-        caller = sys._getframe(1)
-        self._blocks[caller.f_code.co_filename, caller.f_lineno] = None
         self._tokens.append(_graph.set(self))
         return self
 
@@ -223,9 +219,10 @@ class Pipeline:
             return _Function(
                 home_by_value(function), (BlobRef(digest, len(data)),), digest.encode()
             )
-        code = (self._keep(task.code()),)
+        code = (self._keep(maps.once(task, "code", task.code)),)
         sent = function if task.setup is None else (function, task.setup)
-        return _Function(home_by_value(function), code, of_content(sent) if self._attempt else b"")
+        content = maps.once(task, "content", lambda: of_content(sent)) if self._attempt else b""
+        return _Function(home_by_value(function), code, content)
 
     def _add(self, task: Task[..., R], function: _Function, args: Any, kwargs: Any) -> Node[R]:
         where = _Placeholders(task, self._own)
@@ -243,18 +240,25 @@ class Pipeline:
 
         from titan.calls import inherited
         from titan.ids import JobId
-        from titan.sdk.graph import changed_globals, lost_state
+        from titan.sdk.graph import call_warnings
         from titan.spec.model import BlobRef, Call
 
         home = function.home
         given = task.encode(args, kwargs, where=where, stored=where.stored)
         inputs = where.inputs
-        code = changed_globals.code_in(given.contents, has_inputs=bool(inputs))
-        variables = lost_state.warn(task, args, given.contents, code=code)
         self._inherits = task._inherits or bool(inherited.running)
-        if self._revise is not None and (first := self._revise(code)) is not None:
-            args = (*first, *args[len(first) :])
-            given = task.encode(args, kwargs, where=where, stored=where.stored)
+        variables, state = dict[str, str](), b""
+        if not follows_contract():
+            from titan.compat.calls import entry
+
+            code = entry.code_in(given.contents, has_inputs=bool(inputs))
+            variables = entry.inherited_variables(task, args, given.contents, code=code)
+            if self._inherits:
+                state = inherited.of_process(variables, with_decimals=task._sets_decimals)
+            if self._revise is not None and (first := self._revise(code)) is not None:
+                args = (*first, *args[len(first) :])
+                given = task.encode(args, kwargs, where=where, stored=where.stored)
+        call_warnings.check_call(task, given.contents, inherited=variables)
         after = [self._own(one) for one in task.task_options.get("after", ())]
         parents = {one.id: one for one in (*inputs.values(), *after)}
         stored = [BlobRef(one.digest, one.size) for one in where.stored]
@@ -277,16 +281,14 @@ class Pipeline:
             key=() if task._key_of is None else task._key_of(args, kwargs, place=where),
             alias=_alias(task, args, kwargs, where) if task._template.cache_ms else (),
             returns_plain=task._returns_plain,
-            inherited=inherited.of_process(variables, with_decimals=task._sets_decimals)
-            if self._inherits
-            else b"",
+            inherited=state,
         )
         spec = task.spec("", call, parents)
         if variables:
             spec = replace(spec, env={**spec.env, **variables})
         if self._transient and "transient" not in task.task_options:
             spec = replace(spec, transient=True)
-        self._homes[home], self._tasks[home] = None, task
+        self._homes[home] = None
         if self._moments is not None:
             self._note_moment(self._moments, spec)
         if not self._attempt:

@@ -25,9 +25,9 @@ from titan.files import data_folders
 from titan.files.quick_calls import Stamp, stamp_of, working_directory
 from titan.project import import_roots
 from titan.project.import_roots import FILE_NAME, ImportRoots
-from titan.sdk.graph.imports import CWD_AT_IMPORT
+from titan.sdk.graph.loaded_code import CWD_AT_IMPORT
 from titan.sdk.graph.projects import FunctionHome, bundle_here, is_installed
-from titan.user_log import warn_once
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.bundle import Bundle
@@ -197,9 +197,10 @@ def _folder_to_inherit(layout: ProjectLayout, cwd: str) -> bytes:
         _check_start(layout, cwd)
         return b""
     if start != CWD_AT_IMPORT and not is_nested:
-        warn_once(
+        warn(
+            "working_directory",
             f"workers may import modules in {start}, not in {CWD_AT_IMPORT}; open relative paths "
-            "in the call, not at the top level of a module"
+            "in the call, not at the top level of a module",
         )
     return os.fsencode(os.path.relpath(cwd, layout.root))
 
@@ -208,7 +209,10 @@ def _started_in(spec: JobSpec, *, folder: bytes) -> JobSpec:
     if (call := spec.call) is None or call.workspace:
         return spec
     if call.setup is not None:
-        warn_once(f"a setup does not run in {os.fsdecode(folder)}, where its calls start")
+        warn(
+            "working_directory",
+            f"a setup does not run in {os.fsdecode(folder)}, where its calls start",
+        )
     replace = msgspec.structs.replace
     state = replace(inherited.opened(call.inherited), cwd=folder)
     return replace(spec, call=replace(call, inherited=state.sealed()))
@@ -218,9 +222,10 @@ def _started_in(spec: JobSpec, *, folder: bytes) -> JobSpec:
 def _check_start(layout: ProjectLayout, cwd: str) -> None:
     if not bundle_here(layout.root) and not (start := start_of(layout)).samefile(cwd):
         other = ", or pass project='.'" if start.is_relative_to(cwd) else ""
-        warn_once(
+        warn(
+            "working_directory",
             f"calls start in {start}, not in the working directory {cwd}, so a relative path means "
-            f"another file to them; use paths from {start}, or change the folder in the call{other}"
+            f"another file to them; use paths from {start}, or change the folder in the call{other}",
         )
 
 

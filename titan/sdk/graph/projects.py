@@ -7,13 +7,11 @@ library does not travel; workers must have it installed. `project_layout.py` may
 
 from __future__ import annotations
 
-import ast
 import functools
 import inspect
 import os
 import sys
 import sysconfig
-from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from types import ModuleType
@@ -21,6 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.errors import UserError
+from titan.project.edition import follows_contract
 from titan.sdk.graph.callables import Nameless
 from titan.spec.call_marks import BY_VALUE
 
@@ -61,36 +60,16 @@ def home_by_name(function: Callable[..., Any]) -> FunctionHome:
     for part in function.__qualname__.split("."):
         found = getattr(found, part, None)
     if found is not None and not _is_same(_without_task(found), _without_task(function)):
-        if name := _assigned_name(function):
-            return _home_in(function.__module__, name)
+        if not follows_contract():
+            from titan.compat.calls import entry
+
+            if name := entry.assigned_name(function):
+                return _home_in(function.__module__, name)
         raise UserError(
             f"workers would import other code by the name {home.name}",
             hint=f"put @task and other decorators above its only definition, or {_SEND_CODE}",
         )
     return home
-
-
-def _assigned_name(function: Any) -> str:
-    """The global that an import of its module sets to it or to a task of it, and nothing else sets."""
-    from titan.sdk.graph.sources import tree_of
-
-    scope = vars(sys.modules[function.__module__])
-    tree = tree_of(str(scope.get("__file__")))
-    names = _assigned_once(tree) if tree else ()
-    wanted = _without_task(function)
-    return next((one for one in names if _without_task(scope.get(one)) is wanted), "")
-
-
-@functools.lru_cache(maxsize=256)
-def _assigned_once(tree: ast.Module) -> list[str]:
-    names = (one for one in ast.walk(tree) if isinstance(one, ast.Name))
-    stores = Counter(one.id for one in names if isinstance(one.ctx, ast.Store))
-    found = []
-    for statement in tree.body:
-        match statement:
-            case ast.Assign(targets=[ast.Name(id=name)]) if stores[name] == 1:
-                found.append(name)
-    return found
 
 
 def _without_task(function: Any) -> Any:

@@ -37,9 +37,8 @@ from titan.limits import (
     CALL_KEEP_WARM_S_MAX,
     CALL_PROCESS_IDLE_S,
 )
-from titan.sdk.edition import current_edition, follows_contract
+from titan.sdk.edition import IMPORT_WATCHER, current_edition, follows_contract
 from titan.sdk.futures.signatures import Submits
-from titan.sdk.graph import imports
 from titan.sdk.graph.callables import signature_of, with_name
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
@@ -211,7 +210,8 @@ class Task(Submits[P, R]):
         functools.update_wrapper(self, function, updated=() if is_class else ("__dict__",))
         for name in _CACHED.intersection(vars(self)):  # of another task, which the function wraps
             del vars(self)[name]
-        imports.note_script(function)
+        if (imports := sys.modules.get(IMPORT_WATCHER)) and not follows_contract():
+            imports.note_script(function)
         self.task_options = options
         self.is_pickled = bool(options.get("serializer"))
         self.is_by_value = options.get("serializer") == "cloudpickle"
@@ -254,11 +254,13 @@ class Task(Submits[P, R]):
             "secrets": all(one in os.environ for one in options.get("secrets") or ()),
         }
         if ignored := [one for one in _OF_A_JOB if options.get(one) and not met.get(one)]:
-            from titan.user_log import warn_once
+            from titan.user_log import warn
 
-            warn_once(
+            warn(
+                "direct_call",
                 f"a direct call of {self.__qualname__} runs in this process, without its "
-                f"{' and '.join(ignored)}; to run it as a job, write {self.__qualname__}.submit(…).result()"
+                f"{' and '.join(ignored)}; to run it as a job, write "
+                f"{self.__qualname__}.submit(…).result()",
             )
 
     def setup_result(self) -> Any:
@@ -294,11 +296,12 @@ class Task(Submits[P, R]):
                 it.__qualname__ for it in type(instance).__mro__
             )
             if first and is_in_class and not isinstance(self.__wrapped__, staticmethod):
-                from titan.user_log import warn_once
+                from titan.user_log import warn
 
-                warn_once(
+                warn(
+                    "unbound_method",
                     f"{self.__qualname__} is called without its object; name its first parameter "
-                    "`self`, or make it a staticmethod"
+                    "`self`, or make it a staticmethod",
                 )
             return self
         return _Method(cast("Callable[..., R]", self), instance)
@@ -395,7 +398,12 @@ class Task(Submits[P, R]):
             listed, named = _marked_arguments(list(args), dict(kwargs), where)
             try:
                 found = from_objects(
-                    listed, named, what, with_code=self.is_by_value, first=len(stored)
+                    listed,
+                    named,
+                    what,
+                    with_code=self.is_by_value,
+                    first=len(stored),
+                    with_paths=bool(self._template.cache_ms),
                 )
             except CannotTravel:
                 self._refuse_by_name(self._signature.bind(*listed, **named))
@@ -417,7 +425,6 @@ class Task(Submits[P, R]):
     ) -> Callable[[], Any]:
         """Pickles the three with the checks of a call, and returns their loader. Raises `TypeError`."""
         from titan.calls.pickles import Pickled, loads, serialize
-        from titan.sdk.graph.lost_state import warn_of_initializer
 
         parts = [(f"initargs[{place}]", one) for place, one in enumerate(args)]
         try:
@@ -427,7 +434,10 @@ class Task(Submits[P, R]):
                 serialize(one, name, with_code=True)
             raise
         made.contents.warn_of_copies([*parts, ("initializer", function)], name="initializer")
-        warn_of_initializer(self, function, made.contents)
+        if not follows_contract():
+            from titan.compat.calls import entry
+
+            entry.warn_of_initializer(self, function, made.contents)
         return functools.partial(loads, bytes(made.data))
 
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
@@ -455,6 +465,11 @@ class Task(Submits[P, R]):
                         f"hint: it is {variable!r}; create that inside the function, or in a module"
                         " that you import. Calls share no memory or lock, so return what they write"
                     )
+                    if follows_contract() and self._inherits:
+                        error.add_note(
+                            "hint: with @task(serializer='pickle'), workers import the script and"
+                            " make their own"
+                        )
                 raise error from None
 
     def code(self) -> bytes:

@@ -18,13 +18,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, Self, TypeVar
 
 import titan
+from titan.calls import maps
 from titan.errors import TitanError, UserError
 from titan.files.quick_calls import working_directory
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
 from titan.sdk.graph import main_guard
-from titan.sdk.graph.kept_state import KeptState
 from titan.sdk.graph.pipeline import Revise, numbered_call
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
 from titan.sdk.graph.projects import FunctionHome, home_in_module, is_installed
@@ -94,7 +94,7 @@ class OpenRun:
         self._thread = _SenderThread(self._sender)
         self._project = CallerProject(project)
         self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)
-        self._kept = KeptState()
+        self._set_up_in: object = None  # the project of the last call with a setup function
         self._serializing = threading.RLock()
         self._count = 0
         self._failures = UnreadFailures()
@@ -123,6 +123,12 @@ class OpenRun:
         if is_nested:
             self._nested.append(future.job_id)
         return future
+
+    def _mapping(
+        self, function: object, iterables: Iterable[object]
+    ) -> contextlib.AbstractContextManager[None]:
+        """Return the context in which an executor submits the calls of one `map`."""
+        return maps.sharing((function,), iterables=iterables)
 
     def _unsent(self, name: str, error: Exception) -> Future[Any]:
         """The future of a call that could not be serialized. Nobody may ever look at it."""
@@ -178,8 +184,19 @@ class OpenRun:
             future.set_exception(error)
         else:
             folder = self._sender.files.note_submitted(node.id, sent)
-            self._kept.note_call(given, (*sent[:2], folder), has_setup=known.setup is not None)
+            if known.setup is not None:
+                self._note_setup((*sent[:2], folder))
             self._thread.put(Queued(graph, node, project, future, edges.sources, folder))
+
+    def _note_setup(self, project: object) -> None:
+        if self._set_up_in not in (None, project):
+            warn(
+                "changing_project",
+                "the project has changed, so later calls start in new processes: initializers and "
+                "setups run again, and globals start anew. List files that calls do not read in "
+                ".titanignore",
+            )
+        self._set_up_in = project
 
     def download_files(
         self, to: str | os.PathLike[str] | None = None, *, overwrite: bool = False

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
 import sys
 import time
 from collections.abc import Hashable, Iterator, Sequence
@@ -16,41 +15,11 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import SCRIPT_MODULE
 from titan.limits import GLOBAL_COMPARISON_QUICK_S
+from titan.sdk.graph.loaded_code import DEFAULTS, SCRIPTS, Loaded, Place, places_in
 from titan.sdk.graph.projects import is_users_file, is_users_module
 
-Place = tuple[str, ...]  # a global, or attributes below it
-SCRIPTS: Final = ("__main__", SCRIPT_MODULE)
 MISSING: Final = object()
-ENV_AT_IMPORT: Final = dict(os.environ)  # of the SDK
-CWD_AT_IMPORT: Final = os.path.realpath("/proc/self/cwd" if sys.platform == "linux" else ".")
-_DEFAULTS: Final = ("__defaults__", "__kwdefaults__")
-
-
-class Loaded:
-    """The source of a module as this process runs it. Raises `OSError`."""
-
-    def __init__(self, path: str) -> None:
-        with open(path, "rb") as file:
-            self.source, self.changed_s = file.read(), os.fstat(file.fileno()).st_mtime
-        self._state: object = None
-
-    def settle(self, module: ModuleType) -> None:
-        """The module is now as this source makes it."""
-        self._state = _state_of(module)
-
-    def is_untouched(self, module: ModuleType) -> bool:
-        """Whether no global, and no function's code, has been replaced since `settle`."""
-        return self._state == _state_of(module)
-
-
-def _state_of(module: ModuleType) -> object:
-    from titan.sdk.graph.sources import functions_of
-
-    own = {name: one for name, one in vars(module).copy().items() if not name.startswith("__")}
-    codes = [it.__code__ for one in own.values() if callable(one) for it in functions_of(one)]
-    return {place: id(value) for place, value in places_in(module)}, codes
 
 
 class Imported:
@@ -84,56 +53,18 @@ def of(module: ModuleType) -> Imported | None:
     return found if found and is_same and found.is_done else None
 
 
-def places_in(module: ModuleType) -> Iterator[tuple[Place, object]]:
-    """Its globals, and the attributes and mutable defaults of its classes and functions."""
-    for name, value in vars(module).copy().items():
-        if name.startswith("__") or type(value) is ModuleType:
-            continue
-        yield (name,), value
-        kind: Any = type(value)
-        is_task = kind.__module__ == "titan.sdk.graph.task"
-        place, owner = (name,), value
-        if is_task and "__wrapped__" in vars(value):
-            yield from _of_function((name, "__wrapped__"), value.__wrapped__, module)
-        elif kind is FunctionType:
-            yield from _of_function(place, owner, module)
-        elif is_plain_class(value) and value.__module__ == module.__name__:
-            yield from _attributes(place, owner)
-
-
-def _attributes(place: Place, owner: object) -> Iterator[tuple[Place, object]]:
-    for name, value in vars(owner).copy().items():
-        if not name.startswith(("__", "_abc_")):
-            yield (*place, name), value
-            own_name = f"{getattr(owner, '__qualname__', '')}.{name}"
-            if is_plain_class(value) and value.__qualname__ == own_name:
-                yield from _attributes((*place, name), value)
-
-
-def is_plain_class(value: object) -> bool:
-    """Whether it is a class whose attributes a worker can assign, unlike an enum's or an ORM's."""
-    kind: Any = type(value)
-    return issubclass(kind, type) and kind.__setattr__ is type.__setattr__
-
-
-def _of_function(place: Place, function: Any, module: ModuleType) -> Iterator[tuple[Place, object]]:
-    if type(function) is FunctionType and function.__globals__ is vars(module):
-        yield from _attributes(place, function)
-        yield from (((*place, one), it) for one in _DEFAULTS if (it := getattr(function, one)))
-
-
 def value_at(module: ModuleType, place: Place) -> Any:
     """`MISSING` if there is none."""
     value: Any = module
     for name in place:
         own = getattr(value, "__dict__", {})
-        value = getattr(value, name, MISSING) if name in _DEFAULTS else own.get(name, MISSING)
+        value = getattr(value, name, MISSING) if name in DEFAULTS else own.get(name, MISSING)
     return value
 
 
 def _mark(value: object) -> Hashable:
     """A large value is marked once, however many modules import it."""
-    from titan.sdk.graph.marks import SCALARS, mark_of
+    from titan.compat.calls.marks import SCALARS, mark_of
 
     if type(value) in SCALARS or type(value) is FunctionType:
         return mark_of(value)

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from titan.sdk.graph.sources import functions_in, on_import, programs
+from titan.compat.calls.sources import functions_in, on_import, programs
 
 OF_EVERY_JOB: Final = ("HOME", "PATH", "USER", "LOGNAME", "LANG", "TMPDIR", "PWD", "SHELL", "TZ")
 _EXPANDED: Final = re.compile(r"\$\{?([A-Z][A-Z0-9_]+)")  # by a shell or `os.path.expandvars`

@@ -12,9 +12,10 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
 from titan.calls.by_value import globals_named_by
+from titan.compat.calls import changed_globals, sources
+from titan.compat.calls.imports import MISSING
 from titan.sdk.fingerprint import is_importable
-from titan.sdk.graph import changed_globals, sources
-from titan.sdk.graph.imports import MISSING, SCRIPTS
+from titan.sdk.graph.loaded_code import SCRIPTS
 
 _DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef)
 _CONSTANTS: Final = (type(None), bool, int, float, str, bytes)

@@ -19,8 +19,8 @@ from pathlib import Path, PurePath
 from types import FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
+from titan.compat.calls import import_chance, imports, sources
 from titan.limits import IMPORT_FILES_MAX
-from titan.sdk.graph import import_chance, imports, sources
 from titan.sdk.graph.early_edits import started_s
 
 _READS: Final = re.compile(

@@ -1,0 +1,72 @@
+"""Lets the calls of one `map` reuse the work of serializing what they all share."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import threading
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sized
+from typing import Any, Final, TypeVar
+
+from titan.project.edition import follows_contract
+
+T = TypeVar("T")
+
+
+class _State(threading.local):
+    # By `id`: each shared value, and for each purpose the last variant with its result.
+    shared: dict[int, tuple[object, dict[str, tuple[Hashable, Any]]]] | None = None
+
+
+_state: Final = _State()
+
+
+@contextlib.contextmanager
+def sharing(values: Iterable[object], *, iterables: Iterable[object]) -> Iterator[None]:
+    """Treat these values as constant while this thread submits the calls of a map.
+
+    In editions 1 and 2, a generator among the iterables may change them between two calls.
+    """
+    outer = _state.shared
+    is_constant = follows_contract() or all(map(_runs_no_code, iterables))
+    _state.shared = {id(value): (value, {}) for value in values} if is_constant else None
+    try:
+        yield
+    finally:
+        _state.shared = outer
+
+
+def _runs_no_code(items: object) -> bool:
+    package = type(items).__module__.partition(".")[0]
+    is_container = isinstance(items, Sized) and package in ("builtins", "numpy", "pandas", "titan")
+    return is_container or type(items) in (itertools.repeat, itertools.count)
+
+
+def share(value: T, *, made_of: object) -> T:
+    """Return the value, which is shared from now on if it was made of a shared one."""
+    if _state.shared is not None and id(made_of) in _state.shared:
+        _state.shared.setdefault(id(value), (value, {}))
+    return value
+
+
+def unshare(value: object) -> None:
+    """Stop reusing work for a value whose pickle turns out to depend on the call."""
+    if _state.shared is not None:
+        _state.shared.pop(id(value), None)
+
+
+def once(value: object, purpose: str, make: Callable[[], T], *, variant: Hashable = None) -> T:
+    """Return `make()`. For a shared value, it is called again only when the variant changes."""
+    if _state.shared is None or (entry := _state.shared.get(id(value))) is None:
+        return make()
+    results = entry[1]
+    if purpose not in results or results[purpose][0] != variant:
+        results[purpose] = variant, make()
+    result: T = results[purpose][1]
+    return result
+
+
+def known(value: object, purpose: str) -> Any:
+    """Return what `once` has made of a shared value, or None."""
+    entry = None if _state.shared is None else _state.shared.get(id(value))
+    return entry[1][purpose][1] if entry and purpose in entry[1] else None

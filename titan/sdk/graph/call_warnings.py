@@ -1,0 +1,107 @@
+"""Warns of facts that are observed while a call is serialized. It reads none of the user's code."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import pickle
+import re
+import sys
+from collections.abc import Collection, Iterable, Mapping
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
+
+from titan.sdk.graph.loaded_code import ENV_AT_IMPORT
+from titan.spec.call_marks import FOLDER_VARIABLE
+from titan.user_log import warn
+
+if TYPE_CHECKING:
+    from titan.calls.contents import Contents
+    from titan.sdk.graph.task import Task
+
+# Python, notebooks, test runners and common libraries set these for themselves.
+_NOT_OF_THE_PROGRAM: Final = (
+    "_", "TITAN_", "XDG_", "LC_CTYPE", "PYTEST_", "COV_CORE_", "PYDEVD_", "JPY_", "TERM", "CLICOLOR",
+    "FORCE_COLOR", "PAGER", "GIT_PAGER", "MPLBACKEND", "KMP_", "TORCHINDUCTOR_", "CUDA_MODULE_LOADING",
+    "TF2_BEHAVIOR", "TF_CPP_", "TPU_ML_", "ENABLE_RUNTIME_UPTIME", "QT_QPA_", "LD_LIBRARY_PATH",
+)  # fmt: skip
+_OF_THE_MACHINE: Final = ("HOME", "PATH", "PWD", "TMPDIR", "PYTHONPATH")
+_PATHS_MAX: Final = 100  # of one call that are looked up on disk
+
+_variable_counts: Final[WeakKeyDictionary[Task[..., Any], int]] = WeakKeyDictionary()
+_generator_states: Final[dict[str, bytes]] = {}  # as last sent, by the name of the script's global
+
+
+def check_call(
+    task: Task[..., Any], contents: Contents | None, *, inherited: Collection[str]
+) -> None:
+    """Check one call. `inherited` names the variables that editions 1 and 2 send with it."""
+    if _variable_counts.get(task) != len(os.environ):  # a comparison would slow every call down
+        _variable_counts[task] = len(os.environ)
+        options = task.task_options
+        _check_variables({*(options.get("env") or ()), *(options.get("secrets") or ()), *inherited})
+    if contents is not None:
+        if contents.generators:
+            _check_generators(contents.generators)
+        if task._template.cache_ms:
+            _check_paths(task.job_name, contents)
+
+
+def _check_variables(sent: Collection[str]) -> None:
+    if FOLDER_VARIABLE in os.environ:  # the worker sets variables for each call in this process
+        return
+    first = _variables_at_start()
+    unsent = sorted(
+        name
+        for name, value in os.environ.items()
+        if first.get(name) != value
+        and name not in (*sent, *_OF_THE_MACHINE)
+        and not name.startswith(_NOT_OF_THE_PROGRAM)
+    )
+    if unsent:
+        warn(
+            "unsent_variables",
+            f"this program has set {', '.join(unsent)} in os.environ, which calls do not inherit; "
+            "if a call reads them there, give its task env={…} or secrets=[…]",
+        )
+
+
+@functools.cache
+def _variables_at_start() -> Mapping[str, str]:
+    """The kernel's copy is incomplete in a forked job, and in a process that has set its title."""
+    with contextlib.suppress(OSError):
+        entries = os.fsdecode(Path("/proc/self/environ").read_bytes()).split("\0")
+        found = dict(entry.partition("=")[::2] for entry in entries)
+        if "PATH" in found and "TITAN_ATTEMPT" not in os.environ:
+            return found
+    return ENV_AT_IMPORT
+
+
+def _check_generators(generators: Iterable[object]) -> None:
+    sent = set(map(id, generators))
+    for name, value in vars(sys.modules["__main__"]).copy().items():
+        if id(value) in sent:
+            state = pickle.dumps(value)
+            if _generator_states.get(name) == state:
+                warn(
+                    "copied_generator",
+                    f"several calls get a copy of the random generator {name} in the same state; "
+                    "for different values, make one in each call from a seed of its own",
+                )
+            _generator_states[name] = state
+
+
+def _check_paths(name: str, contents: Contents) -> None:
+    given = (path for path in contents.paths if path not in contents.sources)
+    for text in islice(given, _PATHS_MAX):
+        path = re.sub(r"[^/]*[*?].*", "", text[:4096])  # a pattern counts by its folder
+        if path.strip("/") and os.path.exists(path):  # noqa: PTH110 - it never raises
+            warn(
+                "cached_path",
+                f"the cache of {name} compares an absolute path, not the files there; if they "
+                "can change, also pass their hash or modification time",
+            )
+            return
