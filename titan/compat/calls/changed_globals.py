@@ -26,6 +26,7 @@ from titan.compat.calls.import_chance import DRAWN
 from titan.compat.calls.import_reads import ImportReads, Read
 from titan.compat.calls.imports import MISSING
 from titan.compat.calls.marks import CODE, SCALARS, has_unsent_change, mark_of
+from titan.compat.calls.summaries import summarized
 from titan.limits import GLOBAL_COMPARISON_QUICK_S, GLOBAL_COMPARISON_S_MAX
 from titan.sdk.graph.loaded_code import SCRIPTS, Place, places_in
 from titan.sdk.graph.projects import is_users_module
@@ -38,6 +39,7 @@ _SHARE_OF_TIME: Final = 0.05  # that comparing large values may take in the long
 _SLOW_TIMES: Final = 3  # once may be a busy machine
 _REFLECTION: Final = frozenset(("getattr", "vars", "globals", "__dict__"))
 _CACHED: Final = type(functools.cache(id))
+_Part = tuple[set[Any], ...]  # a `Touched` as built-in data
 
 
 class _Allowance:
@@ -227,8 +229,9 @@ class _Study:
             self._own -= {function.__name__, *tasks}
         self._repeated = sources.imported_for((function, *others), self.modules, self._used)
         self._trees = sources.programs(modules) if self.modules else {}
-        self._by_caller = sources.touched(self._callers_code())
+        self._by_caller = sources.joined(self._callers_code())
         self._import_reads = ImportReads(self._trees)
+        self._global_once = functools.cache(self._global)
         self._derived: dict[ModuleType, dict[str, bool]] = {}
 
     def classes(self) -> Iterator[type]:
@@ -312,26 +315,34 @@ class _Study:
         self, module: ModuleType, names: set[str], *, line: int, is_late: bool
     ) -> bool:
         """By top-level code that workers run too, and that no mark accounts for."""
-        for other, tree in self._trees.items():
+        if (
+            line
+            and (tree := self._trees.get(module))
+            and names & sources.changed_on_import(tree, after=line)
+        ):
+            return True
+        for other in (it for name in names for it in self._changing_imports.get(name, ())):
             is_script = other.__name__ in SCRIPTS
-            if other is module:
-                if line and not names.isdisjoint(sources.changed_on_import(tree, after=line)):
-                    return True
-            elif self._is_main_imported if is_script else is_late:
-                is_repeated = is_script or other.__name__ in self._repeated
-                if is_repeated and not names.isdisjoint(sources.changed_on_import(tree)):
-                    return True
+            if other is not module and (is_script or is_late) and self._is_repeated(other):
+                return True
         return False
 
-    def _callers_code(self) -> Iterator[ast.AST]:
+    @functools.cached_property
+    def _changing_imports(self) -> dict[str, list[ModuleType]]:
+        found: dict[str, list[ModuleType]] = {}
         for module, tree in self._trees.items():
-            is_repeated = self._is_repeated(module)
-            for statement in tree.body:
-                if not is_repeated or (module.__name__ in SCRIPTS and sources.is_guard(statement)):
-                    yield from sources.walk(statement)
-            for function in sources.functions_in(tree):
-                if function.name not in self._own:
-                    yield from ast.walk(function)
+            for name in sources.changed_on_import(tree):
+                found.setdefault(name, []).append(module)
+        return found
+
+    def _callers_code(self) -> Iterator[_Part]:
+        for module, tree in self._trees.items():
+            yield _touched_outside(
+                tree,
+                sources.function_names(tree) & self._own,
+                is_repeated=self._is_repeated(module),
+                is_script=module.__name__ in SCRIPTS,
+            )
 
     def _is_repeated(self, module: ModuleType) -> bool:
         name = module.__name__
@@ -339,9 +350,9 @@ class _Study:
 
     @functools.cached_property
     def _by_early_code(self) -> sources.Touched:
-        return sources.touched(self._early_code())
+        return sources.joined(self._early_code())
 
-    def _early_code(self) -> Iterator[ast.AST]:
+    def _early_code(self) -> Iterator[_Part]:
         """What may have run before Titan was imported, and does not on workers."""
         for module, tree in self._trees.items():
             until, imported = imports.early.get(module.__name__), imports.of(module)
@@ -349,12 +360,7 @@ class _Study:
                 tree, until = sources.of_cells(until or 0), sys.maxsize  # noqa: PLW2901
             if until is None and (imported is None or not imported.is_late):
                 continue
-            for statement in tree.body:
-                if not self._is_repeated(module) or sources.is_guard(statement):
-                    if until is None:
-                        yield from (*sources.walk(statement), *sources.decorations(statement))
-                    elif statement.lineno <= until:
-                        yield from ast.walk(statement)
+            yield _touched_early(tree, until, is_repeated=self._is_repeated(module))
 
     def _derived_in(self, module: ModuleType) -> dict[str, bool]:
         """Its globals that its import has made of changed ones, each with whether that is certain."""
@@ -365,9 +371,7 @@ class _Study:
         if tree is None:
             return found
         used, changed = sources.used_on_import(tree), dict[str, bool]()
-        for other in self._trees:
-            if other is module or other.__name__.rpartition(".")[2] not in used:
-                continue
+        for other in self._import_reads.named_by(module):
             own = {**self._derived_in(other), **dict(self._changed_before(imported, other))}
             changed |= own
             for name in used if own else ():  # a function that reads one
@@ -389,9 +393,36 @@ class _Study:
         for place in theirs.data:
             mark = imported.found.get((other.__name__, place), MISSING) if imported else MISSING
             is_changed = mark is not MISSING and mark not in self._marks(theirs, place)
-            one = self._global(other, place) if is_changed or theirs.is_late else None
+            one = self._global_once(other, place) if is_changed or theirs.is_late else None
             if one is not None and (is_changed or one.is_changed or one.is_unsure):
                 yield place[-1], is_changed or one.is_changed
+
+
+@summarized
+def _touched_outside(
+    tree: ast.Module, own: frozenset[str], *, is_repeated: bool, is_script: bool
+) -> _Part:
+    """Return what the code may change that runs neither in the call nor in a worker's import."""
+    nodes: list[ast.AST] = []
+    for statement in tree.body:
+        if not is_repeated or (is_script and sources.is_guard(statement)):
+            nodes += sources.walk(statement)
+    for function in sources.functions_in(tree):
+        if function.name not in own:
+            nodes += ast.walk(function)
+    return tuple(sources.touched(nodes))
+
+
+@summarized
+def _touched_early(tree: ast.Module, until: int | None, *, is_repeated: bool) -> _Part:
+    nodes: list[ast.AST] = []
+    for statement in tree.body:
+        if not is_repeated or sources.is_guard(statement):
+            if until is None:
+                nodes += (*sources.walk(statement), *sources.decorations(statement))
+            elif statement.lineno <= until:
+                nodes += ast.walk(statement)
+    return tuple(sources.touched(nodes))
 
 
 def _is_touched(one: Global, writers: set[str], code: sources.Touched) -> bool:

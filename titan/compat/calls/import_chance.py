@@ -44,6 +44,22 @@ def chances(nodes: list[ast.AST], scope: Mapping[str, object], *, is_seeded: boo
         yield UNIQUE
 
 
+def may_depend(nodes: list[ast.AST]) -> bool:
+    """Tell whether these nodes, together with others, could matter to `seeds` or `chances`."""
+    if any(getattr(one, "id", "") == "time" for one in nodes) or seeds(nodes):
+        return True
+    has_set = any(_is_set(it, {}) for one in nodes for it in _ordered_by(one))
+    return has_set or any(
+        _DRAWS.fullmatch(it) or _UNIQUE.fullmatch(it) for it in map(_called, nodes)
+    )
+
+
+def ordered_names(nodes: list[ast.AST]) -> set[str]:
+    """Return the names that also matter to `chances` if they stand for a set."""
+    ordered = (it for one in nodes for it in _ordered_by(one))
+    return {it.id for one in ordered for it in ast.walk(one) if isinstance(it, ast.Name)}
+
+
 def _called(node: ast.AST) -> str:
     function = getattr(node, "func", None)
     return str(getattr(function, "attr", "") or getattr(function, "id", ""))

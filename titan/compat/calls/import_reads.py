@@ -20,6 +20,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from titan.compat.calls import import_chance, imports, sources
+from titan.compat.calls.summaries import summarized
 from titan.limits import IMPORT_FILES_MAX
 from titan.sdk.graph.early_edits import started_s
 
@@ -36,6 +37,10 @@ _PARENTS: Final = 3  # of the module's file, in which relative names are tried
 _NAME_CHARS_MAX: Final = 4096
 _WILDCARDS_MAX: Final = 2  # more would search whole trees
 _DEPTH: Final = 3  # names that are joined to one path
+_SETS: Final = frozenset((set, frozenset))
+# Whether code may read a file or depend on chance, its names, and the dotted names that it calls.
+# A name whose items it puts in order also appears behind a star.
+_Outline = tuple[bool, str, tuple[str, ...]]
 
 
 class Read(NamedTuple):
@@ -69,6 +74,9 @@ class ImportReads:
 
     def __init__(self, trees: Mapping[ModuleType, ast.Module]) -> None:
         self._trees = trees
+        self._by_name: dict[str, list[tuple[int, ModuleType]]] = {}
+        for place, module in enumerate(trees):
+            self._by_name.setdefault(module.__name__.rpartition(".")[2], []).append((place, module))
         self._seeded: set[ModuleType] = set()
         self._found: dict[ModuleType, dict[str, set[Read]]] = {}
 
@@ -79,19 +87,49 @@ class ImportReads:
         found = self._found[module] = {}
         if (tree := self._trees.get(module)) is None:
             return found
-        used, given = sources.used_on_import(tree), dict[str, set[Read]]()
-        for other in self._trees:
-            if other is not module and other.__name__.rpartition(".")[2] in used:
-                given |= self.of(other)
-        for statement in tree.body:
-            if isinstance(statement, ast.ImportFrom):
-                for one in statement.names:
-                    taken = given.keys() if one.name == "*" else given.keys() & {one.name}
-                    found |= {one.asname or name: given[name] for name in taken}
-            elif not sources.is_guard(statement):
-                for part in _assignments_in(statement):
+        given: dict[str, set[Read]] = {}
+        for other in self.named_by(module):
+            given |= self.of(other)
+        for place, (aliases, outline) in enumerate(_outlines(tree)):
+            for imported, alias in aliases:
+                taken = given.keys() if imported == "*" else given.keys() & {imported}
+                found |= {alias or name: given[name] for name in taken}
+            if outline is not None and self._may_matter(outline, module, {*found, *given}):
+                for part in _assignments_in(tree.body[place]):
                     self._follow(part, module, found, given=given)
         return found
+
+    def named_by(self, module: ModuleType) -> list[ModuleType]:
+        """Return the other modules that its top-level code names, in the order of their import."""
+        used = sources.used_on_import(self._trees[module])
+        named = sorted(one for name in used for one in self._by_name.get(name, ()))
+        return [other for _, other in named if other is not module]
+
+    def _may_matter(self, first: _Outline, module: ModuleType, known: set[str]) -> bool:
+        """Tell, without a syntax tree, whether `_follow` could find anything in a statement."""
+        waiting, seen = [(module, first)], set[int]()
+        for owner, (is_suspect, words, calls) in waiting:
+            names = words.split()
+            has_set = not _SETS.isdisjoint(
+                type(vars(module).get(one[1:])) for one in names if one[0] == "*"
+            )
+            if is_suspect or has_set or not known.isdisjoint(names):
+                return True
+            for call in calls:
+                for home, name in self._definitions(_expression(call), owner, seen):
+                    waiting += ((home, one) for one in _outlines_of(self._trees[home], name))
+        return False
+
+    def _definitions(
+        self, called: ast.AST, owner: ModuleType, seen: set[int]
+    ) -> Iterator[tuple[ModuleType, str]]:
+        """Yield the module and name of the user's function or class that an expression stands for."""
+        for value in _values_of(called, owner):
+            function: Any = value if issubclass(type(value), type) else sources.plain(value)
+            if issubclass(type(function), FunctionType | type) and id(function) not in seen:
+                seen.add(id(function))
+                if (home := sys.modules.get(function.__module__, sys)) in self._trees:
+                    yield home, function.__name__
 
     def _follow(
         self,
@@ -126,16 +164,41 @@ class ImportReads:
         waiting, seen = [(module, nodes)], set[int]()
         for owner, some in waiting:
             for call in (one for one in some if isinstance(one, ast.Call)):
-                for value in _values_of(call.func, owner):
-                    function: Any = value if issubclass(type(value), type) else sources.plain(value)
-                    if not issubclass(type(function), FunctionType | type) or id(function) in seen:
-                        continue
-                    seen.add(id(function))
-                    home = sys.modules.get(function.__module__, sys)
-                    for one in self._trees[home].body if home in self._trees else ():
-                        if getattr(one, "name", "") == function.__name__:
+                for home, name in self._definitions(call.func, owner, seen):
+                    for one in self._trees[home].body:
+                        if getattr(one, "name", "") == name:
                             waiting.append((home, list(ast.walk(one))))
                             yield waiting[-1]
+
+
+@summarized
+def _outlines(tree: ast.Module) -> list[tuple[list[tuple[str, str | None]], _Outline | None]]:
+    """Return, for each top-level statement, the names that it imports and what it evaluates."""
+    return [
+        ([(alias.name, alias.asname) for alias in statement.names], None)
+        if isinstance(statement, ast.ImportFrom)
+        else ([], None if sources.is_guard(statement) else _outline(_evaluated(statement)))
+        for statement in tree.body
+    ]
+
+
+@summarized
+def _outlines_of(tree: ast.Module, name: str) -> list[_Outline]:
+    return [_outline(list(ast.walk(one))) for one in tree.body if getattr(one, "name", "") == name]
+
+
+def _outline(nodes: list[ast.AST]) -> _Outline:
+    words = {getattr(one, "id", "") or getattr(one, "attr", "") for one in nodes}
+    words.update(f"*{name}" for name in import_chance.ordered_names(nodes))
+    called = (ast.unparse(one.func) for one in nodes if isinstance(one, ast.Call))
+    calls = {text for text in called if all(map(str.isidentifier, text.split(".")))}
+    is_suspect = any(map(_reads_file, nodes)) or import_chance.may_depend(nodes)
+    return is_suspect, " ".join(words), tuple(calls)
+
+
+def _expression(dotted: str) -> ast.expr:
+    owner, _, name = dotted.rpartition(".")
+    return ast.Attribute(_expression(owner), name) if owner else ast.Name(name)
 
 
 def _assignments_in(statement: ast.stmt) -> list[ast.stmt]:

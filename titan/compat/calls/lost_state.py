@@ -14,7 +14,7 @@ import re
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from types import CodeType, FunctionType
+from types import CodeType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 from weakref import WeakKeyDictionary
 
@@ -23,6 +23,7 @@ from titan.calls import inherited
 from titan.compat.calls import changed_globals, library_settings, sources
 from titan.compat.calls.read_variables import OF_EVERY_JOB, variables_read
 from titan.compat.calls.sources import cells_so_far, functions_in, is_in_script, programs, reach
+from titan.compat.calls.summaries import summarized
 from titan.sdk.graph.loaded_code import ENV_AT_IMPORT, SCRIPTS, own_file, plain
 from titan.sdk.graph.projects import is_users_module
 
@@ -48,11 +49,14 @@ class _Watched:
     def __init__(self, function: FunctionType, *, is_by_value: bool, is_called: bool) -> None:
         self._function, self._is_by_value, self._is_called = function, is_by_value, is_called
         self._has_source = is_in_script() or bool(cells_so_far())
-        self._trees = programs() if self._has_source else {}
         is_own = function.__module__ == "__main__" or own_file(sys.modules.get(function.__module__))
         # A function of a library may call any of the user's.
         self._reads = reach(function)[0] if is_own and self._has_source else None
         self.sets_decimals = not {"getcontext", "setcontext"}.isdisjoint(self._reads or ())
+
+    @functools.cached_property
+    def _trees(self) -> dict[ModuleType, ast.Module]:
+        return programs() if self._has_source else {}
 
     @functools.cached_property
     def hashing(self) -> frozenset[str]:
@@ -195,6 +199,7 @@ def _candidates(_encoded: object) -> list[tuple[str, str]]:
     )
 
 
+@summarized
 def _words_in(tree: ast.Module) -> frozenset[str]:
     values = (one.value for one in ast.walk(tree) if isinstance(one, ast.Constant))
     return frozenset(one for one in values if type(one) is str and _WORD.fullmatch(one))

@@ -6,6 +6,7 @@ from __future__ import annotations
 import ast
 import contextlib
 import functools
+import os
 import sys
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
@@ -15,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from titan import syntax_trees
 from titan.compat.calls import imports
+from titan.compat.calls.summaries import SourceTree, summarized
 from titan.sdk.graph.loaded_code import SCRIPTS, _is_users
 from titan.sdk.graph.loaded_code import functions_of as functions_of
 from titan.sdk.graph.loaded_code import is_task as is_task
@@ -50,12 +52,13 @@ class Touched(NamedTuple):
     aliased: set[str]  # it gives them, or a part of them, to a variable or a function
     whole: set[str]  # the same, without their parts
     results: set[str]  # the functions whose result it changes in place
+    made_by: set[tuple[str, str]]  # a variable, and a function whose result it is given
 
 
 def tree_of(file: str) -> ast.Module | None:
     """The file as it is now: a notebook may have edited and reloaded it."""
     with contextlib.suppress(OSError):
-        return _parsed(file, Path(file).stat().st_mtime_ns)
+        return _parsed(file, os.stat(file).st_mtime_ns)  # noqa: PTH116 - once per module
     return None
 
 
@@ -68,8 +71,14 @@ def cells_so_far() -> list[str]:
 @functools.lru_cache(maxsize=FILES_MAX)
 def _parsed(file: str, _changed_ns: int) -> ast.Module | None:
     with contextlib.suppress(OSError, SyntaxError, ValueError):
-        return syntax_trees.parse(Path(file).read_bytes())
+        _check_syntax(tree := SourceTree(file))
+        return tree
     return None
+
+
+@summarized
+def _check_syntax(tree: ast.Module) -> int:
+    return len(tree.body)
 
 
 @functools.lru_cache(maxsize=2)
@@ -134,7 +143,7 @@ def on_import(tree: ast.Module) -> list[ast.AST]:
     return [one for statement in tree.body if not is_guard(statement) for one in walk(statement)]
 
 
-@functools.lru_cache(maxsize=FILES_MAX)
+@summarized
 def literals(tree: ast.Module) -> dict[tuple[str, ...], object]:
     """The globals and class attributes that an import sets to a literal."""
     mentions = Counter(one.id for one in on_import(tree) if isinstance(one, ast.Name))
@@ -282,17 +291,24 @@ def imported_by(modules: Iterable[ModuleType]) -> set[str]:
         tree = tree_of(str(file)) if (file := own_file(module)) else None
         seen = imports.of(module)
         found = [name.rpartition(".")[0], *(seen.nested if seen else ())]
-        for one in on_import(tree) if tree else ():
-            if isinstance(one, ast.Import):
-                found += [it.name for it in one.names]
-            elif isinstance(one, ast.ImportFrom):
-                above = (
-                    (module.__package__ or "").rsplit(".", one.level - 1)[:1] if one.level else []
-                )
-                base = ".".join(filter(None, (*above, one.module)))
-                found += [base, *(f"{base}.{it.name}" for it in one.names)]
-        names += {one for one in found if one not in names and is_users_module(one)}
+        found += _imports_in(tree, module.__package__ or "") if tree else ()
+        names += {
+            one for one in found if one in sys.modules and one not in names and is_users_module(one)
+        }
     return set(names)
+
+
+@summarized
+def _imports_in(tree: ast.Module, package: str) -> list[str]:
+    found: list[str] = []
+    for one in on_import(tree):
+        if isinstance(one, ast.Import):
+            found += [it.name for it in one.names]
+        elif isinstance(one, ast.ImportFrom):
+            above = package.rsplit(".", one.level - 1)[:1] if one.level else []
+            base = ".".join(filter(None, (*above, one.module)))
+            found += [base, *(f"{base}.{it.name}" for it in one.names)]
+    return found
 
 
 @functools.lru_cache(maxsize=FILES_MAX)
@@ -303,7 +319,7 @@ def functions_in(tree: ast.Module) -> list[ast.FunctionDef | ast.AsyncFunctionDe
     ]
 
 
-@functools.lru_cache(maxsize=FILES_MAX)
+@summarized
 def writers(tree: ast.Module) -> dict[str, dict[str, bool]]:
     """By global, the functions of its module that seem to change it, and whether each has parameters."""
     found: dict[str, dict[str, bool]] = {}
@@ -319,8 +335,7 @@ def writers(tree: ast.Module) -> dict[str, dict[str, bool]]:
 
 def touched(nodes: Iterable[ast.AST]) -> Touched:
     """What these nodes may change."""
-    found = Touched(set(), set(), set(), set(), set())
-    made_by: set[tuple[str, str]] = set()  # a variable, and a function whose result it is given
+    found = Touched(set(), set(), set(), set(), set(), set())
     for node in nodes:
         given: list[ast.expr] = []
         for target in _targets(node):
@@ -328,7 +343,7 @@ def touched(nodes: Iterable[ast.AST]) -> Touched:
             found.results.update(_called_for(target))
         if isinstance(node, ast.Assign):
             names = _stored(node.targets)
-            made_by.update((name, one) for name in names for one in _called_for(node.value))
+            found.made_by.update((name, one) for name in names for one in _called_for(node.value))
         if isinstance(node, ast.Global):
             found.changed.update(node.names)
         elif isinstance(node, ast.Call):
@@ -341,8 +356,24 @@ def touched(nodes: Iterable[ast.AST]) -> Touched:
             given += getattr(one, "elts", ())
             found.aliased.update(_path(one))
             found.whole.update(() if isinstance(one, ast.Subscript) else _path(one)[-1:])
-    found.results.update(one for name, one in made_by if name in found.changed)
+    found.results.update(one for name, one in found.made_by if name in found.changed)
     return found
+
+
+def joined(parts: Iterable[tuple[set[Any], ...]]) -> Touched:
+    """Return what `touched` would for the nodes of all these parts together."""
+    found = touched(())
+    for part in parts:
+        for whole, names in zip(found, part, strict=True):
+            whole.update(names)
+    found.results.update(one for name, one in found.made_by if name in found.changed)
+    return found
+
+
+@summarized
+def function_names(tree: ast.Module) -> frozenset[str]:
+    """Return the names of its functions at any depth."""
+    return frozenset(function.name for function in functions_in(tree))
 
 
 def _called_for(node: ast.expr) -> list[str]:
@@ -352,7 +383,7 @@ def _called_for(node: ast.expr) -> list[str]:
     return [_name_of(node)] if isinstance(node, ast.Call) else []
 
 
-@functools.lru_cache(maxsize=FILES_MAX)
+@summarized
 def changed_on_import(tree: ast.Module, *, after: int = 0) -> set[str]:
     """What top-level code changes or calls. `after`: a line, from which its own assignments count too."""
     nodes = [one for one in on_import(tree) if getattr(one, "lineno", 0) > after]
@@ -364,7 +395,7 @@ def changed_on_import(tree: ast.Module, *, after: int = 0) -> set[str]:
     return found.changed | found.called | set(map(_name_of, decorators)) | assigned
 
 
-@functools.lru_cache(maxsize=FILES_MAX)
+@summarized
 def used_on_import(tree: ast.Module) -> set[str]:
     """The names of modules, globals and attributes in top-level code."""
     return _used(on_import(tree))
