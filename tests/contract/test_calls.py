@@ -72,7 +72,9 @@ def fail():
     raise Refused(7)
 
 items, marks.chosen = [1], marks.MISSING
-changed = [change.submit(items, marks.chosen).result() for RATE in (2, 3)]
+changed = []
+for RATE in (2, 3):
+    changed.append(change.submit(items, marks.chosen).result())
 error = fail.submit().exception()
 counts = count.map(range(12)).result()
 print(json.dumps([changed, items, SEEN, counts, type(error) is Refused and error.args]))

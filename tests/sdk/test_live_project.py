@@ -316,7 +316,7 @@ def test_state_and_a_directory_that_calls_do_not_get_are_named(root: Path) -> No
         check=True,
     )
     named = (
-        *(" SCALE;", " TABLE;", " settings.LEVEL;"),
+        *(" SCALE;", " TABLE;", " settings.LEVEL;", " EARLY in "),
         *(" settings.LATE;", " settings.LIMITS;", " LATER in ", f" {root}/data,"),
     )
     lines = done.stderr.splitlines()

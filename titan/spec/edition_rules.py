@@ -259,6 +259,34 @@ class Rule:
         now="That of the program or project, so a shell command stops at a failure",
         before="Edition 1",
     )
+    FRESH_MODULES: Final = EditionRule(
+        3,
+        "Calls",
+        case="The caller has changed a module's global, `os.environ` or the decimal context",
+        now="Calls do not see it; use arguments, `env`, `secrets` or `setup`",
+        before="`submit` and `map` send the changes that Titan finds",
+    )
+    NAMED_GLOBALS: Final = EditionRule(
+        3,
+        "Calls",
+        case="A script's function names a global only in a string, as for `eval` or a formula",
+        now="The global does not travel",
+        before="It travels, or `submit` refuses the function",
+    )
+    DECLARED_SCRIPT_IMPORT: Final = EditionRule(
+        3,
+        "Calls",
+        case="A script's function names a global that cannot be pickled",
+        now="It is refused, unless the task has `serializer='pickle'`",
+        before="Workers import the script if its source seems to allow that",
+    )
+    UNREAD_SAVED_DEFAULTS: Final = EditionRule(
+        3,
+        "Calls",
+        case="A saved task takes a parameter's default from the clock",
+        now="The default keeps the value that it had when the task was saved",
+        before="Saving is refused",
+    )
 
     # Steps.
     UNDOING_WORDS: Final = EditionRule(

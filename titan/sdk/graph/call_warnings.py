@@ -65,7 +65,7 @@ def _check_variables(sent: Collection[str]) -> None:
         warn(
             "unsent_variables",
             f"this program has set {', '.join(unsent)} in os.environ, which calls do not inherit; "
-            "if a call reads them there, give its task env={…} or secrets=[…]",
+            "if a call reads them there and no import sets them, give its task env={…} or secrets=[…]",
         )
 
 
