@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.sim.runner import as_json, reexec, run_apart, run_many, summary
+from tests.sim.runner import Report, as_json, reexec, run_apart, run_many, search, summary
 
 SECONDS = 8.0
 
@@ -29,7 +29,9 @@ def main() -> int:
     parser.add_argument("--faults", default="", help="only these, comma separated [as drawn]")
     parser.add_argument("--until-violated", action="store_true", help="stop at the first one")
     parser.add_argument("--json", action="store_true", help="one line per seed")
-    parser.add_argument("--see-all", action="store_true", help="fail if a fault never happened")
+    parser.add_argument(
+        "--see-all", action="store_true", help="search further seeds for each listed event, or fail"
+    )
     given = parser.parse_args()
     reexec(["-m", "tests.sim", *sys.argv[1:]])
     faults = tuple(filter(None, given.faults.split(",")))
@@ -58,14 +60,15 @@ def _simulate(given: argparse.Namespace, broken: str, faults: tuple[str, ...]) -
             at_once=given.at_once,
         ):
             reports.append(report)
-            if given.json:
-                print(as_json(report), flush=True)  # noqa: T201
+            _show(report, given, broken)
             if report.violations:
-                _show(report, given, broken)
                 # A break may merely raise an error with one seed, and reach its invariant with the next.
                 is_error = broken and all("unhandled in" in one for one in report.violations)
                 if given.until_violated and not is_error:
                     break
+    for report in search(reports, seconds=given.seconds) if given.see_all else ():
+        reports.append(report)
+        _show(report, given, broken)
     for name, value in summary(reports).items():
         print(f"{name:>18}: {value}")  # noqa: T201
     if given.see_all and summary(reports)["never happened"] != "-":
@@ -115,11 +118,15 @@ def _try_directed(name: str, test: str) -> str:
     return failed[0].split(" ")[1] if done.returncode == 1 and failed else "NOTHING"
 
 
-def _show(report: object, given: argparse.Namespace, broken: str) -> None:
-    seed, violations, recent = report.seed, report.violations, report.recent  # type: ignore[attr-defined]
+def _show(report: Report, given: argparse.Namespace, broken: str) -> None:
+    if given.json:
+        print(as_json(report), flush=True)  # noqa: T201
+    if not report.violations:
+        return
+    seed, violations, recent = report.seed, report.violations, report.recent
     lines = [f"seed {seed}: {len(violations)} violations", *recent[-40:], *violations]
     again = f"--first {seed} --seeds 1 --seconds {given.seconds}"
-    again += f" --faults {given.faults}" if given.faults else ""
+    again += f" --faults {','.join(report.only)}" if report.only else ""
     again += f" --break {broken}" if broken else ""
     lines.append(f"again: .venv/bin/python -m tests.sim {again}")
     print("\n".join(lines), flush=True)  # noqa: T201

@@ -64,6 +64,7 @@ class Archive:
         except NotFound as error:
             self._world.violate(f"I26 {name} does not find a run: {error}")
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"{name} has no answer from the history: {error}")
 
     async def _submit(self, client: AsyncClient) -> None:

@@ -316,10 +316,16 @@ def swapped_inputs() -> None:
     )
 
 
+def lost_futures() -> None:
+    """Open runs that fail every future with a programming error instead of sending its call."""
+    open_runs.sender.Sender._spec = None
+
+
 BREAKS: Final[dict[str, Callable[[], None]]] = {
     one.__name__.replace("_", "-"): one
     for one in (
         no_sync,
+        lost_futures,
         stale_reads,
         early_answers,
         masters_differ,

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from tests.sim.children import KILLED, TERMINATED, Execution
 from tests.sim.function_processes import SEGFAULT, Broken, Crash
 from titan.api.states import JobState
-from titan.errors import TitanError
+from titan.errors import NotFound, TitanError, TransientResult
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import Digest
@@ -83,6 +83,7 @@ async def delegate(sizes: list[int], depth: int) -> Any:
             for handle in handles:
                 await calls.read(client, handle.id, handle.node, by="parent")
     except TitanError as error:
+        calls.world.expect(error, "attempt_not_live")
         calls.world.note(f"attempt {identity().attempt} gives up its calls: {error}")
         raise Broken(identity().attempt) from None
     return await combine.__wrapped__(0, {})
@@ -176,14 +177,12 @@ class Calls:
 
     async def follow(self, run: str, graph: Pipeline) -> None:
         """A client reads the result and the log of one call."""
-        node = self.rng.choice(list(graph))
+        node, log = self.rng.choice(list(graph)), ""
         async with self.world.client() as client:
-            try:
+            with self.world.expecting(TransientResult):
                 await self.read(client, run, node, by="client", timeout_s=5.0)
-                log = await client.fetch_logs(node.id, run)
-            except TitanError as error:
-                self.world.note(f"nothing is read of {run}/{node.id}: {error}")
-                return
+                with self.world.expecting(NotFound):  # a worker may have lost it
+                    log = await client.fetch_logs(node.id, run)
         if writers := set(re.findall(r"printed by (\S+)\n", log)):
             self.world.happened("log of a call read")
             if writers != {f"{run}/{node.id}"}:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from tests.sim.children import Execution
 from titan.api.mutations import MutateRun, RerunFailed
 from titan.api.runs import SubmitRun
-from titan.errors import TitanError
+from titan.errors import NotFound, TitanError
 from titan.fsm.state.model import Run, State
 from titan.ids import JobId, RunId, new_run_id
 from titan.sdk.async_client import AsyncClient
@@ -43,6 +43,7 @@ class FanOuts:
                 run = self._rng.choice(list(self.runs))
                 await client._write(MutateRun(run=run, edits=(RerunFailed(),)))
         except TitanError as error:
+            self._world.expect(error, NotFound, "nothing_failed")  # its submission may be under way
             self._world.note(f"{name} may not have submitted or repaired a fan-out: {error}")
 
     def _submission(self) -> SubmitRun:

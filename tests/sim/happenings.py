@@ -59,6 +59,7 @@ class Happenings:
             else:
                 await self._tell(client)
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"{name} does not know what became of an event: {error}")
 
     async def _set(self, client: AsyncClient) -> None:

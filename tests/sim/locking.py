@@ -45,8 +45,10 @@ class Locking:
                 return
             await self._hold(name, lock, client, is_alone=slots == 1)
         except Conflict as error:
+            self._world.expect(error, "lock_lost")
             self._world.note(f"{name} has lost lock {which}: {error.reason}")
         except TitanError as error:  # what it did is unknown: it goes away without a word
+            self._world.expect(error)
             self._world.note(f"{name} and lock {which}: {error}")
 
     async def _hold(

@@ -192,8 +192,14 @@ class SimLoop(asyncio.AbstractEventLoop):
     # --- lives -----------------------------------------------------------------------------
 
     def spawn(self, life: Life, work: Coroutine[Any, Any, Any], *, name: str) -> None:
-        """Start a life's first task."""
-        life.context.run(self.create_task, work, name=name)
+        """Start a life's first task. Its exception is reported at once, since nobody awaits it."""
+
+        def report(task: asyncio.Task[Any]) -> None:
+            if not task.cancelled() and (error := task.exception()) is not None:
+                self.call_exception_handler({"message": name, "exception": error, "future": task})
+
+        task = life.context.run(self.create_task, work, name=name)
+        task.add_done_callback(report, context=life.context)
 
     def kill(self, life: Life) -> None:
         """End a life without a word. Its tasks stay as they are, for ever."""

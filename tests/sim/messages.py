@@ -64,6 +64,7 @@ class Messages:
         try:
             await client.set_channel(CHANNEL, "sim://people", on={"failed": 0})
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"{name} does not know about the channel: {error}")
             return
         self._is_set = True

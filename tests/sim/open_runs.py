@@ -12,7 +12,7 @@ import contextlib
 import json
 import random
 from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import Future
+from concurrent.futures import BrokenExecutor
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -21,13 +21,16 @@ from tests.sim import calls
 from tests.sim.function_processes import Broken
 from tests.sim.loop import Life
 from titan.api.calls import EmitItems, ItemBatch
+from titan.api.states import JobState
 from titan.errors import Conflict, TitanError
 from titan.fsm.state.model import State
 from titan.ids import AttemptId
 from titan.sdk import task
+from titan.sdk.call_failed import CallFailed
 from titan.sdk.graph.pipeline import numbered_call
 from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs import sender
+from titan.sdk.open_runs.edges import CallFuture
 from titan.sdk.task.context import identity
 
 if TYPE_CHECKING:
@@ -57,7 +60,8 @@ class OpenRuns:
         self._world = world
         self._rng = random.Random(f"open runs {world.seed}")
         self._senders = 0
-        self._futures: dict[str, Future[Any]] = {}
+        self._futures: dict[str, CallFuture[Any]] = {}
+        self._abandoned: set[str] = set()  # calls whose program has disappeared
         self._streamed: dict[str, list[Any]] = {}  # what readers have got, to the end
         sender.OPEN_RUN_LEASE_S = 3.0  # so that outages outlast it
 
@@ -86,15 +90,18 @@ class OpenRuns:
             keeps_files=False,
         )
         serving = asyncio.create_task(sending.serve())
+        names = []
         for _ in range(rng.choice((2, 4, 8))):
             call = self._call()
+            names.append(call.node.id)
             sending.queue.append(call)
             sending.wake.set()
             await asyncio.sleep(rng.choice((0.0, 0.05, 0.3)))
-            if sending.run_ids and call.node.id.startswith(_PREFIX):
-                self._world.workload.spawn(host, self._read(sending.run_ids[-1], call.node.id))
+            if call.node.id.startswith(_PREFIX):
+                self._world.workload.spawn(host, self._read(call.future))
         if rng.random() < 0.25:
             self._world.happened("open run abandoned")
+            self._abandoned.update(names)
             serving.cancel()
         sending.is_closing = True
         sending.wake.set()
@@ -117,23 +124,30 @@ class OpenRuns:
             uses=(),
             edges=lambda node: node,
         )
-        future = self._futures[node.id] = Future()
-        return sender.Queued(graph, node, None, future, {})
+        future = self._futures[node.id] = CallFuture[Any]()
+        future.job_id = node.id
+        return sender.Queued(graph, node, sender.Uploaded(), future, {})
 
     async def _emit(self, attempt: AttemptId, items: asyncio.Queue[bytes | None]) -> None:
         async with self._world.client() as client:
-            with contextlib.suppress(TitanError):  # as in the SDK, any error ends the sending
+            with self._world.expecting("attempt_not_live"):
                 while (item := await items.get()) is not None:
                     batch = ItemBatch(msgspec.msgpack.encode([item]))
                     await client._write(EmitItems(batch=batch), attempt=attempt)
                     self._world.happened("item emitted")
 
-    async def _read(self, run: str, job: str) -> None:
+    async def _read(self, future: CallFuture[Any]) -> None:
+        while not future._run:
+            if future.done():  # it was never sent
+                return
+            await asyncio.sleep(0.02)
+        run, job = future._run, future.job_id
         async with self._world.client() as client:
             try:
                 self._streamed[job] = [item async for item in client.stream(run, job)]
                 self._world.happened("stream read")
             except TitanError as error:
+                self._world.expect(error, CallFailed, "stream_changed")
                 self._world.note(f"the stream of {job} ends with {error}")
                 if isinstance(error, Conflict) and error.reason == "stream_changed":
                     self._world.happened("stream changed")
@@ -155,6 +169,11 @@ class OpenRuns:
                 self._world.workload.calls.received(runs[0].id, name, future.result(), by="future")
             elif isinstance(error, Broken):
                 self._world.workload.calls.failed(runs[0].id, name, error)
+            elif isinstance(error, CallFailed):  # its process died, or it timed out
+                if runs[0].jobs[name].state is JobState.COMPLETED:
+                    yield f"I17 {name} has completed, but its future raises {error!r}"
+            elif not (isinstance(error, BrokenExecutor) and name in self._abandoned):
+                self._world.expect(error)
             if name in self._streamed:
                 outputs = [json.loads(run.jobs[name].output or b"null") for run in runs]
                 if [self._streamed[name]] != outputs:

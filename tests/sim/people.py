@@ -47,6 +47,7 @@ class People:
             await client._write(SetRecoveryKey(public_key=self._recovery_key))
             self._has_recovery_key = True
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"{name} does not know how a change of users ended: {error}")
 
     async def _come_and_go(self, client: AsyncClient) -> None:

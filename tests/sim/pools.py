@@ -112,6 +112,7 @@ class Pools:
                 register_s=3,
             )
         except TitanError as error:
+            self.world.expect(error)
             self.world.note(f"{name} has not set the pool, or does not know: {error}")
 
     def create(self, order: WorkerOrder) -> None:

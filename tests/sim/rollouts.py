@@ -76,6 +76,7 @@ class Rollouts:
         try:
             await client._write(await self._order(client))
         except TitanError as error:
+            self._world.expect(error, NotFound, "rollout_in_progress", "job_unconfirmed")
             self._world.note(f"{name} has not changed the services, or does not know: {error}")
 
     async def _order(self, client: AsyncClient) -> ClientCommand:

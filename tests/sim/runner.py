@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import itertools
 import json
 import os
+import random
 import shutil
 import signal
 import sys
@@ -24,6 +26,8 @@ from typing import Any, Final, NamedTuple, TextIO
 import msgspec
 
 HEAL_S: Final = 30.0
+SEARCH_SEEDS_MAX: Final = 150
+_SEARCH_FAULTS: Final = 5
 _REST_S: Final = 0.5
 _QUIET_S: Final = 2.0
 
@@ -33,6 +37,7 @@ class Report(msgspec.Struct, kw_only=True):
 
     seed: int
     broken: str = ""
+    only: tuple[str, ...] = ()  # the kinds of faults that it was limited to
     digest: str = ""
     virtual_s: float = 0.0
     real_s: float = 0.0
@@ -103,6 +108,7 @@ def run_seed(
     return Report(
         seed=seed,
         broken=broken,
+        only=faults,
         digest=world.trace.digest,
         virtual_s=world.loop.now,
         healed_s=world.loop.now - healed_at,
@@ -221,6 +227,23 @@ def run_many(seeds: list[int], *, at_once: int = 1, **how: Any) -> Iterator[Repo
         for one in running:  # whoever asked has seen enough
             os.kill(one.child, signal.SIGKILL)
             _finish(one)
+
+
+def search(reports: list[Report], *, seconds: float) -> Iterator[Report]:
+    """Run later seeds, with the faults that provoke what has not happened, until nothing is missing."""
+    from tests.sim.sometimes import faults_for
+    from tests.sim.world import FAULT_INTERVALS_S, Settings
+
+    seen = list(reports)
+    later = itertools.count(seen[-1].seed + 1)
+    stormy = (seed for seed in later if Settings.draw(seed).fault_every_s == min(FAULT_INTERVALS_S))
+    for seed in itertools.islice(stormy, SEARCH_SEEDS_MAX):
+        if any(report.violations for report in seen) or not (events := never_happened(seen)):
+            return
+        faults = faults_for(events, kinds=seen[0].kinds)
+        chosen = random.Random(seed).sample(faults, min(len(faults), _SEARCH_FAULTS))
+        seen.append(run_apart(seed, seconds=seconds, faults=tuple(chosen)))
+        yield seen[-1]
 
 
 def reexec(arguments: list[str]) -> None:

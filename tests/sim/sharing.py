@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.api.base import Command
 from titan.api.teams import SetTeam
 from titan.api.waits import ReturnSlot
 from titan.api.workers import JoinWorker
-from titan.errors import TitanError
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, AttemptRevoked, LoanChanged
 from titan.fsm.kernel.outcomes import Applied
@@ -34,12 +32,13 @@ class Sharing:
     """What clients declare."""
 
     def __init__(self, world: World) -> None:
+        self._world = world
         self._rng = random.Random(f"sharing {world.seed}")
 
     async def tend(self, client: AsyncClient) -> None:
         """Now and then: another quota."""
         if self._rng.random() < 0.01:
-            with suppress(TitanError):
+            with self._world.expecting():
                 await client.set_team(
                     DEFAULT_NAMESPACE, quota={"slots": self._rng.choice((3, 4, 99))}
                 )

@@ -1,12 +1,12 @@
 """What must happen now and then in many seeds: a fault or a protection that never comes is not tested.
 
-`missing` is asked of the totals of the seeds that run on every change. A new fault is expected by itself;
-a new counter of consensus or of the simulation is added here.
+`--see-all` fails if anything listed here is `missing`. A new fault is expected by itself; a new counter of
+consensus or of the simulation is added here, and to `PROVOKED_BY` if it needs a certain fault.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 GUARDS: Final = (
@@ -53,6 +53,37 @@ HAPPENED: Final = (
     "archived run read", "run restored",
     "call handed over", "upload of a result handed over",
 )  # fmt: skip  # what is rarer is counted, and reported, but comes in some hundreds of seeds only by luck
+
+# Any change to the product changes what a seed does, so a few fixed seeds cannot promise a rare event.
+# `--see-all` goes on with the faults that provoke the events that are still missing.
+PROVOKED_BY: Final = {
+    "add_master": (
+        "slow join", "crash while a newcomer asks", "crash while a newcomer learns",
+        "crash while a newcomer votes", "newcomer became voter", "learner promoted",
+        "superseded reset ignored",
+    ),
+    "remove_master": ("master removed", "removed master left"),
+    "replace_wiped": ("disk lost",),
+    "transfer": ("leadership moved to one", "leadership moved to anybody"),
+    "flip_bit": (
+        "bit flipped in hardstate", "bit flipped in log", "bit flipped in snapshot",
+        "started right with a damaged hardstate", "refused a damaged log",
+    ),
+    "crash_in_disk": ("bytes lost", "bytes torn", "died in write of log", "died in sync of log"),
+    "full_disk": ("ENOSPC", "yielded for want of space"),
+    "reorder": ("segments of a connection given up", "duplicate append"),
+    "strand_leader": ("fast backtrack",),
+    "isolate_under_reads": ("two leaders were asked (cut)",),
+    "pause_under_reads": ("two leaders were asked (pause)",),
+    "estrange_leader": ("leader estranged", "stepped down by term"),
+    "kill_worker": ("ranks lost together", "transient result recomputed"),
+    "cut_off_all_workers": ("lost attempt adopted", "jobs wait for a worker", "ranks lost together"),
+}  # fmt: skip
+
+
+def faults_for(events: Collection[str], *, kinds: tuple[str, ...]) -> list[str]:
+    """Return the kinds of faults that are among the events or provoke one of them."""
+    return [kind for kind in kinds if {kind, *PROVOKED_BY.get(kind, ())}.intersection(events)]
 
 
 def missing(

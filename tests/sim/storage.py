@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from tests.sim import open_runs
 from tests.sim.bucket import SimBucket
 from titan import limits
-from titan.errors import NotFound, TitanError
+from titan.errors import NotFound, TitanError, UserError
 from titan.exec.blobs.master_links import MasterLinks
 from titan.fsm.files.objects import must_move
 from titan.fsm.state.model import Blob, State
@@ -62,6 +62,7 @@ class Storage:
             else:
                 await self._download(client, self._rng.choice(list(self._contents)))
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"{name} has not used the storage, or does not know: {error}")
 
     async def _switch(self, client: AsyncClient) -> None:
@@ -71,8 +72,9 @@ class Storage:
             self._has_bucket = False
         else:
             url = f"s3://bucket/{self._rng.choice('ab')}"
-            await client.use_storage(url, endpoint="http://s3", migrate=migrate)
-            self._has_bucket = True
+            with self._world.expecting(UserError):  # the bucket may fail its check
+                await client.use_storage(url, endpoint="http://s3", migrate=migrate)
+                self._has_bucket = True
 
     async def _upload(self, name: str) -> None:
         world = self._world
@@ -89,7 +91,7 @@ class Storage:
         try:
             for ended in await asyncio.gather(*map(upload, contents), return_exceptions=True):
                 if ended is not None:
-                    raise ended
+                    self._world.expect(ended)
         finally:
             links.close()
 

@@ -8,7 +8,6 @@ must be refused.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -22,7 +21,7 @@ from tests.sim.loop import Life
 from tests.sim.rollouts import is_service
 from titan.api.runs import AddJobs
 from titan.api.waits import SuspendAttempt, Wait
-from titan.errors import Conflict, TitanError
+from titan.errors import Conflict, TitanError, UserError
 from titan.fsm.state.model import State
 from titan.ids import JobId, RunId
 from titan.sdk.async_client import AsyncClient
@@ -96,7 +95,8 @@ class Tasks:
 
     async def _wait(self, task: AsyncTaskContext, seconds: float) -> None:
         """With its slot lent; now and then out of its process, until another task commits."""
-        with contextlib.suppress(TitanError):
+        # A rank of a multi-node job may not release its slots.
+        with self._world.expecting("attempt_not_live", UserError):
             if self._rng.random() < 0.15:
                 item = await task.client._item(COUNTER)
                 wait = Wait(key=COUNTER, version=0 if item is None else item.version)
@@ -123,9 +123,11 @@ class Tasks:
                 if rng.random() < 0.15:
                     c.store_cas(TURN, "mine", name)
         except Conflict as error:
+            self._world.expect(error, "attempt_not_live", "cas_failed")
             tried.answer = "refused"
             self._world.note(f"commit {tried.key} refused: {error.reason}")
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"commit {tried.key} unknown: {error}")
         else:
             tried.answer = "ok"

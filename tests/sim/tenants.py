@@ -46,6 +46,7 @@ class Tenants:
         try:
             await self._work(client, namespace)
         except TitanError as error:
+            world.expect(error)
             world.note(f"{name} does not know what it has done in {namespace}: {error}")
         await client.close()
 

@@ -1,4 +1,4 @@
-"""A short simulation on one core. `make sim` runs 300 longer seeds, in which every fault must occur."""
+"""A short simulation on one core. `make sim` runs more seeds, and `make fuzz` more of the breaks."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 
+from tests.sim import __main__ as command
+from tests.sim import runner, sometimes
 from tests.sizes import LONG
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -59,6 +61,31 @@ def test_a_seed_repeats_itself_byte_for_byte_in_another_process(unbroken) -> Non
     assert len({report["digest"] for report in unbroken}) == len(unbroken)
 
 
+@pytest.mark.timeout(900)
+def test_each_provoked_event_and_its_fault_exist(unbroken) -> None:
+    events = {event for listed in sometimes.PROVOKED_BY.values() for event in listed}
+    assert events <= {*sometimes.GUARDS, *sometimes.HAPPENED}
+    assert set(sometimes.PROVOKED_BY) <= set(unbroken[0]["kinds"])
+
+
+@pytest.mark.parametrize(("event", "code"), [("slow join", 0), ("future resolved", 1)])
+def test_an_event_that_no_seed_shows_fails_the_search(monkeypatch, event: str, code: int) -> None:
+    def run_seed(seed: int, *, faults: tuple[str, ...] = (), **_: object) -> runner.Report:
+        return runner.Report(
+            seed=seed,
+            kinds=("add_master",),
+            faults={"add_master": 1},
+            guards=dict.fromkeys(sometimes.GUARDS, 1),
+            happened={name: 1 for name in sometimes.HAPPENED if name != event or faults},
+        )
+
+    monkeypatch.setattr(runner, "run_apart", run_seed)
+    monkeypatch.setattr(command, "run_many", lambda seeds, **_: map(run_seed, seeds))
+    monkeypatch.setattr(sys, "argv", ["sim", "--seeds", "2", "--see-all"])
+    monkeypatch.setenv("PYTHONHASHSEED", "0")
+    assert command.main() == code
+
+
 # The breaks that a few seeds find, and the invariant that notices each; `make mutants` tries all.
 NOTICED_BY = {
     "early-answers": "I1",
@@ -75,12 +102,12 @@ NOTICED_BY = {
     "unfenced-commits": "I4",
     "foreign-dispatch": "I5",
     "stale-results": "I3",
+    "lost-futures": "unexpected TypeError",
     "no-sync": r"(I\d+|ended by itself)",  # it depends on what the power cut took
 }
-# These test the simulation, not the product, so `make test` tries one for each invariant.
-ALIKE = ("early-answers", "files-once", "unfenced-writes", "crowded-locks", "repeated-tokens")
-ALIKE += ("partial-commits", "stale-results")
-TRIED = [name for name in NOTICED_BY if LONG or name not in ALIKE]
+# These test the simulation, not the product. The short list has a check that runs during a seed, and
+# one that runs at its end.
+TRIED = list(NOTICED_BY) if LONG else ["masters-differ", "lost-futures"]
 # Where the search begins. A wrong number costs only time.
 FIRST_SEED = {
     "files-once": 2,
@@ -90,6 +117,7 @@ FIRST_SEED = {
     "unfenced-commits": 3,
     "foreign-dispatch": 3,
     "no-sync": 2,
+    "lost-futures": 41,
 }
 
 

@@ -31,7 +31,7 @@ from tests.sim.network import DATA, Endpoint
 from tests.sim.runner import preload, reexec
 from tests.sim.world import World
 from titan.api.security import AddJoinToken
-from titan.errors import TitanError
+from titan.errors import Unavailable, UnknownOutcome
 from titan.master.config import MasterConfig
 from titan.sdk.async_client import AsyncClient
 from titan.security.tokens import JOIN, Token
@@ -123,7 +123,7 @@ class Join(World):
     async def _write(self) -> None:
         client = AsyncClient(self.addresses)
         while True:
-            with suppress(TitanError):
+            with suppress(Unavailable, UnknownOutcome):
                 await client.store_incr("writes")
                 now_s = self.loop.now
                 self._stall_s = max(self._stall_s, now_s - (self._written_s or now_s))

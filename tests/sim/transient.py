@@ -47,6 +47,7 @@ class TransientRuns:
         try:
             await client._write(SubmitRun(run=run, name="transient", jobs=jobs))
         except TitanError as error:
+            self._world.expect(error)
             self._world.note(f"{name} does not know whether {run} was submitted: {error}")
 
     def _job(self, name: str) -> JobSpec:

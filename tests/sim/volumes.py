@@ -21,7 +21,7 @@ from tests.sim.children import Execution
 from titan.api.base import ClientCommand
 from titan.api.runs import SubmitRun
 from titan.api.volumes import AdoptFolder, DeleteFolder, RestoreVolume, SnapshotVolume
-from titan.errors import TitanError
+from titan.errors import NotFound, TitanError
 from titan.ids import JobId, RunId, new_run_id
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import JobSpec, VolumeSpec
@@ -45,6 +45,8 @@ class Volumes:
         self._left: dict[Path, str] = {}
         self._versions: set[str] = set()  # all that jobs have left
         self._may_be_restored = False
+        # Drawn orders seldom make a snapshot, a restore and jobs in this order.
+        self._planned = [0.0, 0.5, 1.0] if self._rng.random() < 0.6 else []
         self._two_allowed_s = math.inf  # when a user first accepted that risk
         self._deleted: set[str] = set()  # names of folders
         world.executions.on_working.append(self._work)
@@ -57,10 +59,15 @@ class Volumes:
         try:
             await client._write(self._order())
         except TitanError as error:
+            self._world.expect(
+                error, NotFound, "volume_unavailable", "volume_in_use", "writer_may_be_running"
+            )
             self._world.note(f"{name} has not used the volume, or does not know: {error}")
 
     def _order(self) -> ClientCommand:
         kind = self._rng.random() if self._versions else 1.0
+        if self._versions and self._planned:
+            kind = self._planned.pop(0)
         if kind < 0.3:
             return SnapshotVolume(name=_NAME, stop=kind < 0.25)
         if kind < 0.6:

@@ -51,6 +51,10 @@ COUNTERS: Final = ("n", "m")
 SETS: Final = ("s",)
 TTL_S: Final = 1.0  # of a borrowed key
 RUNS_MAX: Final = 40  # of one seed: the end must come within the patience of the check
+# Clients cancel, retry and repair jobs without looking at their state.
+_REFUSED_CHANGES: Final = (
+    "already_over", "cannot_mark", "not_over", "not_ready", "nothing_failed", "run_over",
+)  # fmt: skip
 
 
 ANY_JOB = "*"
@@ -235,6 +239,7 @@ class Workload:
         try:
             op.value = await call()
         except TitanError as error:
+            self.world.expect(error)
             op.why, op.gave_up_s = f"{type(error).__name__}: {error}", self.world.loop.now
             self._ended(f"{name} {op.number} unknown: {op.why}", ok=False)
             return None
@@ -288,6 +293,7 @@ class Workload:
                     self.world.violate(f"I2 {run} was refused: {error.reason} {error}")
                 submission.is_acked = True
             except TitanError as error:
+                self.world.expect(error)
                 self._ended(f"{name} submit {run} unknown: {error}", ok=False)
                 continue
             else:
@@ -360,8 +366,10 @@ class Workload:
             if was_acked and what != "logs":  # a worker may have lost them
                 self.world.violate(f"I2 run {run} was acknowledged and is not found: {error}")
         except Conflict as error:
+            self.world.expect(error, *_REFUSED_CHANGES)
             self._ended(f"{name} {run} refused: {error.reason}", ok=True)
         except TitanError as error:
+            self.world.expect(error)
             self._ended(f"{name} {run} unknown: {error}", ok=False)
         else:
             self._ended(f"{name} {run} ok", ok=True)
@@ -412,6 +420,7 @@ class Workload:
             else:
                 digest = Digest(await client.upload_project_folder(folder))
         except TitanError as error:
+            self.world.expect(error)
             self._ended(f"project unknown: {error}", ok=False)
             return
         self.world.uploads[digest] = began_ms
@@ -435,6 +444,7 @@ class Workload:
         try:
             digest = await client.upload_file(path)
         except TitanError as error:
+            self.world.expect(error)
             self._ended(f"upload unknown: {error}", ok=False)
         else:
             self.world.uploads[digest] = began_ms

@@ -8,8 +8,8 @@ import random
 import tempfile
 import traceback
 from collections import Counter
-from collections.abc import Callable, Collection
-from contextlib import suppress
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TextIO
@@ -32,13 +32,14 @@ from tests.sim.tasks import Tasks
 from tests.sim.trace import Trace
 from tests.sim.witness import Witness
 from tests.sim.workload import Workload
-from titan.errors import TitanError
+from titan.errors import Conflict, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.state.model import Attempt, State
 from titan.master.leader.dispatch import run_message
 from titan.master.wiring import Master
 from titan.sdk.async_client import AsyncClient
 from titan.wire.messages import RunAttempt
 
+FAULT_INTERVALS_S = (0.4, 0.8, 2.0)
 VIOLATIONS_MAX = 5  # then the run ends: the rest follows from the first
 ADMIN_DEADLINE_S = 12.0  # it may begin with a master that has no disk any more
 
@@ -68,7 +69,7 @@ class Settings:
             snapshot_entries=rng.choice((20, 60, 200, 2000)),
             sync_s=rng.choice((0.0, 0.0005, 0.003)),
             think_s=rng.choice((0.02, 0.05, 0.15)),
-            fault_every_s=rng.choice((0.4, 0.8, 2.0)),
+            fault_every_s=rng.choice(FAULT_INTERVALS_S),
             deadline_s=rng.choice((4.0, 8.0)),
         )
 
@@ -222,6 +223,25 @@ class World:
         self.note(f"VIOLATION {text}")
         self.violations.append(f"at {self.loop.now:.3f} s: {text}{where}")
 
+    def expect(self, error: BaseException, *expected: type[BaseException] | str) -> None:
+        """Record a violation unless the error is an outage or is listed in `expected`.
+
+        A class does not cover its subclasses. A string stands for a `Conflict` with that reason.
+        """
+        reason = error.reason if isinstance(error, Conflict) else ""
+        # A new cluster raises its version only when it has heard from every master.
+        is_outage = isinstance(error, Unavailable | UnknownOutcome) or reason == "not_yet"
+        if not (is_outage or type(error) in expected or reason in expected):
+            self.violate(f"unexpected {error!r} {reason}", error)
+
+    @contextmanager
+    def expecting(self, *expected: type[BaseException] | str) -> Iterator[None]:
+        """Suppress a Titan error after checking it with `expect`."""
+        try:
+            yield
+        except TitanError as error:
+            self.expect(error, *expected)
+
     def _on_error(self, life: Life | None, context: dict[str, Any]) -> None:
         error = context.get("exception")
         message = f"{context.get('message')} {context.get('task') or context.get('handle') or ''}"
@@ -278,7 +298,7 @@ class World:
             last = lost.address if lost is not None and lost.is_amnesiac else ""
             addresses = sorted(self.addresses, key=last.__eq__)
             client = AsyncClient(addresses, deadline_s=ADMIN_DEADLINE_S)
-            with suppress(TitanError):
+            with self.expecting():
                 await work(client)
             await client.close()
             after.set_result(None)

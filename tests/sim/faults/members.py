@@ -79,9 +79,10 @@ class Members(Hurting):
         return address or "to anybody"
 
     async def _transfer(self, client: AsyncClient, address: str) -> None:
-        named = await client._ask(TransferLeadership(address=address), LeaderNamed)
-        self.world.happened(f"leadership moved to {'one' if address else 'anybody'}")
-        self.world.note(f"{named.address} took over")
+        with self.world.expecting("member_unknown"):  # it may have been removed since
+            named = await client._ask(TransferLeadership(address=address), LeaderNamed)
+            self.world.happened(f"leadership moved to {'one' if address else 'anybody'}")
+            self.world.note(f"{named.address} took over")
 
     # --- for good --------------------------------------------------------------------------
 
@@ -121,6 +122,7 @@ class Members(Hurting):
                 self.world.violate(f"removing {victim.name} was refused: {error.reason} {error}")
                 return
         except TitanError as error:
+            self.world.expect(error)
             self.world.note(f"removing {victim.name}: {type(error).__name__} {error}")
             self.world.loop.later(LOOK_S, self._remove, victim)
             return

@@ -129,6 +129,7 @@ class Duel:
             await self._ask_both(old, new)
             self.world.happened(f"two leaders were asked ({begin.__name__})")
         except (TitanError, TimeoutError) as error:
+            self.world.expect(error, TimeoutError)
             self.world.note(f"{self.name} ends: {type(error).__name__} {error}")
         finally:
             if is_begun:
