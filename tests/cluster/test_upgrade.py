@@ -39,11 +39,19 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 RELEASED: Final = "4f3dd08603447931e7aeeb0a7ec4fabc273c891d"
 ITS_VERSION: Final = 2
 PREVIOUS: Final = "bbeb46224017bf16007de5d7e72ad9094d049e9b"  # cluster version 6
-LATEST: Final = "17a2066a49c97137d74fc4348b8386e19366fd75"  # release 0.3.0, cluster version 7
+RELEASE_0_3: Final = "17a2066a49c97137d74fc4348b8386e19366fd75"  # cluster version 7
+LATEST: Final = "a4d13da3cbe98ba44a82772b4e24f1f8b10e799e"  # release 0.4.0, cluster version 9
+COMMITS: Final = {"0.3.0": RELEASE_0_3, "0.4.0": LATEST}
 REPOSITORY: Final = Path(__file__).parents[2]
 CLIENT: Final = Path(__file__).with_name("released_client.py")
 PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start a process
 DIGEST_EVERY: Final = limits.DIGEST_EVERY_ENTRIES if LONG else 64
+HELD_RESULTS: Final = {
+    "combined": [1, 2, 3, 4, released_jobs.LARGE_BYTES, 2],
+    "state": "COMPLETED",
+    "outputs": [42, 42],
+    "raised": "KeyError('k')",
+}
 SAVED: Final = {
     "inner": """
 parameters: {size: 1.0}
@@ -78,8 +86,8 @@ def previous() -> Iterator[dict[str, str]]:
 
 
 @pytest.fixture
-def latest() -> Iterator[dict[str, str]]:
-    yield from forked(LATEST)
+def latest(release: str) -> Iterator[dict[str, str]]:
+    yield from forked(COMMITS[release])
 
 
 def checkout(commit: str) -> dict[str, str]:
@@ -99,14 +107,15 @@ def checkout(commit: str) -> dict[str, str]:
     return {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1", "PYTHONDONTWRITEBYTECODE": ""}
 
 
-def extract(commit: str, folder: Path) -> None:
+def extract(commit: str, folder: Path, paths: Iterable[str] = ("titan",)) -> None:
     archive = folder / "titan.tar"
-    command = ["git", "archive", f"--output={archive}", commit, "titan"]
+    command = ["git", "archive", f"--output={archive}", commit, *paths]
     done = subprocess.run(command, cwd=REPOSITORY, capture_output=True, text=True, check=False)
     if done.returncode:
         pytest.skip(
             f"the released version is not in this clone: git fetch --depth 1 origin {commit} "
-            f"({done.stderr.strip()})"
+            f"({done.stderr.strip()})",
+            allow_module_level=True,
         )
     with tarfile.open(archive) as packed:
         packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since 3.11.4
@@ -421,9 +430,10 @@ async def upgrade_in_place(cluster: Cluster, installed: Path, folder: Path) -> N
     (installed / "titan").symlink_to(REPOSITORY / "titan")
     await let_end(folder, released_jobs.ENDS_BETWEEN_WORKERS)
     worker.start()
+    upgraded = [(__version__, "online")] * len(cluster.workers)
     await wait_until(
         client.list_workers,
-        lambda seen: [(one.version, one.state) for one in seen] == [(__version__, "online")] * 2,
+        lambda seen: [(one.version, one.state) for one in seen] == upgraded,
         timeout_s=PATIENCE_S,
     )
 
@@ -440,8 +450,9 @@ async def check_held(client: AsyncClient, folder: Path, held: list[Any]) -> None
 
 
 @pytest.mark.usefixtures("frequent_digests")
+@pytest.mark.parametrize("release", COMMITS if LONG else ["0.4.0"])
 async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_release(
-    tmp_path: Path, latest: dict[str, str]
+    tmp_path: Path, release: str, latest: dict[str, str]
 ) -> None:
     installed, folder, ledger = tmp_path / "installed", tmp_path / "held", tmp_path / "ledger"
     ledger.touch()
@@ -475,7 +486,7 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
                     if place == 0:
                         await pass_a_digest_comparison(cluster)  # between the two releases
                 seen = await client.list_workers()
-                assert [(one.version, one.outdated) for one in seen] == [("0.3.0", True)] * 2
+                assert [(one.version, one.outdated) for one in seen] == [(release, True)] * 2
 
                 cluster.workers[1] = await replace(second, new_second)
                 await cluster.wait_ready(timeout_s=PATIENCE_S)
@@ -483,12 +494,7 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
                 await upgrade_in_place(cluster, installed, folder)
                 await let_end(folder, released_jobs.HELD)
 
-        assert results == {
-            "combined": [1, 2, 3, 4, released_jobs.LARGE_BYTES, 2],
-            "state": "COMPLETED",
-            "outputs": [42, 42],
-            "raised": "KeyError('k')",
-        }
+        assert results == HELD_RESULTS
         await check_held(client, folder, held)
 
         assert report["failed"] == []
@@ -509,6 +515,29 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
         }
         print(f"under load: {len(report['runs'])} runs, {report['counted']} writes")  # noqa: T201
         assert not any("the state at index" in master.log.read_text() for master in masters)
+    except BaseException:
+        cluster.show_logs()
+        raise
+    finally:
+        await cluster.stop()
+
+
+async def test_a_worker_that_skips_a_release_hands_its_jobs_over(tmp_path: Path) -> None:
+    old, installed, folder = checkout(RELEASE_0_3), tmp_path / "installed", tmp_path / "held"
+    shutil.copytree(old["PYTHONPATH"], installed)
+    cluster = Cluster(tmp_path / "c", masters=1, workers=1, slots=len(released_jobs.HELD) + 3)
+    of_worker = {**old, "PYTHONPATH": str(installed)}
+    cluster.workers[0] = cluster.workers[0].with_options("--env", "PYTHONPATH", env=of_worker)
+    try:
+        cluster.processes.start()
+        await cluster.wait_ready(timeout_s=PATIENCE_S)
+        assert [worker.version for worker in await cluster.client.list_workers()] == ["0.3.0"]
+        async with held_jobs(cluster, folder, old) as results:
+            held = [run.id for run in await cluster.client.list_runs()]
+            await upgrade_in_place(cluster, installed, folder)
+            await let_end(folder, released_jobs.HELD)
+        assert results == HELD_RESULTS
+        await check_held(cluster.client, folder, held)
     except BaseException:
         cluster.show_logs()
         raise

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.test_upgrade import LATEST
+from tests.cluster.test_upgrade import RELEASE_0_3
 from tests.integrations.machines import ROOT, Machine
 from titan import __version__
 
@@ -23,10 +23,10 @@ WAIT = "echo $$ >> ~/started; until test -e /go; do sleep 0.2; done"
 @pytest.fixture(scope="module")
 def released() -> Path:
     """The package of 0.3.0, as its own tool builds it. It stays in `build/`."""
-    folder = ROOT / "build/releases" / f"{LATEST}-deb"
+    folder = ROOT / "build/releases" / f"{RELEASE_0_3}-deb"
     if not any(folder.glob("dist/*.deb")):
         folder.mkdir(parents=True, exist_ok=True)
-        sources = subprocess.check_output(["git", "archive", LATEST], cwd=ROOT)
+        sources = subprocess.check_output(["git", "archive", RELEASE_0_3], cwd=ROOT)
         subprocess.run(["tar", "-x"], input=sources, cwd=folder, check=True)
         build = [sys.executable, "-m", "tools.build_deb"]
         subprocess.run(build, cwd=folder, env={**os.environ, "PIP_USE_PEP517": "1"}, check=True)
