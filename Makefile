@@ -88,7 +88,7 @@ compiled: $(TITAN)
 	@$(BIN)/python -m compileall -q titan titan_sdk
 
 demo: compiled
-	@$(BIN)/python examples/wordcount/demo.py
+	@$(BIN)/python tools/demo.py
 
 # tests/tiers.py decides which tests each tier has.
 test test-installed: JOBS = $(shell nproc)

@@ -10,7 +10,7 @@ from html import escape
 from pathlib import Path
 from typing import Final
 
-_DEMO: Final = Path(__file__).parents[1] / "examples/wordcount/demo.py"
+_DEMO: Final = Path(__file__).with_name("demo.py")
 _ROWS, _ROW_PX, _WIDTH_PX, _MARGIN_PX = 20, 18, 860, 14
 _READING_S: Final = 0.15  # the least time between two lines
 _END_S: Final = 4.0

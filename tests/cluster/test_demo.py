@@ -16,6 +16,7 @@ from tests.sizes import LONG
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 
+DEMO = Path(__file__).parents[2] / "tools/demo.py"
 EXAMPLE = Path(__file__).parents[2] / "examples/wordcount"
 
 
@@ -40,7 +41,8 @@ async def test_the_demo_passes_and_leaves_no_process(
     example = EXAMPLE if LONG else smaller(tmp_path_factory.mktemp("demo") / "wordcount")
     process = await asyncio.create_subprocess_exec(
         sys.executable,
-        str(example / "demo.py"),
+        str(DEMO),
+        str(example),
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         env={"PATH": "/usr/bin:/bin", "TMPDIR": str(tmp_path)},

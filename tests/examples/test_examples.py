@@ -7,6 +7,7 @@ cluster of their own are run by the tests named in `ELSEWHERE`.
 
 from __future__ import annotations
 
+import ast
 import json
 import os
 import re
@@ -29,6 +30,7 @@ from tests.cluster import forks
 from tests.cluster.cluster import NO_ENGINE, Cluster, Member
 from tests.examples.shell import run_line
 from tests.sizes import LONG
+from titan import sdk
 from titan.sdk import TitanClient
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
@@ -147,6 +149,28 @@ def test_every_example_has_a_readme_whose_commands_a_test_runs() -> None:
     assert unnamed == []
     index = (EXAMPLES / "README.md").read_text()
     assert [name for name in folders() if f"]({name}/README.md)" not in index] == []
+
+
+def internal_imports(script: Path) -> list[str]:
+    """Return the names that a script imports from Titan and that are not its public API."""
+    names = []
+    for node in ast.walk(ast.parse(script.read_text())):
+        if isinstance(node, ast.Import):
+            names += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            names += [f"{node.module}.{alias.name}" for alias in node.names]
+    public = (
+        rf"titan\.sdk(\.({'|'.join(sdk.__all__)}))?"
+        r"|titan\.(errors|testing|integrations\.(dagster|futures|joblib|langgraph|pydantic_ai))"
+        r"(\.[A-Za-z]\w*)?"
+    )
+    return [name for name in names if name.startswith("titan.") and not re.fullmatch(public, name)]
+
+
+def test_examples_import_only_the_public_api() -> None:
+    assert "titan.cli.local.LocalCluster" in internal_imports(ROOT / "tools/demo.py")
+    found = {script: internal_imports(script) for script in EXAMPLES.rglob("*.py")}
+    assert {script: names for script, names in found.items() if names} == {}
 
 
 class Model:

@@ -1,23 +1,24 @@
 """The whole of Titan in half a minute: `make demo`.
 
-Starts three masters and two workers as processes on loopback, submits `pipeline.yaml`, kills the leader
+Starts three masters and two workers as processes on loopback, submits the word count, kills the leader
 with SIGKILL in the middle, shows who took over and that no running job was started again, and checks
 the result against a count of the same files in one process. Exits with 0 only if both are equal and
 nothing was started twice. Every process is gone at the end; so is the data.
+An argument names another copy of `examples/wordcount`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import runpy
 import shutil
 import signal
 import sys
 import tempfile
 import time
 from pathlib import Path
-
-import words
+from types import SimpleNamespace
 
 from titan.api.jobs import JobView
 from titan.cli.ask import worker_names
@@ -29,7 +30,7 @@ from titan.cli.text import Styled
 from titan.ids import JobId
 from titan.sdk import AsyncClient
 
-PIPELINE = Path(__file__).with_name("pipeline.yaml")
+EXAMPLE = Path(__file__).parents[1] / "examples/wordcount"
 KILL_WHEN_OVER = 4  # jobs: the first mappers have ended, the next ones are in the middle of it
 INTO_THE_WORK_S = 1.0  # so that nobody can say they had hardly begun
 RUN_TIMEOUT_S = 120
@@ -38,7 +39,8 @@ RUN_TIMEOUT_S = 120
 class Demo:
     """One showing: a cluster, a run, a kill."""
 
-    def __init__(self, cluster: LocalCluster, client: AsyncClient) -> None:
+    def __init__(self, cluster: LocalCluster, client: AsyncClient, example: Path) -> None:
+        self.example = example
         self.cluster = cluster
         self.client = client
         self.run = ""
@@ -47,7 +49,7 @@ class Demo:
     async def play(self) -> bool:
         """Whether everything was as promised."""
         await self._open()
-        handle = await self.client.runs.submit_yaml(PIPELINE)
+        handle = await self.client.runs.submit_yaml(self.example / "pipeline.yaml")
         self.run = str(handle)
         self._title("a map-reduce of 14 jobs")
         with progress(names=await worker_names(self.client)) as shown:
@@ -155,6 +157,7 @@ class Demo:
 
     async def _compare_results(self) -> bool:
         self._title("the result")
+        words = SimpleNamespace(**runpy.run_path(str(self.example / "words.py")))
         stored = await self.client.store.get(words.key(self.run, "result"))
         counted = json.loads(str(stored)) if stored is not None else None
         names = words.source_files()
@@ -172,12 +175,12 @@ class Demo:
         return False
 
 
-async def main(data: Path) -> bool:
+async def main(data: Path, example: Path) -> bool:
     """Play in a fresh cluster, and leave nothing of it."""
     cluster = LocalCluster(data, masters=3, workers=2, slots=2, ports=quiet_ports(3))
     client = AsyncClient(cluster.addresses)
     try:
-        return await Demo(cluster, client).play()
+        return await Demo(cluster, client, example).play()
     finally:
         await client.close()
         await asyncio.to_thread(cluster.stop)
@@ -187,7 +190,7 @@ if __name__ == "__main__":
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     folder = Path(tempfile.mkdtemp(prefix="titan-demo-"))
     try:
-        is_good = asyncio.run(main(folder))
+        is_good = asyncio.run(main(folder, Path(sys.argv[1]) if sys.argv[1:] else EXAMPLE))
     except KeyboardInterrupt:
         sys.exit(130)
     finally:
