@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
 from tests.cluster.cluster import titan
 from tests.contract.programs import write_files
-from titan.errors import InvalidSpec
+from titan.api.pipelines import SavePipeline
+from titan.errors import InvalidSpec, UserError
 from titan.fsm.services.rollouts import _prepare_job
 from titan.pipeline_file.loader import parse_pipeline
 from titan.pipeline_file.written_form import canonical_form, pipeline_form, to_yaml
@@ -62,3 +65,17 @@ async def test_saved_pipelines_sub_runs_items_and_reruns_keep_the_edition(shared
         env = {"TITAN_MASTERS": shared.addresses[0]}
         code, out, err = await titan(*line.split(), cwd=tmp_path, env=env)
         assert code == 0, out + err
+
+
+@pytest.mark.cluster
+async def test_a_client_sends_no_job_of_edition_3_to_a_master_of_version_9(shared, monkeypatch):
+    info = await shared.client.cluster_info()
+    older = replace(info, masters=tuple(replace(master, version=9) for master in info.masters))
+    transport = type(shared.client._transport)
+    jobs = jobs_in("edition: 3\nproject: false\njobs: [{id: a, command: x}]")
+    with monkeypatch.context() as patch:
+        patch.setattr(transport, "known_version", 9)
+        patch.setattr(transport, "greeted_version", AsyncMock(return_value=9))
+        patch.setattr(transport, "call", AsyncMock(return_value=older))
+        with pytest.raises(UserError, match="version 10"):
+            await shared.client._write(SavePipeline(name="p", jobs=jobs))

@@ -68,6 +68,16 @@ def test_a_job_of_version_8_passes_over_a_worker_of_version_7(monkeypatch):
     assert world.plan() == [("new", "old")]
 
 
+def test_a_job_of_edition_3_passes_over_a_worker_of_version_9():
+    world = World()
+    run = world.submit(job("new", edition=3), job("older", edition=2))
+    join(world, "old", reads=9)
+    assert world.plan() == [("older", "old")]
+    assert world.apply(AssignAttempt(run=run, job="new", worker="old")).code == "not_capable"
+    describe(world, "old", reads=10)
+    assert world.plan() == [("new", "old")]
+
+
 @pytest.mark.parametrize("made_by", [7, 8])
 def test_a_result_with_notes_is_taken_only_by_a_worker_that_reads_them(made_by):
     world = World()

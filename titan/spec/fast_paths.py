@@ -19,7 +19,7 @@ from titan.spec.model import Call, JobSpec
 from titan.spec.versions import Field, fields_of
 
 NEW_WORKER: Final = 7  # from this version, the state records what each worker reads
-LATEST_WORKER: Final = 8  # a worker that reads less (`Register.reads`) is old
+LATEST_WORKER: Final = 10  # a worker that reads less (`Register.reads`) is old
 
 _Verdict = Callable[[Field, FieldRule], bool | Condition]
 _decode_spec: Final = msgspec.msgpack.Decoder(JobSpec).decode

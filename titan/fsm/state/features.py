@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER, OLD_WORKER, WORKER_7
+from titan.spec.edition_rules import Rule
+from titan.spec.fast_paths import NEW_WORKER, OLD_WORKER, WORKER_7
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 from titan.spec.volumes import persistent
@@ -39,6 +40,7 @@ class Feature:
     VOLUME: Final = 1 << 20  # a persistent one
     NEEDS_WORKER_7: Final = 1 << 28  # a worker of an earlier version must not run it
     NEEDS_WORKER_8: Final = 1 << 29
+    NEEDS_WORKER_10: Final = 1 << 27
     WARM: Final = 1 << 24  # a call with `setup` or `keep_warm`
 
 
@@ -81,8 +83,10 @@ def features_of(spec: JobSpec, *, encoded: bytes, version: int) -> int:
         found |= Feature.BLOBS
     if version >= NEW_WORKER and not OLD_WORKER.allows(spec):
         found |= Feature.NEEDS_WORKER_7
-    if version >= LATEST_WORKER and not WORKER_7.allows(spec):
+    if version > NEW_WORKER and not WORKER_7.allows(spec):
         found |= Feature.NEEDS_WORKER_8
+    if version >= Since.EDITION_3 and Rule.INHERITED_EDITION.applies(spec.edition):
+        found |= Feature.NEEDS_WORKER_10
     if spec.uses and version >= Since.WITHHELD_PORTS:
         found |= Feature.USES
     if version < Since.EXACT_FEATURES:

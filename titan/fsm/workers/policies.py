@@ -16,8 +16,10 @@ _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
 def traits_of(run: Run, job: Job) -> JobTraits:
     """Reads the spec, not the demand: any job can require the `sandbox` capability."""
     features, version = job.features, 0
-    if features & Feature.NEEDS_WORKER_8 or _takes_notes(run, job):
-        version = LATEST_WORKER
+    if features & Feature.NEEDS_WORKER_10:
+        version = 10
+    elif features & Feature.NEEDS_WORKER_8 or _takes_notes(run, job):
+        version = 8
     elif features & Feature.NEEDS_WORKER_7 or (run.has_transient and features & _TAKES_INPUTS):
         version = NEW_WORKER
     return JobTraits(run.namespace, bool(features & Feature.ISOLATED), version)

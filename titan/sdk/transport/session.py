@@ -136,6 +136,9 @@ class ClientCore:
         `needs`: see `Write`.
         """
         payload = encode_command(command)
+        # An older master refuses a field that it does not know, but accepts any number as an edition.
+        if b"edition" in payload and await self._transport.greeted_version() < Since.EDITION_3:
+            await self._refuse_old_masters(needed_version(command))
         fenced_by = self._attempt if attempt is None else attempt
         trace = caller.trace()
         async with self._session.request() as number:
