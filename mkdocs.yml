@@ -127,6 +127,7 @@ nav:
   - AI agents:
       - agents/durable-execution.md
       - agents/frameworks.md
+      - agents/openai-agents.md
       - agents/waiting.md
       - agents/budgets.md
       - agents/mcp.md

@@ -10,10 +10,6 @@ from tests.cluster.cluster import Cluster
 from titan.sdk import TitanClient
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "anyio: set by pydantic-ai's suite; pytest-asyncio runs it")
-
-
 @pytest.fixture
 def client(shared: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[TitanClient]:
     """A client of the shared cluster, which adapters also find by themselves."""

@@ -312,6 +312,13 @@ class TaskBase(TaskFacts):
             error.__cause__ = self._load_error(cause)
         return error
 
+    def _restore_files_of_nodes(self) -> None:
+        """For an adapter, in the step of a graph call that it resumes."""
+        from titan.sdk.task.steps import _DOING
+
+        if (call := _DOING.get()) is not None:
+            self._call(self._there().steps.restore_files_of_nodes(call))
+
     def _spend_with_step(self, units: Mapping[str, int]) -> None:
         from titan.sdk.task.steps import spend_with_step
 

@@ -326,10 +326,24 @@ class Rule:
     )
 
     # Agents.
+    DECLARED_AGENT_STATE: Final = EditionRule(
+        3,
+        "Agents",
+        case="A replayed tool or node had changed objects in memory",
+        now="Only `state=` and the graph's state are restored",
+        before="Titan finds the changes and repeats them",
+    )
+    PUBLIC_AGENT_ADAPTERS: Final = EditionRule(
+        3,
+        "Agents",
+        case="An agent is resumed",
+        now="The framework's own rules for durable execution apply",
+        before="Titan patches the framework, and refuses versions that were not tested",
+    )
     STRICT_AGENT_REPLAY: Final = EditionRule(
         2,
         "Agents",
-        case="A retry cannot replay an agent's recorded work exactly",
+        case="A retry cannot restore a variable that a pydantic-ai tool has changed",
         now="The retry fails",
         before="It continues with a warning, unless the job has submitted calls",
     )

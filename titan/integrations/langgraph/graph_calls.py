@@ -96,6 +96,7 @@ class GraphCall:
         """Return what earlier attempts have streamed, and the resumed graph will not."""
         if self._items is None or self._is_new:
             return []
+        current()._restore_files_of_nodes()  # the reader of these items may use them
         return self._items.load({row.id for _, row in self._saver._rows(self._thread, "")})
 
     def note_item(self, item: object) -> None:
@@ -132,6 +133,8 @@ class GraphCall:
         """Return what the graph still has to be given."""
         has_checkpoint = self.own_checkpoint() is not None
         if not self._is_new:
+            if self._items is None:
+                current()._restore_files_of_nodes()
             state = self._graph.get_state(self._on_thread(), subgraphs=True)
             if self._is_at_breakpoint(self._graph, state, options=self.options):
                 raise self._refusal(

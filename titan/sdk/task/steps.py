@@ -86,6 +86,7 @@ if TYPE_CHECKING:
 _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part of", default=None)
 _KEY_CHARS: Final = 24
 _KEYED: Final = "step key"  # no parameter has this name
+_NODE_FILES: Final = "files "  # in the history, before the keys of a graph call and a step in it
 _BEFORE_ERROR: Final = "effects "  # in the history, before the key of a failed step
 _INLINE_BYTES_MAX: Final = STEPS_BYTES_PER_JOB_MAX // 2  # the task's waits are recorded beside them
 
@@ -116,6 +117,7 @@ class Doing:
         self.is_known = self.follows_failure = self.is_awaited = False
         self.handled = sys.exception()  # the error that its caller is handling
         self.around = _DOING.get()
+        self.is_in_node = bool(shared_by(attempt).find_part())  # which a resumed graph may skip
         self.files: set[str] = set()  # that it declares, relative to the job's folder
         self.inner_files: set[str] = set()  # that the steps inside it declare
         self.undoes: tuple[str, ...] = ()
@@ -282,6 +284,7 @@ class Steps:
         self._numbering = threading.Lock()
         self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
         self.files = DeclaredFiles()
+        self._restored_early: set[str] = set()  # see `restore_files_of_nodes`
         self._warned: set[str] = set()
         self._secrets: OwnSecrets | None = None
         self._spec: JobSpec | None = None
@@ -349,8 +352,7 @@ class Steps:
             doing.order, doing.follows_failure = order, order.note_step(is_users=is_users)
             doing.place = order.history.place() if is_users else None
             is_replayed = around is None or (around.turn_key and around.place is not None)
-            may_be_skipped = shared_by(self._me.attempt).find_part()  # with its node
-            if is_replayed and not may_be_skipped and not order.history.is_in_child():
+            if is_replayed and not doing.is_in_node and not order.history.is_in_child():
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
 
@@ -395,11 +397,24 @@ class Steps:
                     hint="declare the same paths in every attempt, and start a new run",
                     reason="step_changed",
                 )
-            await self.files.restore(doing.key, record, read=self._files_of)
+            if doing.key not in self._restored_early:
+                await self.files.restore(doing.key, record, read=self._files_of)
         except Conflict as error:
             note_if_refusal(error)
             raise
         _pass_files_up(doing, record.changes)
+
+    async def restore_files_of_nodes(self, call: Doing) -> None:
+        """Restore the declared files of the steps in a graph call, which skips its finished nodes."""
+        prefix, entries = (
+            f"{_NODE_FILES}{call.key} ",
+            call.order.history.recorded if call.order else (),
+        )
+        for key in [entry.removeprefix(prefix) for entry in entries if entry.startswith(prefix)]:
+            record = await self._files_of(key)
+            await self.files.restore(key, record, read=self._files_of)
+            self._restored_early.add(key)
+            _pass_files_up(call, record.changes)
 
     async def _files_of(self, key: str) -> WithFiles:
         step = (await self._all())[key]
@@ -532,6 +547,8 @@ class Steps:
         if doing.order is not None and await self._client._has_version(Since.ORDERED_CALLS):
             history = doing.order.history.with_step(doing.key, name, place=doing.place or b"")
             history |= doing.order.history.turns.times_of(doing.turn_key)
+            if paths and doing.is_in_node:
+                history[f"{_NODE_FILES}{doing.above} {doing.key}"] = b""
         return RecordStep(
             history=history,
             key=doing.key,

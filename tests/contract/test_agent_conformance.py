@@ -14,6 +14,7 @@ from pydantic_ai.durable_exec.conformance import DurableEngineSuite, EngineRun
 from titan.calls import pickles
 from titan.integrations.langgraph import TitanSaver
 from titan.integrations.pydantic_ai import TitanDurability
+from titan.sdk import TitanClient
 from titan.sdk.task.step_function import is_async
 from titan.testing import task_context
 
@@ -23,14 +24,15 @@ def edition_3(monkeypatch):
     monkeypatch.setenv("TITAN_EDITION", "3")
 
 
-async def test_the_saver_passes_langgraphs_suite(client):
+async def test_the_saver_passes_langgraphs_suite(shared):
     prefixes = itertools.count()
 
     @checkpointer_test(name="TitanSaver")
     async def saver():
         yield TitanSaver(client, prefix=f"suite{next(prefixes)}")
 
-    results = (await validate(saver)).results.values()
+    with TitanClient(shared.addresses) as client:
+        results = (await validate(saver)).results.values()
     assert [failure for result in results for failure in result.failures] == []
     assert {result.passed for result in results} == {True}
 
@@ -38,7 +40,7 @@ async def test_the_saver_passes_langgraphs_suite(client):
 class Engine:
     """Keeps pickled steps in memory, since the suite runs in this process and cuts records short.
 
-    `test_contract_kills.py` runs the same adapter on a cluster's steps.
+    `test_agent_kills.py` runs the same adapter on a cluster's steps.
     """
 
     name = "Titan"

@@ -1,0 +1,184 @@
+"""The agent adapters of edition 3 in real jobs: retries, budgets, approvals and the guides' recipes."""
+
+from __future__ import annotations
+
+import re
+import threading
+from collections import Counter
+from dataclasses import dataclass
+from http.server import ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+from pydantic import BaseModel
+from pydantic_ai import Agent
+
+from tests.cluster.cluster import wait_until
+from tests.frameworks.test_pydantic_ai import Model
+from titan.errors import Conflict, UserError
+from titan.integrations.pydantic_ai import TitanDurability
+from titan.integrations.pydantic_engine import _check_state, _restore
+from titan.sdk import TitanJob
+from titan.testing import task_context
+
+pytestmark = pytest.mark.timeout(300)
+
+
+def file_of_guide(page: str, name: str) -> str:
+    text = (Path(__file__).parents[2] / "docs/agents" / page).read_text()
+    return re.findall(rf"(?s)```python\n# {name}\n(.*?)```", text)[0]
+
+
+@pytest.fixture
+def edition_3(monkeypatch):
+    monkeypatch.setenv("TITAN_EDITION", "3")
+
+
+RETRIED = """
+import gc, os, sys, types, uuid
+gc.disable()
+from langgraph.graph import StateGraph
+from pydantic_ai import Agent
+hooks, finders = [], list(sys.meta_path)
+sys.addaudithook(lambda event, _: event == "sys.addaudithook" and hooks.append(event))
+from titan.integrations.langgraph import durable
+from titan.integrations.pydantic_ai import TitanDurability
+from titan.sdk import current, step, use_edition
+
+use_edition(3)
+
+def append(text):
+    with open("notes", "a") as file:
+        file.write(f"{text}{current().number} ")
+
+def early():
+    return current().number
+
+def flaky():
+    assert current().number > 1
+    return current().number
+
+def first(log):
+    step("append", files=["notes"])(append, "a")
+    return [current().wait_signal("review").payload]
+
+def second(log):
+    step("append", files=["notes"])(append, "b")
+    step("append", files=["notes"])(append, "c")
+    answer = agent.run_sync("go").output
+    return [*log, answer, current().wait_signal("review", timeout=60).payload]
+
+agent = Agent("test", tools=[early, flaky], capabilities=[TitanDurability(state=lambda _: [])])
+log = durable(StateGraph(list).add_sequence([first, second]).set_entry_point("first").compile()).invoke([])
+
+def is_titans(value):
+    is_function = type(value) is types.FunctionType
+    return str(value.__globals__.get("__name__") if is_function else type(value).__module__)[:6] == "titan."
+
+others = [it for name, it in list(sys.modules.items()) if not name.startswith(("titan", "__m"))]
+scopes = [vars(module) for module in others if type(module) is types.ModuleType]
+scopes += [vars(it) for scope in scopes for it in scope.values() if issubclass(type(it), type)]
+patched = [name for scope in scopes for name, value in scope.items() if is_titans(value)]
+current().set_output([log, open("notes").read(), patched, hooks, sys.meta_path == finders])
+"""
+
+
+async def test_a_retry_continues_an_agent_in_a_graph_without_any_patch(shared):
+    """The job has edition 1, and its script chooses edition 3 only after its imports."""
+    run = await shared.client.submit_job(TitanJob("a", script_content=RETRIED, retries=1))
+    for answer in "yes", "no":
+        await shared.client.signal(run, "review", answer)
+    assert await run.wait() == "COMPLETED", await run.logs("a")
+    log = ["yes", '{"early":1,"flaky":2}', "no"]
+    assert await shared.client.jobs.output(run, "a") == [log, "a1 b1 c1 ", [], [], True]
+    assert "titan:" not in await run.logs("a")
+
+
+async def test_a_suspended_agent_gets_its_approval_and_pays_each_request_once(shared, edition_3):
+    script = file_of_guide("frameworks.md", "approval.py")
+    run = await shared.client.submit_job(TitanJob("a", script_content=script, retries=0))
+    await wait_until(
+        lambda: shared.client.get_job("a", run),
+        lambda job: job.attempts and job.state in ("PENDING", "FAILED"),
+        timeout_s=120,
+    )
+    await shared.client.signal(run, "review", "yes")
+    assert await run.wait() == "COMPLETED", await run.logs("a")
+    assert (await run.logs("a")).splitlines() == ['{"refund":"refunded"}']
+    steps = await shared.client.job_steps("a", run)
+    assert [step.name for step in steps if step.units.get("tokens")] == ["model test"] * 2
+
+
+MAILER = """
+import asyncio, os
+from agents import Agent, Runner, function_tool, set_tracing_disabled
+from openai import AsyncOpenAI
+
+set_tracing_disabled(True)
+
+@recorded
+@function_tool
+def send_mail(n: int, text: str) -> int:
+    if n == 2 and name == "plain" and current().number == 1:
+        os.kill(os.getpid(), 9)
+    return current().number
+
+async def run():
+    client = AsyncOpenAI(base_url=os.environ["MODEL_URL"], api_key="none")
+    agent = Agent(name=name, model=RecordedModel(name, client), tools=[send_mail])
+    if name == "plain":
+        result = await Runner.run(agent, "Write.")
+    else:
+        result = Runner.run_streamed(agent, "Write.")
+        assert [event async for event in result.stream_events()]
+    return [item.output for item in result.new_items if item.type == "tool_call_output_item"]
+
+attempts = {}
+for name in "streamed", "plain":
+    attempts[name] = asyncio.run(run())
+current().set_output(attempts)
+"""
+
+
+async def test_the_recipe_for_the_openai_agents_sdk_repeats_nothing(shared, edition_3, monkeypatch):
+    monkeypatch.setattr(Model, "calls", Counter())
+    script = file_of_guide("openai-agents.md", "recorded.py") + MAILER
+    with ThreadingHTTPServer(("127.0.0.1", 0), Model) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        env = {"MODEL_URL": f"http://127.0.0.1:{server.server_port}/v1"}
+        run = await shared.client.submit_job(
+            TitanJob("a", script_content=script, env=env, retries=1)
+        )
+        state = await run.wait()
+        server.shutdown()
+    assert state == "COMPLETED", await run.logs("a")
+    assert await shared.client.jobs.output(run, "a") == {"streamed": [1] * 4, "plain": [1, 1, 2, 2]}
+    assert Model.calls.total() == 10
+
+
+async def test_a_response_beyond_the_budget_ends_the_run(edition_3):
+    with task_context(budget={"tokens": 5}), pytest.raises(Conflict) as raised:
+        await Agent("test", capabilities=[TitanDurability()]).run("go")
+    assert raised.value.reason == "budget_exhausted"
+
+
+@dataclass(slots=True, frozen=True)
+class Slotted:
+    items: list
+
+
+class Validated(BaseModel):
+    items: list
+
+
+@pytest.mark.parametrize("make", [list, set, Counter, Slotted, lambda it: Validated(items=it)])
+def test_declared_state_is_restored_in_place(make):
+    _check_state(state := make([1, 2]))
+    _restore(state, recorded=make([2, 3]))
+    assert state == make([2, 3])
+
+
+@pytest.mark.parametrize("state", [None, 1, "text", (1,), bytearray()])
+async def test_state_that_cannot_be_restored_is_refused_before_the_run(edition_3, state):
+    with pytest.raises(UserError):
+        await Agent("test", capabilities=[TitanDurability(state=lambda _: state)]).run("go")

@@ -1,0 +1,59 @@
+"""Editions 1 and 2 patch only the framework versions that their adapters were tested with."""
+
+import pickle
+
+import pytest
+from pydantic_ai import Agent
+
+from titan.errors import UserError
+from titan.integrations.pydantic_ai import TitanDurability
+from titan.sdk import TitanJob
+
+NEWER = """
+import gc, importlib.metadata, os, sys
+gc.disable()
+if os.environ["TITAN_ATTEMPT_NUMBER"] in os.environ["NEWER_IN"]:
+    version = importlib.metadata.version
+    importlib.metadata.version = lambda name: "9.1" if name == os.environ["PACKAGE"] else version(name)
+if os.environ["PACKAGE"] == "langgraph":
+    from langgraph.func import entrypoint
+    from titan.integrations.langgraph import durable
+    assert durable(entrypoint()(lambda n: n + 1)).graph.invoke(1) == 2
+else:
+    from pydantic_ai import Agent
+    from titan.integrations.pydantic_ai import TitanDurability
+    assert Agent("test", capabilities=[TitanDurability(strict=True)]).run_sync("go").output
+with open(os.environ["FINISHED"], "a") as file:
+    print("titan.compat.agents.left_work" in sys.modules, file=file)
+os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.timeout(240)
+@pytest.mark.parametrize(
+    ("package", "attempts"), [("pydantic-ai-slim", "12"), ("langgraph", "1"), ("langgraph", "2")]
+)
+async def test_a_newer_framework_runs_unpatched_and_its_replay_is_refused(
+    shared, tmp_path, package, attempts
+):
+    env = {"PACKAGE": package, "NEWER_IN": attempts, "FINISHED": str(tmp_path / "patched")}
+    run = await shared.client.submit_job(TitanJob("a", script_content=NEWER, env=env, retries=3))
+    assert await run.wait() == "FAILED"
+    assert f"{package} 9.1" in await run.logs("a")
+    assert (tmp_path / "patched").read_text().split() == [str("1" not in attempts)]
+    assert (await shared.client.get_job("a", run)).attempts == 2
+
+
+async def test_the_public_class_can_be_subclassed_and_pickled():
+    class Own(TitanDurability):
+        pass
+
+    own = Own(strict=True)
+    assert (isinstance(own, Own), isinstance(own, type(TitanDurability()))) == (True, True)
+    assert (await Agent("test", capabilities=[own]).run("go")).output
+    assert pickle.loads(pickle.dumps(TitanDurability(strict=True))).strict
+
+
+def test_declared_state_needs_edition_3():
+    with pytest.raises(UserError):
+        TitanDurability(state=list)
