@@ -65,6 +65,12 @@ def make_engine(folder: Path) -> TestEngine:
     return engine
 
 
+def python_options() -> tuple[str, ...]:
+    """Return options that give the image the machine's own Python, which has none of Titan's packages."""
+    folders = [folder for folder in ("/usr", "/lib", "/lib64") if Path(folder).exists()]
+    return (*OPTIONS, *(f"--volume={folder}:{folder}:ro" for folder in folders))
+
+
 def _archive(folder: Path) -> Path:
     """A root file system with one static program under its many names."""
     busybox = shutil.which("busybox")

@@ -46,6 +46,17 @@ def identity():
 def run(source):
     exec(source)
 
+def twice(value):
+    for name in os.listdir(given := "../.given"):
+        assert name == "socket" or not os.access(f"{given}/{name}", os.W_OK)
+    return 2 * value
+
+def wait_for(name):
+    open("waits", "w").close()
+    while not os.path.exists(name):
+        time.sleep(0.02)
+    return bytes(10**6)
+
 def report(**claims):
     from titan.exec.functions.protocol import CallEnd, frame
     end = dict(exit_code=0, output=b"", detail="", duration_us=0, log_bytes=0, is_last=False)

@@ -30,3 +30,9 @@ def test_a_call_does_not_inherit_what_differs_from_the_one_before(version):
         alone = [make_job(one, version=version) for one in pair]
         expected = next((one for one in alone if isinstance(one, Rejected)), alone)
         assert repr(make_jobs(pair, version=version)) == repr(expected)
+
+
+@pytest.mark.parametrize(("version", "is_accepted"), [(9, False), (10, True)])
+def test_a_call_can_be_sandboxed_from_version_10(version, is_accepted):
+    made = make_job(JobSpec(id="a", call=CALL, isolation="sandbox"), version=version)
+    assert isinstance(made, Rejected) != is_accepted

@@ -163,7 +163,7 @@ def test_results_come_in_the_order_asked_and_in_pages(machine: MachineDriver) ->
             {"call": Call(module="m", name="f", inputs=(JobId("z"),))},
             "only use the results of its parents",
         ),
-        ({"call": Call(module="m", name="f"), "isolation": "sandbox"}, "without isolation"),
+        ({"call": Call(module="m", name="f"), "type": "service"}, "of type run"),
         ({"call": Call(module="m", name="f"), "file": "a.py"}, "exactly one of"),
     ],
 )

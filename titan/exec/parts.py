@@ -322,6 +322,7 @@ class WorkerParts:
             completion=completion,
             wardens=self.wardens,
             pool=self.functions,
+            isolation=isolation,
             files=self.files,
             feed=feed,
         )
@@ -420,6 +421,8 @@ class WorkerParts:
                 await self.sessions.close()
                 await self.executions.cancel_and_wait(Stage.RUNNING, Stage.JUDGING, Stage.STORING)
                 await self.monitor.close()
+                if not self.wardens.is_detached:
+                    await self.functions.stop_idle_containers()
         finally:
             self.functions.close()
             await self.environments.close()

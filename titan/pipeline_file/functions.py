@@ -203,8 +203,8 @@ class FunctionsReader:
             attrs = read.attrs
             if "call" not in attrs:
                 continue
-            if attrs.get("type", "run") != "run" or attrs.get("isolation", "process") != "process":
-                self._blame(read, "needs a job of type run, without a sandbox or container")
+            if attrs.get("type", "run") != "run":
+                self._blame(read, "needs a job of type run")
             if attrs.get("args"):
                 self._blame(read, "takes the pipeline's parameters, not `args`")
 

@@ -273,7 +273,9 @@ class JobSpec(
     timeout_ms: Annotated[int, NoInput(ALL)] = DEFAULT_TIMEOUT_MS
     queue_timeout_ms: Annotated[int, NoInput(_HELD)] = 0  # 0: waits for ever
     isolation: Annotated[
-        str, newer_values({"sandbox": 2, "container": 2}), IsInput(_ON_MASTERS)
+        str,
+        newer_values({"sandbox": 2, "container": 2}),
+        IsInput(_ON_MASTERS | Fast.SHARED_PROCESS),
     ] = "process"
     image: Annotated[Since2[str], IsInput(ALL)] = ""  # of a container
     network: Annotated[Since2[bool | None], IsInput(ALL)] = None  # None: only for `process`

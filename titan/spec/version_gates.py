@@ -185,8 +185,8 @@ class Since:
     CACHED_REMARKS: Final = 9  # a cache hit repeats the remark and the finding of its result
     OUTSIDE_PATHS: Final = 9  # a path from a parameter or a file trigger can bypass the cache
     EDITION_3: Final = 10  # older masters and workers would treat such a job as one of edition 2
-    CONFINED_CALLS: Final = 10  # calls share a process under a job user, by their authors
     LARGE_SITES: Final = 10  # higher limits; versions share equal jobs, and old ones make room
+    CONFINED_CALLS: Final = 10  # calls share processes of job users, sandboxes and containers
     PICKLED_TRUTH: Final = 10  # before edition 3, a condition can test a pickled output's truth
     RESTART_SECRETS: Final = 10  # in edition 1, a restarted replica tries the current secrets
     UNRELATED_JOBS: Final = 10  # in edition 1, only a job before or after a service fails a deploy

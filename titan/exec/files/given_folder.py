@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import os
 import shutil
-import weakref
+import socket
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
 from titan.exec.host.job_paths import path_of
@@ -25,7 +26,7 @@ class GivenFolder:
         (root / GIVEN_FOLDER).mkdir()
         # The process may rename the folder, so the worker uses only this descriptor from now on.
         fd = os.open(root / GIVEN_FOLDER, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        self.close = weakref.finalize(self, os.close, fd)
+        self.close = partial(os.close, fd)
         os.fchmod(fd, 0o755)
         self.path, self.seen = path_of(fd), seen_root / GIVEN_FOLDER
         self._sizes: dict[Digest, int] = {}
@@ -35,6 +36,12 @@ class GivenFolder:
         (self.path / name).write_bytes(data)
         (self.path / name).chmod(0o644)
         return f"{self.seen}/{name}"
+
+    def listen(self, name: str) -> socket.socket:
+        """Add a socket, for a process that cannot inherit one."""
+        listener = socket.create_server(str(self.path / name), family=socket.AF_UNIX)
+        (self.path / name).chmod(0o666)
+        return listener
 
     def offer(self, values: Mapping[Digest, str]) -> dict[Digest, str]:
         """Replace the previous call's values with these files of the cache. Returns their new paths."""

@@ -9,7 +9,7 @@ from typing import Final
 
 from titan.exec.functions.caller_console import CONSOLE
 
-_FD_ROOM: Final = socket.CMSG_SPACE(4)
+_FD_ROOM: Final = socket.CMSG_SPACE(8)
 
 
 class CallLogs:
@@ -28,7 +28,10 @@ class CallLogs:
         """Read from the worker, and keep the log file that comes with the data."""
         data, extras, _, _ = link.recvmsg(size, _FD_ROOM, socket.MSG_CMSG_CLOEXEC)
         for _, _, packed in extras:
-            self._next = int.from_bytes(packed, sys.byteorder)
+            *present, self._next = memoryview(packed).cast("i")
+            for fd in present:  # A container has printed through its engine so far.
+                _print_to(fd)
+                os.close(fd)
         return data
 
     def say(self, text: str) -> None:

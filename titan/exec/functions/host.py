@@ -33,6 +33,7 @@ from titan.exec.functions.protocol import (
     CALL_FAILED,
     LOADED,
     SOCKET_FD,
+    SOCKET_VARIABLE,
     SPARE_ANSWER,
     CallEnd,
     CallOrder,
@@ -344,9 +345,27 @@ def _rss_bytes() -> int:
         return int(file.read().split()[1]) * _PAGE_BYTES
 
 
+def _serve_as_init() -> None:
+    """Return in a child. The first process of a container must pass on SIGTERM and reap orphans."""
+    if not (child := os.fork()):
+        return
+    signal.signal(signal.SIGTERM, lambda signum, _: os.kill(child, signum))
+    while (ended := os.wait())[0] != child:
+        pass
+    code = os.waitstatus_to_exitcode(ended[1])
+    os._exit(code if code >= 0 else 128 - code)
+
+
 def main() -> NoReturn:
     """Serve the socket; the argument is the beginning of the names of log files."""
-    link = socket.socket(fileno=SOCKET_FD)
+    if path := os.environ.pop(SOCKET_VARIABLE, ""):
+        if os.getpid() == 1:
+            _serve_as_init()
+        link = socket.socket(socket.AF_UNIX)
+        link.connect(path)
+        os.dup2(1, 2)  # An engine relays the two streams separately, and so out of order.
+    else:
+        link = socket.socket(fileno=SOCKET_FD)
     link.set_inheritable(False)
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     sys.argv = [""]

@@ -33,7 +33,7 @@ _PACKAGES = (
     "_yaml",
     "typing_extensions",
 )
-_BORROWERS = ("titan", "titan_sdk", *_PACKAGES)
+LENT = ("titan", "titan_sdk", *_PACKAGES)
 # Beside an environment's copy of this file: the packages that it cannot use the worker's build of.
 OWN_BUILDS = "titan-borrowed"
 
@@ -97,7 +97,7 @@ class Lender:
         # Compiled code passes a list, with the globals of whoever has called it.
         if package in self._lent and not level and globals and type(fromlist) is not list:
             importer = str(globals.get("__name__")).partition(".")[0]
-            if importer not in _BORROWERS:
+            if importer not in LENT:
                 raise ModuleNotFoundError(f"No module named {package!r}", name=package)
         return self._import(name, globals, locals, fromlist, level)
 
@@ -125,7 +125,7 @@ def _is_imported_by_titan() -> bool:
         package = str(frame.f_globals.get("__name__")).partition(".")[0]
         is_between = package in ("importlib", "_frozen_importlib", "_frozen_importlib_external")
         if not is_between and frame.f_code.co_name != "_checked_import":
-            return package in _BORROWERS
+            return package in LENT
         frame = frame.f_back
     return False
 

@@ -22,6 +22,7 @@ from titan.limits import CALL_FRAME_BYTES_MAX
 
 HEADER: Final = struct.Struct("<I")
 SOCKET_FD: Final = 3  # where a function's process finds its end
+SOCKET_VARIABLE: Final = "TITAN_CALL_SOCKET"  # in a sandbox or container, it connects there instead
 
 
 class CallOrder(msgspec.Struct, array_like=True, frozen=True):

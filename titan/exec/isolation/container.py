@@ -30,7 +30,7 @@ from titan.exec.isolation.sandbox import TMP
 from titan.exec.volumes.mounts import Mount
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
-from titan.limits import ENGINE_OUTPUT_BYTES_MAX, IMAGES_REMEMBERED_MAX
+from titan.limits import ENGINE_OUTPUT_BYTES_MAX, IMAGES_REMEMBERED_MAX, TOOL_OUTPUT_BYTES_MAX
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +82,7 @@ class Engine:
         self._images: dict[str, float] = {}  # known to be there → when it was seen
         self._with_user: set[str] = set()  # those that say who runs their programs
         self._ids: dict[str, str] = {}  # of images, by name
-        self._probes: dict[tuple[str, ...], bool] = {}  # by the ID of the image, and the command
+        self._probes: dict[tuple[str, ...], tuple[int, str]] = {}  # by image ID and command
         self._pulls: dict[str, asyncio.Task[None]] = {}
         self._sweep: asyncio.Task[int] | None = None
         self.env = _engine_env(os.environ)
@@ -121,6 +121,7 @@ class Engine:
         hosts: Sequence[str] = (),
         cards: Sequence[Card] = (),
         volumes: Sequence[Mount] = (),
+        read_only: Sequence[tuple[Path, Path]] = (),
         group: int | None = None,
     ) -> list[bytes]:
         """The command that runs `argv` in a container, with these GPUs. Writes `env_file`.
@@ -134,6 +135,8 @@ class Engine:
         words += ["--volume", f"{workspace.root}:{JOB_ROOT}", "--volume", f"{workspace.tmp}:{TMP}"]
         for mount in volumes:
             words += ["--volume", f"{mount.source}:{mount.target}"]
+        for source, target in read_only:
+            words += ["--volume", f"{source}:{target}:ro"]
         words += ["--workdir", str(seen_at("cwd")), *_limit_options(limits)]
         if not limits.memory_mb:
             words.append("--rm")  # else it is asked first how it ended
@@ -227,20 +230,25 @@ class Engine:
         """Whether its programs run as somebody else than root, who cannot write where root alone may."""
         return image in self._with_user
 
-    async def succeeds(self, image: str, argv: Sequence[str]) -> bool:
-        """Whether a command succeeds in an image that `ensure` has seen. Runs it once for each."""
-        key = (self._ids.get(image, image), *argv)
+    def id_of(self, image: str) -> str:
+        """Return what the name stood for when `ensure` last looked."""
+        return self._ids.get(image, image)
+
+    async def probe(self, image: str, argv: Sequence[str]) -> tuple[int, str]:
+        """Return the exit code and output of a command, which runs once in each image."""
+        key = (self.id_of(image), *argv)
         if key in self._probes:
             return self._probes[key]
         words = [*self._base, "run", *self._options, "--rm", "--pull", "never", "--entrypoint", ""]
         words += ["--label", f"{_LABEL}={self._worker}", "--label", self._own_label]
         words += [] if self.shares_network() else ["--network", "none"]
-        code, _ = await self._ask([*words, image, *argv])
+        code, said = await self._ask([*words, image, *argv])
+        answer = code, said[-TOOL_OUTPUT_BYTES_MAX:]
         if len(self._probes) >= IMAGES_REMEMBERED_MAX:
             self._probes.clear()
         if code != ENGINE_FAILED:
-            self._probes[key] = not code
-        return not code
+            self._probes[key] = answer
+        return answer
 
     async def _has(self, image: str) -> bool:
         code, said = await self._ask([*self._base, "image", "inspect", image])

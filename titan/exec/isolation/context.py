@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from titan.exec.files.given_folder import GivenFolder
 from titan.exec.host.gpus import Card
 from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.cgroups import Cgroup
@@ -23,9 +24,9 @@ class ProcessContext:
     """The resources of `titan/exec/lifecycle` fill it in, and a launch reads it."""
 
     __slots__ = (
-        "cgroup", "default_variables", "devices", "earlier_oom_kills", "gpus", "has_shell",
-        "is_container", "is_container_up", "key", "killed_at_mb", "limits", "log", "memory_files",
-        "mounts", "number", "order", "pid", "python", "user", "variables", "workspace",
+        "cgroup", "default_variables", "devices", "earlier_oom_kills", "given", "gpus", "has_shell",
+        "image_id", "is_container", "is_container_up", "key", "killed_at_mb", "limits", "log",
+        "memory_files", "mounts", "number", "order", "pid", "python", "user", "variables", "workspace",
     )  # fmt: skip
 
     workspace: Workspace  # these two are set once they are acquired
@@ -50,6 +51,8 @@ class ProcessContext:
         self.memory_files: dict[str, int] = {}  # a sandbox's arguments, if they hold secrets
         self.is_container = False  # the engine has been told to run one
         self.is_container_up = False
+        self.image_id = ""
+        self.given: GivenFolder | None = None  # if it is confined and makes calls
         self.has_shell = False  # its image has one that can run its command
 
     @property

@@ -10,16 +10,19 @@ import asyncio
 import contextlib
 import logging
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from titan.exec.attempt_errors import CannotStart, NotPrepared, about
+from titan.exec.functions.protocol import SOCKET_VARIABLE
 from titan.exec.host import gpus
 from titan.exec.host.job_user import JobUser, group_of
 from titan.exec.host.namespace_users import NamespaceUsers
-from titan.exec.isolation import left_processes
+from titan.exec.isolation import left_processes, lent_packages
 from titan.exec.isolation.cgroups import Cgroup
 from titan.exec.isolation.container import ENGINE_FAILED, Engine, leads_engine, open_to_all
 from titan.exec.isolation.context import ProcessContext
@@ -27,12 +30,12 @@ from titan.exec.isolation.detect import IsolationCapabilities
 from titan.exec.isolation.limits import rlimits_of
 from titan.exec.isolation.sandbox import TMP, Sandbox
 from titan.exec.launch import command_line, env_vars, script_remarks
-from titan.exec.launch.command_line import Launch
+from titan.exec.launch.command_line import CALL_FILE_NAME, LIBRARY, ONE_CALL, PACKAGE_ROOT, Launch
 from titan.exec.launch.env_vars import BIND_HOST
 from titan.exec.python.environments import Environments
 from titan.exec.python.layouts import alias_of_source
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
-from titan.exec.workspaces.workspace import seen_at
+from titan.exec.workspaces.workspace import GIVEN_FOLDER, seen_at
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
@@ -140,13 +143,32 @@ class IsolationLauncher:
             self._sandbox()
             return
         await self._engine().ensure(spec.image, log_to=context.log)
-        if left_processes.is_watched(spec) and not spec.shell:
+        context.image_id = self._engine().id_of(spec.image)
+        if context.given is not None:
+            await self._prepare_python(context, to=context.given.path)
+        elif left_processes.is_watched(spec) and not spec.shell:
             with contextlib.suppress(CannotStart, OSError):  # its start reports what is wrong
                 program = _command_in_container(spec, cwd=context.workspace.cwd)[0]
                 if probe := left_processes.probe_for(program):
-                    context.has_shell = await self._engine().succeeds(spec.image, probe)
+                    context.has_shell = not (await self._engine().probe(spec.image, probe))[0]
         if self.has_image_user(spec):
             await asyncio.to_thread(open_to_all, context.workspace, group=self._group(context))
+
+    async def _prepare_python(self, context: ProcessContext, *, to: Path) -> None:
+        image, python = context.order.spec.image, context.order.spec.python or _CONTAINER_PYTHON
+        code, said = await self._engine().probe(image, (python, "-c", lent_packages.PROBE))
+        if code == ENGINE_FAILED:
+            raise NotPrepared(f"the container could not be started: {reason_in(said)}")
+        if target := lent_packages.missing_build(said, image=image, python=python):
+            await self._environments.toolbox.copy_msgspec(
+                to, **target._asdict(), log=context.log, user=self.namespace_user(context.order)
+            )
+
+    async def has_current_image(self, context: ProcessContext) -> bool:
+        """Tell whether a new container would get the image that this one has."""
+        image = context.order.spec.image
+        await self._engine().ensure(image, log_to=context.log)
+        return self._engine().id_of(image) == context.image_id
 
     def check_interpreter(self, context: ProcessContext, path: Path) -> None:
         """Raises `CannotStart` if the worker must not run this Python for the job."""
@@ -165,20 +187,45 @@ class IsolationLauncher:
             from titan.compat.jobs import git_failures
 
             git_failures.watch(env, output=env[os.fsencode(env_vars.OUTPUT_FILE_NAME)])
+        if spec.call is not None and spec.isolation != "process":
+            script = _titan_root(spec) / ONE_CALL.relative_to(PACKAGE_ROOT)
+            return self.launch_calls(context, (script, seen_at(CALL_FILE_NAME)), env=env)
         if spec.isolation == "container":
             return self._in_container(context, spec, env=env)
         script_remarks.watch(spec, env, cwd=cwd)
         python = self.interpreter(context, env)
         if spec.isolation == "sandbox":
-            told = self._file_for(context)
-            command = self._sandboxed(context, spec, python=python, env=env, told=told)
-            how = self.confine(context) | {"reach": "inside", "extra": os.fsencode(told)}
-            return Launch(command, _marks(env), how, command.index(b"--") + 1)
+            return self._in_sandbox(context, spec, python=python, env=env)
         argv = command_line.command(spec, cwd=cwd, env=env, python=python)
         how = self.confine(context)
         if command_line.is_script(spec, argv, python=python) and not context.python.has_project:
             how["is_script"] = True  # a fork would not load the project
         return Launch(argv, env, how)
+
+    def launch_calls(
+        self, context: ProcessContext, program: Sequence[str | Path], *, env: dict[bytes, bytes]
+    ) -> Launch:
+        """Like `launch`, for a Python with the arguments `program` and the places of what it borrows."""
+        spec = context.order.spec
+        if spec.isolation == "container":
+            python, library = spec.python or _CONTAINER_PYTHON, lent_packages.IN_CONTAINER
+        else:
+            python, library = self.interpreter(context, env), Path(LIBRARY)
+        argv = [os.fsencode(word) for word in (python, *program, _titan_root(spec), library)]
+        command = replace(spec, call=None, argv=tuple(argv), args=())
+        if spec.isolation == "container":
+            return self._in_container(context, command, env=env)
+        if spec.isolation == "sandbox":
+            return self._in_sandbox(context, command, python=python, env=env)
+        return Launch(argv, env, self.confine(context))
+
+    def _in_sandbox(
+        self, context: ProcessContext, spec: JobSpec, *, python: str, env: dict[bytes, bytes]
+    ) -> Launch:
+        told = self._file_for(context)
+        command = self._sandboxed(context, spec, python=python, env=env, told=told)
+        how = self.confine(context) | {"reach": "inside", "extra": os.fsencode(told)}
+        return Launch(command, _marks(env), how, command.index(b"--") + 1)
 
     def interpreter(self, context: ProcessContext, env: dict[bytes, bytes]) -> str:
         """The Python of the job's layer; points `env` at the layer. Raises `OSError`."""
@@ -273,6 +320,9 @@ class IsolationLauncher:
             binds += [own.environment.folder, *map(Path, own.environment.contents.prefixes)]
             writable.append(own.layer.folder)
             aliases.append((own.environment.folder, alias_of_source(writable[0])))
+        if context.given is not None:
+            binds += [path for path in lent_packages.paths() if set(binds).isdisjoint(path.parents)]
+            aliases.append((context.workspace.root / GIVEN_FOLDER, context.given.seen))
         path = self._sandbox().search(env.get(b"PATH", b""), [*binds, *writable])
         found_by = {**env, b"PATH": path}
         return self._sandbox().command(
@@ -322,6 +372,7 @@ class IsolationLauncher:
             port=order.port if spec.listens else 0,
             hosts=hosts,
             volumes=context.mounts,
+            read_only=_lent_to_container(context),
             cards=context.devices,
         )
         outer = {**self._engine_env(), **_marks(env), **secret}
@@ -443,6 +494,22 @@ def _as_user(context: ProcessContext) -> dict[str, Any]:
     return {}
 
 
+def _titan_root(spec: JobSpec) -> Path:
+    return lent_packages.IN_CONTAINER if spec.isolation == "container" else Path(PACKAGE_ROOT)
+
+
+def _lent_to_container(context: ProcessContext) -> list[tuple[Path, Path]]:
+    """Return the read-only mounts of a container of calls. A fetched build replaces the worker's."""
+    if context.given is None:
+        return []
+    given = context.workspace.root / GIVEN_FOLDER
+    mounts = [(given, context.given.seen)]
+    for path in lent_packages.paths():
+        source = given / path.name if (given / path.name).exists() else path
+        mounts.append((source, lent_packages.IN_CONTAINER / path.name))
+    return mounts
+
+
 def _command_in_container(spec: JobSpec, *, cwd: Path) -> list[bytes]:
     python = spec.python or _CONTAINER_PYTHON
     return command_line.command_elsewhere(
@@ -463,11 +530,10 @@ def _inside(
     spec: JobSpec, env: Mapping[bytes, bytes], *, handed: Collection[str]
 ) -> dict[bytes, bytes]:
     """The environment with the paths that are true inside."""
-    moved = {
-        b"TMPDIR": os.fsencode(TMP),
-        os.fsencode(env_vars.OUTPUT_FILE_NAME): os.fsencode(seen_at("output")),
-        os.fsencode(env_vars.CHECKPOINT_DIR_NAME): os.fsencode(seen_at("checkpoint")),
-    }
+    moved = {b"TMPDIR": os.fsencode(TMP)}
+    if SOCKET_VARIABLE.encode() not in env:  # a function process has no files of a single attempt
+        moved[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(seen_at("output"))
+        moved[os.fsencode(env_vars.CHECKPOINT_DIR_NAME)] = os.fsencode(seen_at("checkpoint"))
     if env.get(env_vars.GIT_TRACE_VARIABLE, b"").endswith(env_vars.GIT_TRACE_FILE.encode()):
         moved[env_vars.GIT_TRACE_VARIABLE] = os.fsencode(seen_at(env_vars.GIT_TRACE_FILE))
     if "HOME" not in spec.env:

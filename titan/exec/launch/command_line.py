@@ -35,7 +35,7 @@ PACKAGE_ROOT: Final = str(Path(titan.__file__).parent.parent)
 LIBRARY: Final = str(
     Path(msgspec.__file__).parent.parent
 )  # of what Titan needs in a task's process
-_ONE_CALL: Final = Path(titan.__file__).parent / "exec" / "functions" / "one_shot.py"
+ONE_CALL: Final = Path(titan.__file__).parent / "exec" / "functions" / "one_shot.py"
 _ENV: Final = b"env"
 _PYTHONS: Final = (b"python", b"pypy")
 _TAKE_TEXT: Final = (b"perl", b"ruby", b"node")  # by -e, instead of a file
@@ -80,7 +80,7 @@ def command(spec: JobSpec, *, cwd: Path, env: Mapping[bytes, bytes], python: str
     """
     _check_work(spec)
     if spec.call is not None:
-        words = (python, _ONE_CALL, cwd.parent / CALL_FILE_NAME, PACKAGE_ROOT, LIBRARY)
+        words = (python, ONE_CALL, cwd.parent / CALL_FILE_NAME, PACKAGE_ROOT, LIBRARY)
         return [os.fsencode(word) for word in words]
     if spec.shell:
         return [*_by_its_first_line(spec, python=python), *spec.args]

@@ -6,6 +6,8 @@ with it, and no other call.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -21,6 +23,7 @@ from titan.exec.functions.protocol import ENDED_MID_CALL, NO_RESULT, CallEnd, va
 from titan.exec.handover.records import ProcessRecord, ResultRecord
 from titan.exec.handover.wardens import Wardens
 from titan.exec.host.resources import in_mb
+from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
 from titan.exec.launch import secret_env
 from titan.exec.lifecycle.completion import KILLED_UNSTORED, Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Stage, Upload
@@ -40,6 +43,7 @@ class CallExecutor:
     completion: Completion
     wardens: Wardens
     pool: FunctionPool
+    isolation: IsolationLauncher
     files: AttemptFiles
     feed: Callable[[Event], None]
 
@@ -94,7 +98,7 @@ class CallExecutor:
         """A process runs, and with it its first call."""
         process = self.pool.processes[key]
         process.pid = pid or process.pid
-        if pid and process.folder is not None:
+        if pid and process.folder is not None and process.order.spec.isolation == "process":
             process.folder.changes.pid = pid
         if not process.is_up:
             process.is_up = True
@@ -113,14 +117,33 @@ class CallExecutor:
     def on_exited(self, key: AttemptId, exited: Exit) -> None:
         """A process has ended. If that was in the middle of a call, that attempt has ended too."""
         process = self.pool.processes[key]
+        if not process.is_container:
+            self._on_gone(process, exited, ExitCause())
+            return
+        process.receive()
+        process.close()
+        work = self._remove_container(process, exited)
+        process.removal = asyncio.create_task(work, name=f"remove the container of process {key}")
+
+    async def _remove_container(self, process: FunctionProcess, exited: Exit) -> None:
+        """Only the engine's client has exited for certain, and the container may still use its folder."""
+        was_killed = process.execution is None or process.execution.is_signalled
+        verdict = ExitCause()
+        with contextlib.suppress(OSError):  # The disk is full. The warden will remove it.
+            verdict = await self.isolation.inspect_container(
+                process, exit_code=exited[0], was_killed=was_killed
+            )
+        self._on_gone(process, exited, verdict)
+
+    def _on_gone(self, process: FunctionProcess, exited: Exit, verdict: ExitCause) -> None:
         process.has_exited = True
         process.receive_last(on_end=self._on_end)
         if process.collecting is None:
-            self._finish_process(process, exited)
+            self._finish_process(process, exited, verdict)
         else:
-            process.after_collecting = partial(self._finish_process, process, exited)
+            process.after_collecting = partial(self._finish_process, process, exited, verdict)
 
-    def _finish_process(self, process: FunctionProcess, exited: Exit) -> None:
+    def _finish_process(self, process: FunctionProcess, exited: Exit, verdict: ExitCause) -> None:
         exit_code, duration_us, _, cpu_us, memory_kb = exited
         self.pool.note_exit(process, exit_code=exit_code)
         if process.is_storing:
@@ -133,7 +156,8 @@ class CallExecutor:
                 cpu_us=max(0, cpu_us - process.cpu_us),
                 memory_mb=in_mb(memory_kb),
                 log_bytes=process.log_bytes(),
-                detail=ENDED_MID_CALL,
+                cause=verdict.cause,
+                detail=verdict.detail or ENDED_MID_CALL,
             )
             self.completion.finish(execution, end)
         self.pool.remove(process)

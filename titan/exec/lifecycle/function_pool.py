@@ -11,13 +11,18 @@ import os
 import socket
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from titan.exec.files.call_folder import CallFolder
-from titan.exec.files.given_folder import GivenFolder
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import process_env
-from titan.exec.functions.protocol import encode, given_file, next_output_file, value_file
+from titan.exec.functions.protocol import (
+    SOCKET_VARIABLE,
+    encode,
+    given_file,
+    next_output_file,
+    value_file,
+)
 from titan.exec.handover.records import Record
 from titan.exec.handover.wardens import FUNCTION_KEYS_BELOW, Wardens
 from titan.exec.isolation.context import JobVariables
@@ -32,6 +37,7 @@ from titan.exec.python.environments import takes_time
 from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
 from titan.limits import WAITING_KINDS_MAX
+from titan.polling import Poll
 from titan.spec import fast_paths
 from titan.spec.call_marks import GIVEN_VARIABLE
 from titan.wire.in_threads import undisturbed
@@ -51,6 +57,7 @@ _PRELOAD: Final = (  # the same beginning, for a warm interpreter
     "from titan.exec.functions import preloaded"
 ).encode()
 _SEPARATOR_BYTES: Final = 16
+_STOP_POLL_S: Final = 0.05
 _SWEEP_S: Final = 5.0
 _STOPPED: Final = "its call was cancelled or timed out"
 _OUT_OF_MEMORY: Final = "it ran out of memory"
@@ -99,30 +106,38 @@ class FunctionPool(Resource[Execution]):
         """Take a process that can make the call."""
         if (process := self._take(execution)) is None:
             return self._start(execution)
-        if process.python.setup is not None and process.run != execution.order.run:
+        if (process.python.setup or process.is_container) and process.run != execution.order.run:
             self._idle.put(process)  # the wait may never run
-            return self._acquire_with_setup(execution)
+            return self._acquire_checked(execution)
         process.serve(execution)
         return None
 
     def _take(self, execution: Execution) -> FunctionProcess | None:
         return self._idle.take(execution.order, execution.gpus, cluster=self._variables.cluster)
 
-    async def _acquire_with_setup(self, execution: Execution) -> None:
-        """A new run checks what the setup command has used outside the folder, which can take seconds."""
+    async def _acquire_checked(self, execution: Execution) -> None:
+        """A new run checks the image, or what the setup command has used, which can take seconds."""
         while (process := self._take(execution)) is not None:
-            if process.run != execution.order.run and process.python.setup is not None:
+            if process.run != execution.order.run:
                 try:
-                    reason = await asyncio.to_thread(process.python.setup.trace.why_outdated)
+                    reason = await self._why_outdated(process)
                 except BaseException:
                     self._put_back(process)
                     raise
                 if reason and not process.is_closed:
-                    self._idle.retire(process, f"its setup command has to run again: {reason}")
+                    self._idle.retire(process, reason)
             if not process.is_closed:
                 process.serve(execution)
                 return
         await self._start(execution)
+
+    async def _why_outdated(self, process: FunctionProcess) -> str:
+        if process.python.setup is not None:
+            reason = await asyncio.to_thread(process.python.setup.trace.why_outdated)
+            return reason and f"its setup command has to run again: {reason}"
+        if process.is_container and not await self._isolation.has_current_image(process):
+            return "its image has changed"
+        return ""
 
     def _put_back(self, process: FunctionProcess) -> None:
         if not process.is_closed:
@@ -207,8 +222,7 @@ class FunctionPool(Resource[Execution]):
         workspace, project = process.workspace, process.workspace.project
         names = os.fsencode("\0".join(project.items if project else ()))
         listing = encode((names, [*process.order.spec.secrets]))
-        if process.is_confined:
-            process.given = GivenFolder(workspace.root, seen_root=process.seen_root)
+        if process.given is not None:
             path = process.given.write("project", listing)
         else:
             Path(path := given_file(process.stem)).write_bytes(listing)
@@ -230,8 +244,7 @@ class FunctionPool(Resource[Execution]):
         env[b"TITAN_CALL_LOGS"] = os.fsencode(own_stem)
         env[os.fsencode(GIVEN_VARIABLE)] = os.fsencode(given)
         env[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(value_file(own_stem))
-        python = self._isolation.interpreter(process, env)
-        how = self._isolation.confine(process)
+        how: dict[str, Any] = {}
         if process.user is not None:
             how |= process.user.how(process.number)
         if hidden := secret_env.hidden(order):
@@ -239,14 +252,33 @@ class FunctionPool(Resource[Execution]):
             env[b"TITAN_CALL_SEPARATOR"] = separator.hex().encode()
             how |= {"hidden": hidden, "rotation": [separator, os.fsencode(next_output_file(stem))]}
         program = _OWN_TITAN + _PROGRAM if process.is_confined else _PROGRAM
-        argv = [os.fsencode(word) for word in (python, "-c", program, PACKAGE_ROOT, LIBRARY)]
         if self._may_fork(process):
             how["preload"] = (_PRELOAD,)
-        cwd, (ours, theirs) = process.workspace.cwd, socket.socketpair()
-        with theirs:
+        if process.given is None or order.spec.isolation == "process":
+            ours, theirs = socket.socketpair()
+        else:
+            ours, theirs = process.given.listen("socket"), None
+            env[SOCKET_VARIABLE.encode()] = bytes(process.given.seen / "socket")
+        try:
+            launch = self._isolation.launch_calls(process, ("-c", program), env=env)
+            if process.is_container:
+                self._wardens.own.set_farewell(*self._isolation.farewell())
             self._wardens.own.spawn(
-                process.key, argv=argv, cwd=cwd, env=env, log=process.log, how=how, door=theirs
+                process.key,
+                argv=launch.argv,
+                # Podman leaves a file named `oom` where it runs, which is no file of the call.
+                cwd=process.workspace.tmp if process.is_container else process.workspace.cwd,
+                env=launch.env,
+                log=process.log,
+                how=launch.how | how,
+                door=theirs,
             )
+        except BaseException:
+            ours.close()
+            raise
+        finally:
+            if theirs is not None:
+                theirs.close()
         process.connect(ours, cluster=self._variables.cluster, on_hang_up=self._sweep_later)
 
     # --- ends of processes --------------------------------------------------------------------
@@ -280,7 +312,9 @@ class FunctionPool(Resource[Execution]):
         self._sweeping = None
         own = [process for process in self.processes.values() if not process.is_adopted]
         for process in own:
-            if process.is_closed and process.collecting is None:
+            if process.is_closed and process.has_grace:
+                process.has_grace = False
+            elif process.is_closed and process.collecting is None:
                 self._wardens.kill(process.key)  # also in a call: it cannot report how that ends
         self._idle.expire()
         if any(process.is_closed or process.execution is None for process in own):
@@ -291,6 +325,19 @@ class FunctionPool(Resource[Execution]):
         alive = [one for one in self.processes.values() if one.is_warm and not one.is_closed]
         return len(alive), sum(one.execution is None for one in alive)
 
+    async def stop_idle_containers(self) -> None:
+        """Let them exit by themselves. An engine takes much longer to remove one that was killed."""
+        idle = {
+            key
+            for key, process in self.processes.items()
+            if process.is_container and not process.execution
+        }
+        for key in idle:
+            self._idle.retire(self.processes[key], "its worker stops")
+        await Poll(_STOP_POLL_S, timeout_s=2 * _SWEEP_S).until(
+            lambda: idle.isdisjoint(self.processes)
+        )
+
     def close(self) -> None:
         """Disconnect from all processes: they are gone, or were handed over."""
         self._is_closing = True
@@ -298,8 +345,8 @@ class FunctionPool(Resource[Execution]):
             self._sweeping.cancel()
         for process in self.processes.values():
             process.close()
-            if process.collecting is not None:
-                process.collecting.cancel()  # the next worker process collects the same again
+            for task in filter(None, (process.collecting, process.removal)):
+                task.cancel()  # the next worker process or the warden does the same
 
 
 def _kind_of(order: RunAttempt) -> int:

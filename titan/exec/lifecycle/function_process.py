@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from titan.exec.files.attempts import NOT_STORED
 from titan.exec.files.call_folder import CallFolder, Written
-from titan.exec.files.given_folder import GivenFolder
 from titan.exec.functions.libraries import LIBRARIES_MAX, Libraries
 from titan.exec.functions.orders import is_warm
 from titan.exec.functions.protocol import (
@@ -91,7 +90,7 @@ class FunctionProcess(Holder):
         self.cpu_us = 0  # of the calls that have ended
         self.run = order.run  # of its last call
         self.folder: CallFolder | None = None  # None if it was adopted
-        self.given: GivenFolder | None = None  # if it is confined
+        self.removal: asyncio.Task[None] | None = None  # of its container
         self.collecting: asyncio.Task[None] | None = None  # its call's log or result takes a moment
         self.after_collecting: Callable[[], None] | None = None
         self.libraries = Libraries()
@@ -105,11 +104,14 @@ class FunctionProcess(Holder):
         self.is_adopted = False
         self.is_retired = False  # the worker has told it to exit, and has logged why
         self.has_exited = False
+        # A sandbox or an engine needs a moment after the hang-up to report the exit code.
+        self.has_grace = order.spec.isolation != "process"
         self._printed = 0
         self._is_masked = bool(secret_env.hidden(order))
         self._needs_log = not self._is_masked  # see `CallLogs`
         self._unsent_logs: list[int] = []
         self._is_loaded = False
+        self._is_listening = order.spec.isolation != "process"
         self._on_end: OnEnd | None = None
         self._lend: LendSpare | None = None
         self._inbox = bytearray()
@@ -120,7 +122,7 @@ class FunctionProcess(Holder):
     def connect(
         self, link: socket.socket, *, cluster: tuple[str, ...], on_hang_up: Callable[[], None]
     ) -> None:
-        """It has been ordered from the warden, with the other end of `link`."""
+        """It has been ordered from the warden, with the other end of `link`, or will connect to it."""
         self._link, self._on_hang_up, self.cluster, self.is_closed = (
             link,
             on_hang_up,
@@ -136,7 +138,7 @@ class FunctionProcess(Holder):
 
     def record(self) -> ProcessRecord | None:
         """What the next worker process needs; None until the whole call has been sent."""
-        if self._outbox or self.is_storing or self.has_exited:
+        if self._outbox or self.is_storing or self.has_exited or self.removal:
             return None
         return ProcessRecord(
             key=self.key,
@@ -175,6 +177,9 @@ class FunctionProcess(Holder):
     def call(self, order: CallOrder, *, on_end: OnEnd, lend: LendSpare | None) -> None:
         """Send the call of its execution. Raises `OSError`."""
         if self._needs_log and not self.is_closed:
+            self._close_logs()
+            if self._is_listening:
+                self._open_log(0)
             self._open_log(self._printed + 1)
             self._needs_log = False
         self._on_end, self._lend = on_end, lend
@@ -297,6 +302,8 @@ class FunctionProcess(Holder):
         """Take in what it has said."""
         while not self.is_closed:
             try:
+                if self._is_listening:
+                    self._accept()
                 data = self._link.recv(_READ_BYTES)
             except BlockingIOError:
                 return
@@ -324,6 +331,15 @@ class FunctionProcess(Holder):
                     self._offer_spare(report)
             if len(data) < _READ_BYTES:
                 return
+
+    def _accept(self) -> None:
+        link, _ = self._link.accept()
+        self._loop.remove_reader(self._link.fileno())
+        self._link.close()
+        self._is_listening = False
+        self.connect(link, cluster=self.cluster, on_hang_up=self._on_hang_up)
+        if self._outbox:
+            self._send()
 
     def _refuse(self) -> None:
         if not self.is_closed:
@@ -381,9 +397,6 @@ class FunctionProcess(Holder):
         """Stop watching its folder before another process can get it."""
         if self.folder is not None:
             self.folder.close()
-        if self.given is not None:
-            self.given.close()
-            self.given = None
         super().release(down_to=down_to)
 
     def remove_files(self) -> None:
@@ -407,7 +420,7 @@ class FunctionProcess(Holder):
             os.close(self._unsent_logs.pop())
 
     def _send(self) -> None:
-        if self.is_closed:
+        if self.is_closed or self._is_listening:
             return
         try:
             if self._unsent_logs:

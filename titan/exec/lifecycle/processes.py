@@ -20,7 +20,6 @@ from titan.exec.attempt_errors import about
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
 from titan.exec.files.attempts import AttemptFiles, left_behind
-from titan.exec.files.given_folder import GivenFolder
 from titan.exec.functions.import_path import UNDECLARED_FILE_NAME, undeclared_in
 from titan.exec.functions.orders import call_of
 from titan.exec.functions.protocol import (
@@ -98,8 +97,8 @@ class ProcessExecutor:
         self.files.starts(order, workspace, user=execution.user)
         if spec.call is not None:
             paths = self.files.values.paths(order.attempt)
-            if execution.is_confined:
-                paths = GivenFolder(workspace.root, seen_root=execution.seen_root).offer(paths)
+            if execution.given is not None:
+                paths = execution.given.offer(paths)
             (workspace.root / CALL_FILE_NAME).unlink(missing_ok=True)  # `setup` can leave a link
             (workspace.root / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
             if execution.is_confined:

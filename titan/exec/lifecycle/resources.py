@@ -17,6 +17,7 @@ from functools import partial
 from titan.exec.core_events import Event, GpuAwaited
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.call_values import CallValues, large_values
+from titan.exec.files.given_folder import GivenFolder
 from titan.exec.files.unkept import may_select_given
 from titan.exec.handover.records import Record
 from titan.exec.host.gpu_cards import GpuCards
@@ -284,12 +285,17 @@ class IsolationResource(Resource[Holder]):
     isolation: IsolationLauncher
 
     def acquire(self, holder: Holder) -> Wait | None:
+        if holder.order.spec.call is not None and holder.is_confined:
+            holder.given = GivenFolder(holder.workspace.root, seen_root=holder.seen_root)
         return None if holder.order.spec.isolation == "process" else self.isolation.prepare(holder)
 
     def adopt(self, holder: Holder, record: Record) -> None:
         self.isolation.adopt(holder)
 
     def release(self, holder: Holder) -> None:
+        if holder.given is not None:
+            holder.given.close()
+            holder.given = None
         self.isolation.release(holder)
 
 

@@ -127,11 +127,11 @@ class Environments:
         kept_tools = store(
             root.with_name("installers"), count_max=INSTALLERS_MAX, on_removed=lambda _: None
         )
-        self._toolbox = Toolbox(kept_tools, python=self._own)
+        self.toolbox = Toolbox(kept_tools, python=self._own)
         scratch = private / "setups"
         remove_tree(scratch)
         scratch.mkdir(parents=True)
-        self._projects = ProjectInstalls(projects, scratch=scratch, toolbox=self._toolbox)
+        self._projects = ProjectInstalls(projects, scratch=scratch, toolbox=self.toolbox)
         self._setups = Setups(self.store, scratch=scratch, python=self._own.path)
 
     async def prepare(
@@ -197,7 +197,7 @@ class Environments:
             python=base,
             interpreters=interpreters,
             user=target.user,
-            toolbox=self._toolbox,
+            toolbox=self.toolbox,
             handed=self._handed,
         )
         if recipe is None:
@@ -362,7 +362,7 @@ class Environments:
         await self._setups.close()
         await self._projects.close()
         await self.store.close()
-        await self._toolbox.store.close()
+        await self.toolbox.store.close()
         await self._layers.wait_removed()
 
 

@@ -12,7 +12,11 @@ import json
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Final
 
+import msgspec
+
+from titan.exec.host.job_paths import copy_file
 from titan.exec.host.job_user import JobUser
 from titan.exec.python import installers
 from titan.exec.python.builds import Builder, Contents, JobLog
@@ -20,6 +24,8 @@ from titan.exec.python.interpreters import Interpreter
 from titan.exec.python.job_variables import Settings
 from titan.exec.python.virtualenvs import VENV, Virtualenvs
 from titan.wire.in_threads import undisturbed
+
+_FOREIGN: Final = "foreign"  # in an environment: packages for another Python
 
 
 class Toolbox:
@@ -34,14 +40,32 @@ class Toolbox:
     ) -> AsyncIterator[str]:
         """The path of a program of these requirements. Raises `BuildFailed` and `NotPrepared`."""
         recipe = _Tool(lines, python=self._python, user=builder.user)
-        acquire = partial(self.store.acquire, recipe, log=JobLog(builder.log), user=builder.user)
+        async with self._built(recipe, log=builder.log, user=builder.user) as folder:
+            yield str(folder / "bin" / name)
+
+    async def copy_msgspec(
+        self, to: Path, *, version: str, platform: str, log: Path, user: JobUser | None
+    ) -> None:
+        """Put the worker's release of msgspec, built for another Python, into the folder `to`."""
+        target = (f"--python-version={version}", f"--python-platform={platform}", "--no-build")
+        recipe = _Tool(
+            [f"msgspec=={msgspec.__version__}"], python=self._python, user=user, target=target
+        )
+        async with self._built(recipe, log=log, user=user) as folder:
+            await undisturbed(_copy_package, folder / _FOREIGN, to)
+
+    @contextlib.asynccontextmanager
+    async def _built(
+        self, recipe: _Tool, *, log: Path, user: JobUser | None
+    ) -> AsyncIterator[Path]:
+        acquire = partial(self.store.acquire, recipe, log=JobLog(log), user=user)
         found = await acquire()
         try:
             if not await undisturbed(found.is_intact):
                 self.store.discard(found)
                 changed, found = found, await acquire()
                 self.store.release(changed)
-            yield str(found.folder / "bin" / name)
+            yield found.folder
         finally:
             self.store.release(found)
 
@@ -57,11 +81,25 @@ class Toolbox:
                 yield path
 
 
+def _copy_package(packages: Path, to: Path) -> None:
+    """A job's user has built it, and the copy will be mounted, so links are refused."""
+    (copy := to / "msgspec").mkdir()
+    copy.chmod(0o755)
+    for file in (packages / "msgspec").iterdir():
+        if file.suffix in (".py", ".so"):
+            copy_file(
+                file, copy / file.name, top=packages.parents[1], bytes_max=file.lstat().st_size
+            )
+            (copy / file.name).chmod(0o644)
+
+
 class _Tool:
-    def __init__(self, lines: Sequence[str], *, python: str, user: JobUser | None) -> None:
-        self._lines, self._python = lines, python
+    def __init__(
+        self, lines: Sequence[str], *, python: str, user: JobUser | None, target: Sequence[str] = ()
+    ) -> None:
+        self._lines, self._python, self._target = lines, python, target
         self.source = " ".join(lines)
-        parts = [python, lines, *(user.cache_key if user else ())]
+        parts = [python, lines, *target, *(user.cache_key if user else ())]
         self.digest = hashlib.sha256(json.dumps(parts).encode()).hexdigest()
 
     async def build(self, root: Path, builder: Builder) -> Contents:
@@ -71,6 +109,8 @@ class _Tool:
         # These are public packages, of which a site's second index may have only other versions.
         env.setdefault("UV_INDEX_STRATEGY", "unsafe-first-match")
         venv, options = str(root / VENV), installers.index_options(env)
+        if self._target:
+            options = [*options, *self._target, f"--target={venv}/{_FOREIGN}"]
         for words in (
             ["venv", "--no-project", "--python", self._python, venv],
             ["pip", "install", "--python", venv, *options, "--", *self._lines],

@@ -153,7 +153,7 @@ def _problem(spec: JobSpec, *, version: int) -> str:
         return "give exactly one of file, argv, shell and call"
     if spec.on_oom is not None and not _asks_for_memory(spec, version=version):
         return msg("on_oom needs resources with memory, which it multiplies")
-    if spec.call is not None and (problem := _problem_of_call(spec.call, spec)):
+    if spec.call is not None and (problem := _problem_of_call(spec.call, spec, version=version)):
         return problem
     if has_gate(spec):
         return msg("its gate must be a separate downstream job")
@@ -230,8 +230,11 @@ def _problem_of_artifacts(spec: JobSpec) -> str:
     return ""
 
 
-def _problem_of_call(call: Call, spec: JobSpec) -> str:
-    if spec.type != "run" or spec.isolation != "process":
+def _problem_of_call(call: Call, spec: JobSpec, *, version: int) -> str:
+    if version >= Since.CONFINED_CALLS:
+        if spec.type != "run":
+            return "a call must be a job of type run"
+    elif spec.type != "run" or spec.isolation != "process":
         return msg("a call must be a job of type run without isolation")
     if not call.module or not call.name:
         return msg("a call must name a module and a function")

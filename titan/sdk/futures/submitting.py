@@ -48,7 +48,16 @@ from titan.sdk.task.context import attempt_id, identity, shared_by
 from titan.user_log import warn
 
 # What a job needs to read the values of a task and import its module.
-_OF_THE_ENVIRONMENT: Final = ("python", "requirements", "environment", "env", "secrets")
+_OF_THE_ENVIRONMENT: Final = (
+    "python",
+    "requirements",
+    "environment",
+    "env",
+    "secrets",
+    "isolation",
+    "image",
+    "network",
+)
 _OF_A_CALL: Final = (
     "wait_for",
     "depends_on",

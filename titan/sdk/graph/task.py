@@ -94,7 +94,7 @@ OPTIONS_ELSEWHERE: Final = {
     "order_outputs": "concurrent.futures.as_completed(futures) for any order",
     "kwargs": "keyword arguments, as in task.map(items, scale=2)",
     "return_exceptions": "future.exception() for each future in the map",
-    **dict.fromkeys(("runtime_env", "image"), "requirements=[…], environment='auto' or env={…}"),
+    "runtime_env": "requirements=[…], environment='auto' or env={…}",
     **dict.fromkeys(("wait_for", "depends_on"), "task.options(after=[future])"),
     **dict.fromkeys(("max_containers", "concurrency_limit"), "concurrency=4"),
     **dict.fromkeys(("tags", "workers"), "worker_tags='GPU' to choose workers"),
@@ -163,6 +163,9 @@ class TaskOptions(_OlderOptions, total=False):
     environment: str | Mapping[str, Any]
     setup: str | Mapping[str, Any] | Callable[[], Any]
     keep_warm: Duration
+    isolation: str
+    image: str
+    network: bool
 
 
 _OWN: Final = (
