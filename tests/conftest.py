@@ -19,7 +19,6 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from titan.cli import local
-from titan.project import named_paths
 from titan.spec import fast_paths
 from titan.spec.field_rules import Fast
 from titan.user_log import warn_once
@@ -93,8 +92,6 @@ def pytest_runtest_teardown(item, nextitem):
 
 def pytest_runtest_setup():
     """Each test is a program of its own, which has submitted nothing and got no warning."""
-    named_paths._words.clear()
-    named_paths._warned.clear()
     if changed_globals := sys.modules.get("titan.compat.calls.changed_globals"):
         changed_globals._classes.clear()
         changed_globals._known.clear()

@@ -9,10 +9,6 @@ from typing import Final
 
 RULE: Final = "!.git"
 _RULE: Final = re.compile(rb"(?m)^(?:\xef\xbb\xbf)?!/?\.git/?[ \r]*$")
-# A Git command that reads the repository, in a shell line or a list of arguments.
-QUESTION: Final = re.compile(
-    r"""\bgit[\s"',\[]+(ls-files|diff(?:-files|-index)?|grep|status|describe|log|remote|rev-parse)\b"""
-)
 
 
 def is_sent(root: Path) -> bool:

@@ -192,6 +192,13 @@ class Rule:
         now="The job's [declaration](cache.md#dates-and-indexes) decides",
         before="A search of its command and project decides",
     )
+    PLAIN_CONDITIONS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A condition tests whether a pickled output is true",
+        now="The job fails, because expressions read only plain data",
+        before="The test works if the pickle shows the answer",
+    )
     FILES_BY_CONTENT: Final = EditionRule(
         3,
         "Pipelines",

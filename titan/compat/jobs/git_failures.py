@@ -22,7 +22,6 @@ from titan.compat.jobs.script_texts import code_of_job
 from titan.exec.launch.env_vars import GIT_TRACE_FILE, GIT_TRACE_VARIABLE
 from titan.exec.launch.script_remarks import taken
 from titan.limits import GIT_TRACE_BYTES_MAX
-from titan.project.git_repository import QUESTION
 from titan.spec.model import JobSpec
 
 CAUSE: Final = "no_repository"
@@ -40,6 +39,10 @@ _OF_HISTORY: Final = frozenset(
         "show",
         "tag",
     )
+)
+# A Git command that reads the repository, in a shell line or a list of arguments.
+QUESTION: Final = re.compile(
+    r"""\bgit[\s"',\[]+(ls-files|diff(?:-files|-index)?|grep|status|describe|log|remote|rev-parse)\b"""
 )
 _WITH_VALUE: Final = ("-C", "-c", "--git-dir", "--work-tree", "--namespace")
 _SHELL: Final = re.compile(r"(?:ba|da|z|k|a)?sh|g?make|just|.*\.(?:ba)?sh")

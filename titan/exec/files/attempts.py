@@ -408,7 +408,7 @@ class AttemptFiles:
                 among_artifacts, workspace, order.spec, declared, started_ns=started_ns
             )
             if not Rule.FILES_BY_CONTENT.applies(order.spec.edition):
-                from titan.compat.jobs import appended
+                from titan.compat.jobs.appends import appended
 
                 paths = await appended(
                     declared, spec=order.spec, workspace=workspace, projects=self._projects

@@ -493,7 +493,7 @@ def _setup_variables(order: RunAttempt, cwd: Path) -> dict[str, str]:
     if Rule.DECLARED_SETUP_VARIABLES.applies(spec.edition):
         shown += _PARAMETER.findall(spec.setup.run)
     elif any(map(_PARAMETER.match, order.env)):
-        from titan.compat.jobs import with_scripts
+        from titan.compat.jobs.script_texts import with_scripts
 
         shown += _PARAMETER.findall(with_scripts(spec.setup.run, root=cwd))
     own = {name: value for name, value in spec.env.items() if not name.startswith("TITAN_")}
@@ -504,7 +504,7 @@ def _setup_variables(order: RunAttempt, cwd: Path) -> dict[str, str]:
 def _searched_build_files(spec: JobSpec) -> Mapping[str, str]:
     if Rule.DECLARED_BUILD_VARIABLES.applies(spec.edition):
         return DECLARED_VARIABLES
-    from titan.compat.jobs import VARIABLES_IN_BUILD_SCRIPTS
+    from titan.compat.jobs.script_texts import VARIABLES_IN_BUILD_SCRIPTS
 
     return DECLARED_VARIABLES | VARIABLES_IN_BUILD_SCRIPTS
 
