@@ -303,8 +303,13 @@ ATTENTION_CAUSE_CHARS_MAX: Final = 300  # an item's link leads to the whole text
 ATTENTION_LANES_MAX: Final = 500  # distinct demands checked against all workers for each list
 ATTENTION_FAILURE_MS: Final = 86_400_000  # a failed run is listed for so long, unless resolved
 ATTENTION_OUTAGE_MS: Final = 15_000  # a service or worker that is back sooner is not listed
-ATTENTION_FRESH_RUNS_MAX: Final = 1_000  # with more runs, callers share a list that is recent
-ATTENTION_REUSE_MS: Final = 1_000  # the age of such a list at most
+FRESH_ANSWER_ROWS_MAX: Final = 1_000  # with more runs and schedules, callers share recent overviews
+SHARED_ANSWER_S: Final = (
+    1.5  # for so long: half the period at which a dashboard asks for its timeline
+)
+SHARED_ANSWERS_MAX: Final = 256  # a few for each namespace that somebody watches
+RUNS_PER_TURN: Final = 1000  # read in one turn of the event loop: up to 4 ms
+METRIC_SERIES_PER_TURN: Final = 200  # a histogram counts as one: up to 6 ms
 NAME_CANDIDATES_MAX: Final = 10  # listed for an ambiguous name
 WHY_RUN_JOBS_MAX: Final = 5  # explained for a run; each may cost the leader a trial plan
 SUMMARY_JOBS_READ_MAX: Final = 2_000  # of a run, for its row in a list
@@ -692,6 +697,7 @@ INSPECT_KEYS_SHOWN_MAX: Final = 10  # differing keys that `titan cluster inspect
 DIGEST_REPEAT_S: Final = 2.0  # between two requests for that vote; longer than a round trip
 DIGESTS_KEPT: Final = 16  # how far apart members may be and still compare
 RESERVATIONS_MAX: Final = 64  # jobs with reserved workers; each plan looks at all of them
+RESERVATION_LANES_MAX: Final = 128  # compared with a job that is about to be placed
 RESERVATION_TRIES_MAX: Final = 4  # lanes that may reserve when one job is about to pass them
 RESERVATION_REVIEW_WORK_MAX: Final = 1000  # then the other reservations wait for the next review
 PLAN_WORK_MAX: Final = 5000  # in the units of `sched/work.py`: five to ten milliseconds

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -154,7 +155,7 @@ def test_jobs_that_nothing_can_run_are_listed_in_their_own_namespace(remedy: str
 
     def causes(*namespaces: str) -> list[tuple[str, str]]:
         world.plan()
-        found = watch.look(world.state, world.planner, namespaces=namespaces)
+        found = asyncio.run(watch.look(world.state, lambda: world.planner, namespaces=namespaces))
         return [(one.subject, one.cause) for one in found.items]
 
     worker = world.join("cpu")

@@ -18,7 +18,7 @@ from titan.api.teams import RemoveTeam, SetTeam
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import is_ready
 from titan.ids import JobId, RunId, WorkerId
-from titan.master.metrics.figures import team_figures
+from titan.master.metrics.figures import RunTotals, team_figures
 from titan.spec.sharing import read_concurrency, read_quota, read_rates
 
 CUSTOMER = "${{ params.customer }}"
@@ -273,7 +273,9 @@ def test_metrics_tell_of_each_team(machine: MachineDriver) -> None:
     machine.do(SetTeam(name="ml", share=3, quota=read_quota("gpus=8")))
     machine.assign(limited(machine, 1), "a")
     limited(machine, 1)
-    assert set("".join(team_figures(machine.state)).splitlines()) >= {
+    totals = RunTotals()
+    totals.add(machine.state.runs.values())
+    assert set("".join(team_figures(machine.state, totals)).splitlines()) >= {
         'titan_team_share{team="ml"} 3',
         'titan_team_quota{team="ml",resource="gpus"} 8',
         'titan_team_used{team="ml",resource="gpus"} 0',

@@ -114,7 +114,7 @@ def test_every_saved_pipeline_has_its_own_series(monkeypatch) -> None:
         machine.do(SavePipeline(name=name, jobs=graph.chain("j")))
         machine.do(SubmitSaved(run=name, name=name))
         figures.on_applied(machine.state.index, machine.events)
-    labels = set(re.findall('pipeline="(.*?)"', "".join(figures.text())))
+    labels = set(re.findall('pipeline="(.*?)"', "".join(figures.pipeline_series())))
     assert labels == {"a", "b", "unsaved-a", "(others)"}
 
 
@@ -128,7 +128,7 @@ def test_what_attempts_used_is_counted_by_pipeline_beside_what_they_asked_for() 
     for name, used_mb in (("a", 900), ("b", 70)):
         machine.run_job(run, name, cpu_us=1_500_000, duration_us=2_000_000, memory_mb=used_mb)
         figures.on_applied(machine.state.index, machine.events)
-    lines = "".join(figures.text()).splitlines()
+    lines = "".join(figures.pipeline_series()).splitlines()
     for line in (
         'titan_cpu_seconds_total{pipeline="test"} 3.0',
         'titan_memory_mb_bucket{pipeline="test",le="256"} 1',

@@ -59,6 +59,7 @@ class Backlog(World):
         self.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("teams", "quota"), [(1, 0), (5, 0), (1, 20)])
 def test_hundreds_of_sizes_make_no_plan_long(teams: int, quota: int) -> None:
     world = Backlog(workers=60, jobs=900, teams=teams, quota=quota)
@@ -97,8 +98,11 @@ def test_lanes_that_are_woken_in_turn_keep_the_order_of_the_queue(has_quota: boo
 
 @pytest.mark.parametrize("has_one_pipeline", [False, True])
 def test_large_jobs_behind_many_that_can_never_start_are_not_starved(
+    monkeypatch: pytest.MonkeyPatch,
     has_one_pipeline: bool,
 ) -> None:
+    monkeypatch.setattr(limits, "RESERVATION_LANES_MAX", 16)
+
     def name(kind: str) -> str:
         return "all" if has_one_pipeline else kind
 

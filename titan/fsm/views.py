@@ -69,11 +69,12 @@ from titan.api.waits import CountReturns
 from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
 from titan.errors import NotFound
 from titan.fsm.activity.attention import get_attention
-from titan.fsm.activity.current import get_activity, get_decisions
-from titan.fsm.activity.history import get_pipeline_history, list_pipeline_summaries
+from titan.fsm.activity.current import ActivityScan, DecisionsScan
+from titan.fsm.activity.history import SummariesScan, get_pipeline_history
 from titan.fsm.activity.names import match_name
+from titan.fsm.activity.scan import Scan
 from titan.fsm.activity.search import is_in_state, search_jobs, search_runs, wanted_labels
-from titan.fsm.activity.timeline import get_timeline
+from titan.fsm.activity.timeline import TimelineScan
 from titan.fsm.audit import list_orders
 from titan.fsm.backups.views import list_backup_plans
 from titan.fsm.blockers.deadlocks import list_deadlocks
@@ -468,18 +469,21 @@ def _get_blob(state: State, query: GetBlob) -> BlobView | None:
     return BlobView(digest=blob.digest, size=blob.size, holders=blob.holders)
 
 
+SCANS: Final[dict[type[Query], type[Scan[Any, Any]]]] = {
+    GetActivity: ActivityScan,
+    GetDecisions: DecisionsScan,
+    GetTimeline: TimelineScan,
+    ListPipelineSummaries: SummariesScan,
+}
 _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetRun: _get_run,
     ListRuns: _list_runs,
     SearchRuns: search_runs,
     SearchJobs: _search_jobs,
-    GetActivity: get_activity,
-    GetDecisions: get_decisions,
+    **{query: scan.at_once for query, scan in SCANS.items()},
     GetAttention: get_attention,
     MatchName: match_name,
-    GetTimeline: get_timeline,
     GetPipelineHistory: get_pipeline_history,
-    ListPipelineSummaries: list_pipeline_summaries,
     ListJobs: _list_jobs,
     GetJob: _get_job,
     GetCode: lambda state, query: get_code(state, _run(state, query.run), query),

@@ -163,7 +163,7 @@ class Reads:
     async def _read_here(self, query: Query, message: Read) -> Message:
         await self.raft.read_index(timeout_s=READ_TIMEOUT_S)
         if isinstance(query, GetAttention):
-            found = self.leadership.need().look_at_attention(query.namespaces)
+            found = await self.leadership.need().look_at_attention(query.namespaces)
             return ReadDone(index=self.replica.state.index, value=_encode(found))
         return await self._answer(query, message, age_ms=0)
 

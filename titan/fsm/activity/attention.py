@@ -1,6 +1,6 @@
 """The list of what needs attention, derived from the state: an item lasts as long as its cause.
 
-Finding items costs a few passes over the runs and never one over all jobs. Only those that fit into the
+Finding items costs one pass over the runs and never one over all jobs. Only those that fit into the
 list are described. The leader adds what only it knows: `titan/master/leader/attention.py`.
 """
 
@@ -52,6 +52,7 @@ from titan.spec.namespaces import MARK, in_address, namespace_of, plain, plain_t
 
 EVERY_NAMESPACE: Final = ""  # of a problem that concerns everybody; listed in the caller's first
 _NEWEST_FIRST: Final = (AttentionKind.FAILURE,)
+_DECIDED: Final = (RunState.FAILED, RunState.COMPLETED)
 _OF_MACHINES: Final = ("master", "disk", "certificate", "worker")
 
 
@@ -85,15 +86,24 @@ def get_attention(state: State, _query: GetAttention) -> Attention:
 
 
 def attention(
-    state: State, *, namespaces: Sequence[str], now_ms: int, more: Iterable[Finding] = ()
+    state: State,
+    *,
+    namespaces: Sequence[str],
+    now_ms: int,
+    more: Iterable[Finding] = (),
+    among: Iterable[Run] | None = None,
 ) -> Attention:
-    """The list for these namespaces. Pools, buckets and backups belong to the default one."""
-    live = [run for run in state.runs.values() if not run.ended_ms]
+    """The list for these namespaces. Pools, buckets and backups belong to the default one.
+
+    `among` spares the search for the runs that `may_need_attention`.
+    """
+    runs = _candidates(state, among)
+    live = [run for run in runs if not run.ended_ms]
     findings = chain(
         _conditions(state, live, now_ms=now_ms),
         # These begin with an entry, whose handler tells the channels.
         _approvals(live),
-        _failures(state, now_ms=now_ms),
+        _failures(state, runs, now_ms=now_ms),
         _triggers(state),
         _schedules(state),
         more,
@@ -115,9 +125,20 @@ def attention(
     )
 
 
-def conditions(state: State, *, now_ms: int) -> Iterator[AttentionItem]:
+def may_need_attention(run: Run) -> bool:
+    """Whether the run can cause or resolve an item. The many that only wait or run cannot."""
+    return bool(run.state in _DECIDED or run.gates or run.unpaid or run.services or run.rollout)
+
+
+def _candidates(state: State, among: Iterable[Run] | None) -> list[Run]:
+    return list(filter(may_need_attention, state.runs.values()) if among is None else among)
+
+
+def conditions(
+    state: State, *, now_ms: int, among: Iterable[Run] | None = None
+) -> Iterator[AttentionItem]:
     """The items of all namespaces for which the leader raises alerts."""
-    live = [run for run in state.runs.values() if not run.ended_ms]
+    live = [run for run in _candidates(state, among) if not run.ended_ms]
     for found in _conditions(state, live, now_ms=now_ms):
         one = found._replace(namespace=found.namespace or DEFAULT_NAMESPACE)
         yield _item(one, seen_from(state, one.namespace), is_alone=False)
@@ -310,8 +331,8 @@ def _services_down(live: list[Run], *, now_ms: int) -> Iterator[Finding]:
                 yield _known(AttentionKind.SERVICE, run.namespace, since_ms, details)
 
 
-def _failures(state: State, *, now_ms: int) -> Iterator[Finding]:
-    for runs in open_failures(state, now_ms=now_ms):
+def _failures(state: State, among: list[Run], *, now_ms: int) -> Iterator[Finding]:
+    for runs in open_failures(state, now_ms=now_ms, among=among):
         run = runs[0]
         job = None if run.ended_ms else first_failed_job(run)
         since_ms = run.ended_ms or (job.ended_ms if job else run.created_ms)
@@ -493,11 +514,14 @@ def _backups(state: State, *, now_ms: int) -> Iterator[Finding]:
 # Which failed runs still need attention.
 
 
-def open_failures(state: State, *, now_ms: int) -> Iterator[list[Run]]:
+def open_failures(
+    state: State, *, now_ms: int, among: Iterable[Run] | None = None
+) -> Iterator[list[Run]]:
     """For each pipeline that has some, its unresolved failed runs, newest first."""
-    names = {run.name for run in state.runs.values() if run.state is RunState.FAILED}
+    candidates = _candidates(state, among)
+    names = {run.name for run in candidates if run.state is RunState.FAILED}
     pipelines: dict[tuple[str, str], list[Run]] = defaultdict(list)
-    for run in reversed(state.runs.values()) if names else ():
+    for run in reversed(candidates) if names else ():
         if run.name in names and not (run.parent_run or run.reconstructs or run.skipped):
             pipelines[run.namespace, run.name].append(run)
     since_ms = now_ms - ATTENTION_FAILURE_MS

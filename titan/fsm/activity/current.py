@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable
 from itertools import islice
 
 from titan.api.activity import (
@@ -13,7 +15,8 @@ from titan.api.activity import (
     PipelineFailure,
 )
 from titan.api.states import JobState, RunState
-from titan.fsm.activity.summaries import by_pipeline, live_jobs, newest_first, only_serves, summary
+from titan.fsm.activity.scan import Scan, still_kept
+from titan.fsm.activity.summaries import live_jobs, only_serves, summary
 from titan.fsm.budgets.views import budget_view
 from titan.fsm.gates.views import gate_view
 from titan.fsm.jobs.reasons import Reasons
@@ -22,35 +25,52 @@ from titan.fsm.state.model import Run, State
 from titan.limits import ACTIVITY_ROWS_MAX
 
 
-def get_activity(state: State, query: GetActivity) -> Activity:
+class ActivityScan(Scan[GetActivity, Activity]):
     """Answers `GetActivity`. Runs with a job on a worker come first, then the oldest."""
-    runs = [run for run in newest_first(state) if not run.parent_run]
-    pipelines, reasons = by_pipeline(runs), Reasons(state)
-    live = [run for run in reversed(runs) if not run.ended_ms and not only_serves(run)]
-    live.sort(key=lambda run: JobState.RUNNING not in run.counts)
-    failed = by_pipeline(
-        run
-        for run in runs
-        if run.state is RunState.FAILED and not 0 < run.ended_ms < query.since_ms
-    )
-    recovered = {name: _has_recovered(pipelines[name], since=failed[name][0]) for name in failed}
-    return Activity(
-        live=[_live(run, pipelines[run.name], reasons) for run in live[:ACTIVITY_ROWS_MAX]],
-        live_total=len(live),
-        failures=[
-            PipelineFailure(
-                run=summary(failed[name][0], reasons=reasons),
-                count=len(failed[name]),
-                has_recovered=recovered[name],
-            )
-            for name in sorted(failed, key=recovered.__getitem__)[:ACTIVITY_ROWS_MAX]
-        ],
-        failures_total=len(failed),
-    )
 
+    def __init__(self, query: GetActivity) -> None:
+        self._since_ms = query.since_ms
+        self._running: deque[Run] = deque(maxlen=ACTIVITY_ROWS_MAX)  # the oldest so far
+        self._waiting: deque[Run] = deque(maxlen=ACTIVITY_ROWS_MAX)
+        self._live_total = 0
+        self._completed: dict[str, list[Run]] = defaultdict(list)  # by pipeline, as the following
+        self._last_failed: dict[str, Run] = {}
+        self._failures: Counter[str] = Counter()
+        self._has_recovered: dict[str, bool] = {}
 
-def _has_recovered(runs: list[Run], *, since: Run) -> bool:
-    return next(run for run in runs if run is since or run.state is RunState.COMPLETED) is not since
+    def add(self, runs: Iterable[Run]) -> None:
+        """Count the runs, and keep those that may be listed."""
+        for run in runs:
+            if run.parent_run:
+                continue
+            if not run.ended_ms and not only_serves(run):
+                self._live_total += 1
+                (self._running if JobState.RUNNING in run.counts else self._waiting).appendleft(run)
+            if run.state is RunState.COMPLETED:
+                self._completed[run.name].append(run)
+            elif run.state is RunState.FAILED and not 0 < run.ended_ms < self._since_ms:
+                self._failures[run.name] += 1
+                self._last_failed.setdefault(run.name, run)
+                self._has_recovered.setdefault(run.name, run.name in self._completed)
+
+    def answer(self, state: State) -> Activity:
+        """Describe the listed runs as they are now."""
+        reasons, recovered = Reasons(state), self._has_recovered
+        live = still_kept(state, [*self._running, *self._waiting])[:ACTIVITY_ROWS_MAX]
+        names = sorted(recovered, key=recovered.__getitem__)[:ACTIVITY_ROWS_MAX]
+        return Activity(
+            live=[_live(run, self._completed[run.name], reasons) for run in live],
+            live_total=self._live_total,
+            failures=[
+                PipelineFailure(
+                    run=summary(run, reasons=reasons),
+                    count=self._failures[run.name],
+                    has_recovered=recovered[run.name],
+                )
+                for run in still_kept(state, map(self._last_failed.__getitem__, names))
+            ],
+            failures_total=len(self._failures),
+        )
 
 
 def _live(run: Run, alike: list[Run], reasons: Reasons) -> LiveRun:
@@ -60,9 +80,23 @@ def _live(run: Run, alike: list[Run], reasons: Reasons) -> LiveRun:
     return LiveRun(run=told, expected_end_ms=expected_end_ms(running, earlier=good_runs(alike)))
 
 
-def get_decisions(state: State, _query: GetDecisions) -> Decisions:
+class DecisionsScan(Scan[GetDecisions, Decisions]):
     """Answers `GetDecisions`. A budget that asks by a gate is told as that gate."""
-    live = [run for run in newest_first(state) if not run.ended_ms][::-1]
+
+    def __init__(self, _query: GetDecisions) -> None:
+        self._runs: list[Run] = []
+
+    def add(self, runs: Iterable[Run]) -> None:
+        """Keep the runs that wait for a person or a budget."""
+        self._runs += (run for run in runs if run.unpaid or JobState.WAITING in run.counts)
+
+    def answer(self, state: State) -> Decisions:
+        """List their gates and budgets, oldest first."""
+        runs = still_kept(state, reversed(self._runs))
+        return _decisions(state, [run for run in runs if not run.ended_ms])
+
+
+def _decisions(state: State, live: list[Run]) -> Decisions:
     reasons = Reasons(state)
     gates = (
         gate_view(run, run.jobs[name], reasons=reasons)

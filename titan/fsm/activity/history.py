@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable
 from itertools import islice
 
 from titan.api.activity import (
@@ -14,8 +16,9 @@ from titan.api.activity import (
     PipelineSummary,
 )
 from titan.api.states import JobState
-from titan.fsm.activity.summaries import by_pipeline, failed_jobs, newest_first
-from titan.fsm.runs.durations import median_ms, took_ms, usual_ms
+from titan.fsm.activity.scan import Scan
+from titan.fsm.activity.summaries import failed_jobs, newest_first
+from titan.fsm.runs.durations import is_good, median_ms, took_ms, usual_ms
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId
 from titan.limits import GRID_JOBS_MAX, GRID_RUNS_MAX, LIST_PAGE_MAX, USUAL_RUNS
@@ -41,12 +44,29 @@ def pipeline_history(runs: list[Run], *, limit: int) -> PipelineHistory:
     )
 
 
-def list_pipeline_summaries(state: State, _query: ListPipelineSummaries) -> list[PipelineSummary]:
+class SummariesScan(Scan[ListPipelineSummaries, list[PipelineSummary]]):
     """Answers `ListPipelineSummaries`."""
-    return [
-        PipelineSummary(name=name, usual_ms=usual_ms(runs), runs=_past_runs(runs[:USUAL_RUNS]))
-        for name, runs in islice(by_pipeline(newest_first(state)).items(), LIST_PAGE_MAX)
-    ]
+
+    def __init__(self, _query: ListPipelineSummaries) -> None:
+        self._last: dict[str, list[PastRun]] = defaultdict(list)
+        self._took_ms: dict[str, list[int]] = defaultdict(list)
+
+    def add(self, runs: Iterable[Run]) -> None:
+        """Keep the last runs of each pipeline, and the durations of its last good ones."""
+        for run in runs:
+            if run.name not in self._last and len(self._last) >= LIST_PAGE_MAX:
+                continue
+            if len(self._last[run.name]) < USUAL_RUNS:
+                self._last[run.name].append(past_run(run))
+            if is_good(run) and len(self._took_ms[run.name]) < USUAL_RUNS:
+                self._took_ms[run.name].append(took_ms(run))
+
+    def answer(self, _state: State) -> list[PipelineSummary]:
+        """Return the pipeline that ran last first."""
+        return [
+            PipelineSummary(name=name, usual_ms=median_ms(self._took_ms[name]), runs=last[::-1])
+            for name, last in self._last.items()
+        ]
 
 
 def job_names(runs: list[Run]) -> list[JobId]:

@@ -3,52 +3,86 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from itertools import islice
+from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from titan.api.activity import GetTimeline, Timeline, TimelineBar, TimelineRow
 from titan.api.states import RunState
-from titan.fsm.activity.summaries import by_pipeline, newest_first, only_serves
-from titan.fsm.runs.durations import began_ms, usual_ms
+from titan.fsm.activity.scan import Scan
+from titan.fsm.activity.summaries import only_serves
+from titan.fsm.runs.durations import began_ms, is_good, usual_ms
 from titan.fsm.state.model import Run, State
 from titan.limits import TIMELINE_ROWS_MAX, TIMELINE_STEPS
 
 _WEIGHT: Final = {RunState.FAILED: 4, RunState.WAITING: 3, RunState.RUNNING: 2, RunState.PENDING: 1}
 
 
-def get_timeline(state: State, query: GetTimeline) -> Timeline:
-    """Answers `GetTimeline`."""
-    pipelines = by_pipeline(
-        run
-        for run in newest_first(state)
-        if run.ended_ms >= query.since_ms or not (run.ended_ms or only_serves(run))
-    )
-    rows = [
-        TimelineRow(
-            name=name, usual_ms=usual_ms(pipelines[name]), bars=_bars(pipelines[name], query)
+@dataclass
+class _Bar:
+    """The runs of a pipeline that began in one step. It is shown as the one of the greatest weight."""
+
+    shown: Run
+    since_ms: int
+    until_ms: int  # 0 once a live run is among them
+    count: int = 0
+    failed: int = 0
+    marked: int = 0
+
+    def add(self, run: Run) -> None:
+        shown = self.shown.state
+        if run.state is not shown and _WEIGHT.get(run.state, 0) > _WEIGHT.get(shown, 0):
+            self.shown = run
+        self.since_ms = min(self.since_ms, began_ms(run))
+        self.until_ms = self.until_ms and run.ended_ms and max(self.until_ms, run.ended_ms)
+        self.count += 1
+        self.failed += run.state is RunState.FAILED
+        self.marked += len(run.marks)
+
+    def view(self) -> TimelineBar:
+        return TimelineBar(
+            run=self.shown.id,
+            state=self.shown.state.value,
+            since_ms=self.since_ms,
+            until_ms=self.until_ms,
+            count=self.count,
+            failed=self.failed,
+            marked=self.marked,
         )
-        for name in sorted(islice(pipelines, TIMELINE_ROWS_MAX))
-    ]
-    return Timeline(rows=rows, is_cut=len(pipelines) > len(rows))
 
 
-def _bars(runs: list[Run], query: GetTimeline) -> list[TimelineBar]:
-    """Steps are counted from 1970, so that a bar keeps its runs while the window moves."""
-    steps, step_ms = defaultdict(list), max(1, query.step_ms)
-    for run in runs:
-        steps[max(began_ms(run), query.since_ms) // step_ms].append(run)
-    return [_bar(steps[step]) for step in sorted(steps)[-TIMELINE_STEPS - 1 :]]
+class TimelineScan(Scan[GetTimeline, Timeline]):
+    """Answers `GetTimeline` for the pipelines that have the newest runs."""
 
+    def __init__(self, query: GetTimeline) -> None:
+        self._since_ms, self._step_ms = query.since_ms, max(1, query.step_ms)
+        self._bars: dict[str, dict[int, _Bar]] = defaultdict(dict)  # by pipeline and step
+        self._good: dict[str, list[Run]] = defaultdict(list)
+        self._is_cut = False
 
-def _bar(runs: list[Run]) -> TimelineBar:
-    first = max(runs, key=lambda run: _WEIGHT.get(run.state, 0))
-    ends = [run.ended_ms for run in runs]
-    return TimelineBar(
-        run=first.id,
-        state=first.state.value,
-        since_ms=min(map(began_ms, runs)),
-        until_ms=max(ends) if all(ends) else 0,
-        count=len(runs),
-        failed=[run.state for run in runs].count(RunState.FAILED),
-        marked=sum(len(run.marks) for run in runs),
-    )
+    def add(self, runs: Iterable[Run]) -> None:
+        """Add the runs to bars. Steps count from 1970, so a bar keeps its runs as the window moves."""
+        for run in runs:
+            if run.ended_ms < self._since_ms and (run.ended_ms or only_serves(run)):
+                continue
+            if run.name not in self._bars and len(self._bars) >= TIMELINE_ROWS_MAX:
+                self._is_cut = True
+                continue
+            bars, step = self._bars[run.name], max(began_ms(run), self._since_ms) // self._step_ms
+            if step not in bars:
+                bars[step] = _Bar(run, since_ms=began_ms(run), until_ms=run.ended_ms)
+            bars[step].add(run)
+            if is_good(run):
+                self._good[run.name].append(run)
+
+    def answer(self, _state: State) -> Timeline:
+        """Return the rows by name."""
+        rows = [
+            TimelineRow(
+                name=name,
+                usual_ms=usual_ms(self._good[name]),
+                bars=[bars[step].view() for step in sorted(bars)[-TIMELINE_STEPS - 1 :]],
+            )
+            for name, bars in sorted(self._bars.items())
+        ]
+        return Timeline(rows=rows, is_cut=self._is_cut)

@@ -24,7 +24,7 @@ from titan.fsm.blockers.graph import (
 )
 from titan.fsm.budgets import debits
 from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.state.model import State
+from titan.fsm.state.model import Run, State
 from titan.ids import JobId, RunId
 from titan.spec.model import DEFAULT_TIMEOUT_MS
 from titan.spec.namespaces import plain
@@ -43,8 +43,13 @@ class Deadlock(NamedTuple):
 
 def list_deadlocks(state: State, _: ListDeadlocks) -> list[DeadlockView]:
     """Answers `ListDeadlocks`."""
+    return find_deadlocks(state, among=state.runs.values())
+
+
+def find_deadlocks(state: State, *, among: Iterable[Run]) -> list[DeadlockView]:
+    """Return the deadlocks. `among` includes all runs with suspended tasks."""
     graph = WaitGraph(state)
-    for node in suspects(state):
+    for node in suspects(state, among=among):
         if graph.steps_left <= 0:
             break
         graph.explore(node)

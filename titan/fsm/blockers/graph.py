@@ -170,9 +170,9 @@ def _is_awaited(run: Run, service: Job) -> bool:
     )
 
 
-def suspects(state: State) -> Iterator[Node]:
+def suspects(state: State, *, among: Iterable[Run]) -> Iterator[Node]:
     """Nodes of which every cycle has at least one: contended keys and locks, waiting tasks, and
-    services that end with their run."""
+    services that end with their run. `among` includes all runs with suspended tasks."""
     for (namespace, name), key in state.concurrency_keys.items():
         if key.lines:
             yield Node(KEY, namespace, name)
@@ -183,7 +183,7 @@ def suspects(state: State) -> Iterator[Node]:
             or (attempt.port and ends_with_run(state.runs[attempt.run], attempt.job))
         ):
             yield Node(JOB, attempt.run, attempt.job)
-    for run in state.runs.values():
+    for run in among:
         if run.suspended and not run.ended_ms:
             yield from (Node(JOB, run.id, name) for name in run.suspended)
 

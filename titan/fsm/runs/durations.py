@@ -29,8 +29,12 @@ def median_ms(durations: Iterable[int]) -> int:
 
 def good_runs(newest_first: Iterable[Run]) -> list[Run]:
     """The last few that completed without a replay: what is usual is measured on them."""
-    good = (run for run in newest_first if run.state is RunState.COMPLETED and not run.reopened)
-    return list(islice(good, USUAL_RUNS))
+    return list(islice(filter(is_good, newest_first), USUAL_RUNS))
+
+
+def is_good(run: Run) -> bool:
+    """Whether the run completed without a replay."""
+    return run.state is RunState.COMPLETED and not run.reopened
 
 
 def usual_ms(newest_first: Iterable[Run]) -> int:

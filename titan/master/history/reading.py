@@ -1,7 +1,8 @@
 """Answers from memory and the archive together, for one request in one namespace.
 
 The runs in memory are taken, and the index is asked, without a wait between the two. So each answer is
-that of one state, in which a run is either in memory or in a segment.
+that of one state, in which a run is either in memory or in a segment. Overviews then read those runs in
+slices, during which they may progress.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import heapq
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from itertools import groupby, islice
 from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple, TypeVar, cast
@@ -55,12 +56,13 @@ from titan.fsm.runs.archived_rows import Rows, is_outline, state_with
 from titan.fsm.runs.restoring import why_not_restored
 from titan.fsm.state.model import Run, State
 from titan.fsm.triggers import calendars
-from titan.fsm.views import listed_runs, read, run_view
+from titan.fsm.views import SCANS, listed_runs, read, run_view
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.master.history import audit, deleted, index
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
+from titan.master.slices import in_slices
 from titan.spec.namespaces import qualified
 
 T = TypeVar("T")
@@ -202,7 +204,9 @@ class Reading:
     # --- queries ------------------------------------------------------------------------------
 
     def covers(self, query: Query) -> bool:
-        """Whether the archive or a deletion may concern the answer."""
+        """Whether the archive or a deletion may concern the answer, or it is computed in slices."""
+        if type(query) in SCANS:
+            return True
         state = self._store.replica.state
         has_cuts = (
             self.namespace in state.history_cuts or self.namespace in state.deleted_namespaces
@@ -243,11 +247,33 @@ class Reading:
 
     async def _answer(self, query: Query) -> Any:
         if not self._needs_archive(query):
-            return self.read(query)
+            return await self._scan(query) if type(query) in SCANS else self.read(query)
         if type(query) is not SearchJobs and (run := getattr(query, "run", "")):
             await self.include(run)
             return self.read(query)
         return await _ACROSS_RUNS[type(query)](self, query)
+
+    async def _scan(self, query: Query, older: Callable[[Index], list[Found]] | None = None) -> Any:
+        """Answer from the runs in memory and these archived ones, without holding up the event loop."""
+        if older is not None:
+            await self._store.catch_up(self.namespace)
+        runs: Iterable[Run] = list(newest_first(self._store.replica.state))
+        if older is not None:
+            found = (await self._ask(older, empty=list[Found]())).value
+            keyed = (
+                ((one.head.outline.created_ms, one.head.seq), one.head.outline) for one in found
+            )
+            archived = sorted(keyed, key=itemgetter(0), reverse=True)
+            live = ((key_of(run), run) for run in runs)
+            runs = map(itemgetter(1), heapq.merge(live, archived, key=itemgetter(0), reverse=True))
+        scan = SCANS[type(query)](query)
+        async for part in self._own(runs):
+            scan.add(part)
+        return scan.answer(self.state)
+
+    async def _own(self, runs: Iterable[Run]) -> AsyncIterator[list[Run]]:
+        async for part in in_slices(runs, size=limits.RUNS_PER_TURN):
+            yield [run for run in part if run.namespace == self.namespace]
 
     async def _ask(self, work: Callable[[Index], T], *, empty: T) -> Seen[T]:
         seen = await self._store.ask(work, namespace=self.namespace, empty=empty)
@@ -444,10 +470,9 @@ class Reading:
         )
 
     async def _summaries(self, query: ListPipelineSummaries) -> Any:
-        live, most = (
-            Counter(run.name for run in self.state.runs.values()),
-            limits.HISTORY_GRID_RUNS_MAX,
-        )
+        live, most = Counter[str](), limits.HISTORY_GRID_RUNS_MAX
+        async for runs in self._own(list(self._store.replica.state.runs.values())):
+            live.update(run.name for run in runs)
 
         def work(found: Index) -> list[Found]:
             known = found.names(self.namespace, limit=most + 1)
@@ -458,7 +483,7 @@ class Reading:
             named = (index.inside(self.namespace) & Where("name = ?", (name,)) for name in names)
             return [one for where in named for one in found.newest(where, limit=each)]
 
-        return await self._with_outlines(query, work)
+        return await self._scan(query, work)
 
     def _ended_since(self, since_ms: int) -> bool:
         segments = self._store.replica.state.segments.values()
@@ -469,9 +494,9 @@ class Reading:
 
     async def _timeline(self, query: GetTimeline) -> Any:
         if not self._ended_since(query.since_ms):
-            return self.read(query)
+            return await self._scan(query)
         where = index.inside(self.namespace) & Where("ended_ms >= ?", (query.since_ms,))
-        return await self._with_outlines(query, self._bounded(where))
+        return await self._scan(query, self._bounded(where))
 
     async def _scheduled(self, query: GetScheduledRuns) -> Any:
         """A date that wrongly looks missing would run again, so this answer is complete or refused."""
@@ -553,7 +578,7 @@ class Reading:
     async def _activity(self, query: GetActivity) -> Any:
         if self._ended_since(query.since_ms):
             self.gap = "failures of archived runs are not included; `titan runs` lists them"
-        return self.read(query)
+        return await self._scan(query)
 
     async def _in_memory(self, query: Query, *, hint: str) -> Any:
         try:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import time
 from collections import defaultdict
-from collections.abc import Iterator
-from typing import Annotated, Final
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Annotated, Any, Final
 
 import msgspec
 
@@ -139,9 +140,28 @@ async def get_attention(api: Api, call: Call) -> Attention:
     return await api.read_at_leader(GetAttention(namespaces=call.query.only), Attention)
 
 
+def _shared(serve: Callable[[Api, Call], Awaitable[Any]]) -> Callable[[Api, Call], Awaitable[Any]]:
+    """Let the dashboards that poll an overview share its answers, unless a request is `consistent`."""
+
+    @functools.wraps(serve)
+    async def serve_shared(api: Api, call: Call) -> Any:
+        if call.query.consistent:
+            return await serve(api, call)
+        return await api.shared((serve, call.query), lambda: serve(api, call))
+
+    return serve_shared
+
+
+@_shared
+async def get_activity(api: Api, call: Call) -> Activity:
+    """Return the live runs and the recent failures."""
+    found: Activity = await api.history.answer(GetActivity(since_ms=call.query.since_ms))
+    return found
+
+
 async def get_decisions(api: Api, _call: Call) -> Decisions:
     """Gates and budgets, oldest first."""
-    found: Decisions = api.read(GetDecisions())
+    found: Decisions = await api.history.answer(GetDecisions())
     return found
 
 
@@ -160,11 +180,13 @@ async def get_pipeline_history(api: Api, call: Call) -> PipelineHistory:
     return msgspec.structs.replace(found, total=total, jobs=jobs, is_cut=is_cut)
 
 
+@_shared
 async def list_pipeline_summaries(api: Api, _call: Call) -> Page[PipelineSummary]:
     """The one that ran last comes first."""
     return Page(await api.history.answer(ListPipelineSummaries()))
 
 
+@_shared
 async def get_timeline(api: Api, call: Call) -> Timeline:
     """Past and live runs as bars, and the coming firings of schedules."""
     now_ms, back_ms = time.time_ns() // 1_000_000, call.query.back_ms
@@ -213,7 +235,8 @@ ENDPOINTS: Final = (
     Endpoint("GET", "/api/v1/search/runs", Can.VIEW, search_runs, "Find runs", RunsFound,
              SearchQuery),
     reads("/api/v1/search/jobs", SearchJobs, "Find jobs", Page[JobView], JobSearchQuery),
-    reads(_ACTIVITY, GetActivity, "Get active and failed runs", Activity, ActivityQuery),
+    Endpoint("GET", _ACTIVITY, Can.VIEW, get_activity, "Get active and failed runs", Activity,
+             ActivityQuery),
     Endpoint("GET", "/api/v1/attention", Can.VIEW, get_attention, "List items that need attention",
              Attention, AttentionQuery),
     Endpoint("GET", f"{_ACTIVITY}/decisions", Can.VIEW, get_decisions, "List pending gates and budgets",

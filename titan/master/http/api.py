@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Hashable, Mapping
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -40,6 +40,7 @@ from titan.master.http.identities import Identities
 from titan.master.public_url import NOWHERE
 from titan.master.reads import Reads
 from titan.master.secrets import Secrets
+from titan.master.shared_answers import SharedAnswers
 from titan.master.watch.feed import Feed
 from titan.master.writes import SEEN_TIMEOUT_S
 from titan.security.permissions import ADMIN, EVERYBODY, Principal
@@ -102,6 +103,7 @@ class Api:
         self.pulse = reads.pulse
         self.hooks = HookLimits()
         self.folds = Folds()
+        self._overviews = SharedAnswers[tuple[Any, str, str]]()
         self.feed = Feed(gateway.replica)
         self.headers: Callable[[web.Request], dict[str, str]] = lambda _: {}  # set by the server
         self.public = NOWHERE  # set by the server, too
@@ -251,6 +253,18 @@ class Api:
         """The same with the archived runs."""
         rows = await self.history.answer(query)
         return _page(query, first_part(rows, bytes_max=HTTP_PAGE_BYTES_MAX))
+
+    async def shared(self, key: Hashable, compute: Callable[[], Awaitable[Any]]) -> Any:
+        """Return an answer that is the same for all who may view the namespace, and may be a moment old."""
+        history = self.history
+
+        async def with_gaps() -> tuple[Any, str, str]:
+            return await compute(), history.gap, history.deleted
+
+        answer, history.gap, history.deleted = await self._overviews.get(
+            (self.namespace, key), with_gaps, state=self._replica.state
+        )
+        return answer
 
     async def catch_up(self) -> None:
         """Until this master has applied all that was committed before."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -10,6 +11,7 @@ from typing import Final, TypeVar
 
 from aiohttp import web
 
+from titan import limits
 from titan.consensus.api import Raft
 from titan.errors import AccessDenied, NotLeader, NotSignedIn
 from titan.fsm.channels import views as channels
@@ -21,6 +23,7 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.metrics.figures import (
+    RunTotals,
     attention_text,
     backup_figures,
     proxy_totals,
@@ -32,6 +35,7 @@ from titan.master.metrics.figures import (
 )
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
+from titan.master.slices import in_slices
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
@@ -112,7 +116,7 @@ class Operations:
             is_current = self.forwarding.is_current
             text = _text({"titan_state_is_current": int(is_current), **self._own_rows()})
             if is_current:
-                text += self._of_cluster(by)
+                text += await self._of_cluster(by)
             return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})
 
         return [
@@ -159,7 +163,20 @@ class Operations:
             **self.lag.rows(),
         }
 
-    def _of_cluster(self, by: Principal) -> str:
+    async def _of_cluster(self, by: Principal) -> str:
+        may_see = functools.cache(lambda namespace: bool(by.within(namespace).rights))
+
+        def visible(text: str) -> str:
+            return _OF_NAMESPACE.sub(lambda line: line[0] if may_see(line[1]) else "", text)
+
+        totals, runs = RunTotals(), list(self.replica.state.runs.values())
+        async for part in in_slices(runs, size=limits.RUNS_PER_TURN):
+            totals.add(part)
+        texts = [visible(self._of_state(totals) + await attention_text(self.leadership.current))]
+        series = in_slices(self.jobs.pipeline_series(), size=limits.METRIC_SERIES_PER_TURN)
+        return "".join(texts + [visible("".join(lines)) async for lines in series])
+
+    def _of_state(self, totals: RunTotals) -> str:
         state, term = self.replica.state, self.leadership.current
         rows: dict[str, float] = {
             "titan_runs": len(state.runs),
@@ -172,7 +189,7 @@ class Operations:
             **worker_figures(term),
             "titan_workers_online": sum(worker.online for worker in state.workers.values()),
             "titan_keys": len(state.kv),
-            "titan_run_notes": sum(len(run.notes) for run in state.runs.values()),
+            "titan_run_notes": totals.notes,
             "titan_trigger_events_waiting": sum(
                 len(one.waiting) for one in state.triggers.values()
             ),
@@ -199,8 +216,9 @@ class Operations:
             f'titan_trigger_events_total{{outcome="{outcome}"}} {count}\n'
             for outcome, count in events_by_outcome(state).items()
         )
-        text += "".join((*self.jobs.text(), *backup_figures(state), *transient_figures(state)))
-        text += "".join((*volume_figures(state), *service_figures(state), attention_text(term)))
+        text += "".join(
+            (*self.jobs.text(totals), *backup_figures(state), *transient_figures(state))
+        )
+        text += "".join((*volume_figures(state), *service_figures(state)))
         text += "".join(proxy_totals(term))
-        text += "".join(storage_figures(self.storage))
-        return _OF_NAMESPACE.sub(lambda line: line[0] if by.within(line[1]).rights else "", text)
+        return text + "".join(storage_figures(self.storage))

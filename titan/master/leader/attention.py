@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator
 
 from titan.api.attention import Attention
 from titan.api.blockers import DeadlockView
-from titan.fsm.activity.attention import Finding, attention, deadlock, no_worker
+from titan.fsm.activity.attention import Finding, attention, deadlock, may_need_attention, no_worker
 from titan.fsm.state.model import State
-from titan.limits import ATTENTION_FRESH_RUNS_MAX, ATTENTION_REUSE_MS
 from titan.master.leader.problems import ClusterProblems
+from titan.master.shared_answers import SharedAnswers
+from titan.master.slices import runs_where
 from titan.sched.planner import Planner
 from titan.sched.why.unserved import stranded
 
@@ -21,20 +22,19 @@ class AttentionWatch:
         self._now_ms = now_ms
         self.deadlocks: list[tuple[int, DeadlockView]] = []  # since when; set by their monitor
         self.cluster: ClusterProblems | None = None
-        self._answers: dict[tuple[str, ...], Attention] = {}
-        self._answers_ms = 0
+        self._answers = SharedAnswers[Attention]()
 
-    def look(self, state: State, planner: Planner, *, namespaces: tuple[str, ...]) -> Attention:
-        """The list for these namespaces."""
-        now_ms = self._now_ms()
-        is_recent = 0 <= now_ms - self._answers_ms < ATTENTION_REUSE_MS
-        if not is_recent or len(state.runs) <= ATTENTION_FRESH_RUNS_MAX:
-            self._answers, self._answers_ms = {}, now_ms
-        if namespaces not in self._answers:
-            more = self._findings(state, planner)
-            found = attention(state, namespaces=namespaces, now_ms=now_ms, more=more)
-            self._answers[namespaces] = found
-        return self._answers[namespaces]
+    async def look(
+        self, state: State, planner: Callable[[], Planner], *, namespaces: tuple[str, ...]
+    ) -> Attention:
+        """Return the list for these namespaces. `planner` raises if the leadership ends meanwhile."""
+
+        async def compute() -> Attention:
+            runs = await runs_where(state, may_need_attention)
+            now_ms, more = self._now_ms(), self._findings(state, planner())
+            return attention(state, namespaces=namespaces, now_ms=now_ms, more=more, among=runs)
+
+        return await self._answers.get(namespaces, compute, state=state)
 
     def _findings(self, state: State, planner: Planner) -> Iterator[Finding]:
         if self.cluster is not None:

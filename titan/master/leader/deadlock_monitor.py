@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from titan import limits
@@ -14,7 +15,9 @@ from titan.fsm.blockers.deadlocks import Deadlock, deadlocks_in
 from titan.fsm.blockers.graph import Node, WaitGraph, node_of, suspects
 from titan.fsm.channels.telling import key_of, wanted_for_run
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.state.model import Run
 from titan.master.leader.services import LeaderService
+from titan.master.slices import runs_where
 from titan.spec.notify import DEADLOCK
 from titan.spec.version_gates import Since
 
@@ -42,8 +45,9 @@ class DeadlockMonitor(LeaderService):
         """Search, then alert and break."""
         if self.term.state.version < Since.DEADLOCKS:
             return
+        runs = await runs_where(self.term.state, attrgetter("suspended"))
         now_ms, before = self.now_ms(), self._seen
-        found = {node_of(one.view.run, one.view.job): one for one in self._search()}
+        found = {node_of(one.view.run, one.view.job): one for one in self._search(runs)}
         self._seen = {node: before.get(node, _Seen(now_ms, one)) for node, one in found.items()}
         self.term.attention.deadlocks = [
             (seen.since_ms, found[node].view)
@@ -61,10 +65,10 @@ class DeadlockMonitor(LeaderService):
             if are_renewed and not deadlock.view.may_time_out:
                 await self._break(deadlock.view)
 
-    def _search(self) -> list[Deadlock]:
+    def _search(self, runs: list[Run]) -> list[Deadlock]:
         """Known deadlocks first. If the steps run out, the next search continues from there."""
         state = self.term.state
-        graph, starts = WaitGraph(state), list(suspects(state))
+        graph, starts = WaitGraph(state), list(suspects(state, among=runs))
         for node in self._seen:
             graph.explore(node)
         for _ in starts:

@@ -354,11 +354,14 @@ class Leadership:
             return self.fleet.look_closer(self.state, self.planner, run=run, namespace=namespace)
         return self.fleet.look(self.state, self.planner, namespace=namespace)
 
-    def look_at_attention(self, namespaces: tuple[str, ...]) -> Attention:
+    async def look_at_attention(self, namespaces: tuple[str, ...]) -> Attention:
         """What needs attention in these namespaces."""
+        return await self.attention.look(self.state, self._need_planner, namespaces=namespaces)
+
+    def _need_planner(self) -> Planner:
         if self.planner is None:
             raise NotLeader
-        return self.attention.look(self.state, self.planner, namespaces=namespaces)
+        return self.planner
 
     def _scale(self) -> None:
         assert self.planner is not None

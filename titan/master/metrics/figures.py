@@ -6,20 +6,23 @@ Figures from the state are the same on every master. Only the leader hears those
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import Final
 
 from titan.api.attention import AttentionKind
-from titan.api.blockers import ListDeadlocks
 from titan.api.states import JobState
 from titan.api.storage import WHOLE_CLUSTER
-from titan.fsm.blockers.deadlocks import list_deadlocks
+from titan.errors import NotLeader
+from titan.fsm.activity.scan import still_kept
+from titan.fsm.blockers.deadlocks import find_deadlocks
 from titan.fsm.services.endpoints import endpoints
 from titan.fsm.services.replicas import wanted
 from titan.fsm.sharing import quotas
 from titan.fsm.sharing.views import waiting_for_keys
-from titan.fsm.state.model import State
+from titan.fsm.state.model import Run, State
 from titan.fsm.volumes.views import STATES, all_keys, state_of
+from titan.fsm.waits.awaited import suspension_of
 from titan.fsm.workers.pool_views import phase_of
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.leader.leadership import Leadership
@@ -58,20 +61,41 @@ _PROXY_TOTALS: Final = (
 )
 
 
-def team_figures(state: State) -> Iterator[str]:
+class RunTotals:
+    """The figures that take a pass over all runs, which are added in slices."""
+
+    def __init__(self) -> None:
+        self.notes = self.open = self.suspended = 0
+        self.jobs: Counter[JobState] = Counter()  # of live runs
+        self.pending: Counter[str] = Counter()  # by namespace
+        self.with_suspended: list[Run] = []
+
+    def add(self, runs: Iterable[Run]) -> None:
+        """Count these runs."""
+        for run in runs:
+            self.notes += len(run.notes)
+            if run.ended_ms:
+                continue
+            self.open += bool(run.open_until_ms)
+            self.pending[run.namespace] += run.counts.get(JobState.PENDING, 0)
+            for state, count in run.counts.items():
+                self.jobs[state] += count
+            if run.suspended:
+                self.with_suspended.append(run)
+            for job in run.suspended:
+                self.suspended += suspension_of(run, run.jobs[job]) is not None
+
+
+def team_figures(state: State, totals: RunTotals) -> Iterator[str]:
     """Each team is in each family, so that averages over time count its idle moments."""
     shares = dict.fromkeys((DEFAULT_NAMESPACE, *state.namespaces), 1)
     shares |= {name: team.share for name, team in state.teams.items()}
-    pending: Counter[str] = Counter()
-    for run in state.runs.values():
-        pending[run.namespace] += run.counts.get(JobState.PENDING, 0)
-    deadlocks = Counter(
-        state.runs[one.run].namespace for one in list_deadlocks(state, ListDeadlocks())
-    )
+    found = find_deadlocks(state, among=still_kept(state, totals.with_suspended))
+    deadlocks = Counter(state.runs[deadlock.run].namespace for deadlock in found)
     for name, about, counts in (
         ("titan_team_deadlocks", "Cycles of a team's jobs that wait for each other.", deadlocks),
         ("titan_team_share", "Fair-share weight of a team.", shares),
-        ("titan_team_pending_jobs", "A team's jobs that have not started.", pending),
+        ("titan_team_pending_jobs", "A team's jobs that have not started.", totals.pending),
         (
             "titan_team_key_waits",
             "A team's runs and jobs waiting for a concurrency key.",
@@ -99,9 +123,8 @@ def _by_resource(name: str, about: str, teams: Mapping[str, Mapping[str, int]]) 
     return family(name, "gauge", about, lines)
 
 
-def call_figures(state: State) -> Iterator[str]:
+def call_figures(state: State, totals: RunTotals) -> Iterator[str]:
     """Open runs and streams."""
-    open_runs = sum(bool(run.open_until_ms) for run in state.runs.values())
     records = ((one.id, state.runs[one.run].jobs[one.job].call) for one in state.attempts.values())
     sizes = [
         record.size_bytes
@@ -109,7 +132,7 @@ def call_figures(state: State) -> Iterator[str]:
         if record is not None and record.attempt == attempt
     ]
     for name, about, value in (
-        ("titan_runs_open", "Open runs, such as those of executors.", open_runs),
+        ("titan_runs_open", "Open runs, such as those of executors.", totals.open),
         ("titan_streams", "Running generator tasks that have sent items.", len(sizes)),
         ("titan_stream_bytes", "Size of those items in the cluster's state.", sum(sizes)),
     ):
@@ -202,17 +225,18 @@ def _labels(name: str) -> dict[str, str]:
     return {} if name == WHOLE_CLUSTER else {"namespace": name}
 
 
-def attention_text(term: Leadership | None) -> str:
+async def attention_text(term: Leadership | None) -> str:
     """The number of items that need attention. Only the leader has samples."""
     name, rows = "titan_attention_items", []
-    if term is not None and term.planner is not None:
+    if term is not None:
         namespaces = (DEFAULT_NAMESPACE, *sorted(term.state.namespaces))
-        counts = term.look_at_attention(namespaces).counts
-        rows = [
-            line(name, counts.get(one, {}).get(kind, 0), {"namespace": one, "kind": kind.value})
-            for one in namespaces
-            for kind in AttentionKind
-        ]
+        with suppress(NotLeader):
+            counts = (await term.look_at_attention(namespaces)).counts
+            rows = [
+                line(name, counts.get(one, {}).get(kind, 0), {"namespace": one, "kind": kind.value})
+                for one in namespaces
+                for kind in AttentionKind
+            ]
     return family(name, "gauge", "Items that need attention; reported by the leader.", rows)
 
 

@@ -21,12 +21,11 @@ from titan.fsm.kernel.events import (
     RunSubmitted,
 )
 from titan.fsm.state.model import State
-from titan.fsm.waits.awaited import suspension_of
 from titan.fsm.workers import lost_after
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import METRIC_NAMES_MAX, METRIC_SAVED_NAMES_MAX
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
-from titan.master.metrics.figures import call_figures, pool_figures, team_figures
+from titan.master.metrics.figures import RunTotals, call_figures, pool_figures, team_figures
 from titan.master.metrics.throughput import Pulse, waited_ms
 from titan.master.state.replica import Replica
 from titan.spec.namespaces import namespace_of, plain, qualified
@@ -131,10 +130,8 @@ class JobFigures:
             self._waits[requirement] = Histogram()
         self._waits[requirement].add(wait_ms / 1000)
 
-    def text(self) -> Iterator[str]:
-        """Families of figures."""
-        yield _by_pipeline("titan_runs_ended_total", "Finished runs, by state.", self._runs)
-        yield _by_pipeline("titan_jobs_ended_total", "Finished jobs, by state.", self._jobs)
+    def text(self, totals: RunTotals) -> Iterator[str]:
+        """Yield the families that have no series for each pipeline."""
         yield family(
             "titan_attempts_revoked_total",
             "counter",
@@ -167,27 +164,23 @@ class JobFigures:
             ),
         ):
             yield family(name, "histogram", about, list(found.lines(name, {})))
-        yield from self._use()
-        yield from _now(self._replica.state)
-        yield from call_figures(self._replica.state)
+        yield from _now(self._replica.state, totals)
+        yield from call_figures(self._replica.state, totals)
         yield from pool_figures(self._replica.state)
-        yield from team_figures(self._replica.state)
+        yield from team_figures(self._replica.state, totals)
 
-    def _use(self) -> Iterator[str]:
-        """What attempts took of their workers, where these have measured it."""
+    def pipeline_series(self) -> Iterator[str]:
+        """Yield the other families one series at a time. Entries may be applied in between."""
+        yield from _by_pipeline("titan_runs_ended_total", "Finished runs, by state.", self._runs)
+        yield from _by_pipeline("titan_jobs_ended_total", "Finished jobs, by state.", self._jobs)
         name = "titan_cpu_seconds_total"
-        lines = [
-            line(name, round(cpu_us / 1_000_000, 3), _labels(pipeline))
-            for pipeline, cpu_us in sorted(self._cpu_us.items())
-        ]
-        yield family(name, "counter", "CPU time used by attempts.", lines)
+        yield family(name, "counter", "CPU time used by attempts.", ())
+        for pipeline, cpu_us in dict(self._cpu_us).items():
+            yield line(name, round(cpu_us / 1_000_000, 3), _labels(pipeline)) + "\n"
         name = "titan_memory_mb"
-        lines = [
-            each
-            for pipeline, memory in sorted(self._memory.items())
-            for each in memory.lines(name, _labels(pipeline))
-        ]
-        yield family(name, "histogram", "Peak memory usage per attempt.", lines)
+        yield family(name, "histogram", "Peak memory usage per attempt.", ())
+        for pipeline, memory in dict(self._memory).items():
+            yield "\n".join(memory.lines(name, _labels(pipeline))) + "\n"
         for name, about, amounts in (
             ("titan_memory_asked_mb_total", "Memory requested by attempts.", self._asked_mb),
             (
@@ -196,10 +189,9 @@ class JobFigures:
                 self._used_mb,
             ),
         ):
-            lines = [
-                line(name, count, _labels(pipeline)) for pipeline, count in sorted(amounts.items())
-            ]
-            yield family(name, "counter", about, lines)
+            yield family(name, "counter", about, ())
+            for pipeline, count in dict(amounts).items():
+                yield line(name, count, _labels(pipeline)) + "\n"
 
 
 def _labels(pipeline: str) -> dict[str, str]:
@@ -208,12 +200,10 @@ def _labels(pipeline: str) -> dict[str, str]:
     return name if namespace == DEFAULT_NAMESPACE else {"namespace": namespace, **name}
 
 
-def _by_pipeline(name: str, about: str, counts: Counter[tuple[str, str]]) -> str:
-    lines = [
-        line(name, count, {**_labels(pipeline), "state": state})
-        for (pipeline, state), count in sorted(counts.items())
-    ]
-    return family(name, "counter", about, lines)
+def _by_pipeline(name: str, about: str, counts: Counter[tuple[str, str]]) -> Iterator[str]:
+    yield family(name, "counter", about, ())
+    for (pipeline, state), count in dict(counts).items():
+        yield line(name, count, {**_labels(pipeline), "state": state}) + "\n"
 
 
 def _disconnected(state: State) -> Iterator[str]:
@@ -235,7 +225,7 @@ def _disconnected(state: State) -> Iterator[str]:
     )  # fmt: skip
 
 
-def _now(state: State) -> Iterator[str]:
+def _now(state: State, totals: RunTotals) -> Iterator[str]:
     yield from _disconnected(state)
     online = [worker for worker in state.workers.values() if worker.online]
     busy = sum(worker.busy for worker in online)
@@ -244,21 +234,15 @@ def _now(state: State) -> Iterator[str]:
         "titan_slots", "gauge", "Worker slots, by state.",
         [line("titan_slots", count, {"state": which}) for which, count in slots.items()],
     )  # fmt: skip
-    left = (
-        suspension_of(run, run.jobs[job]) for run in state.runs.values() for job in run.suspended
-    )
     waiting = {
         "lent": sum(len(worker.lenders) for worker in online),
-        "suspended": sum(one is not None for one in left),
+        "suspended": totals.suspended,
     }
     yield family(
         "titan_tasks_waiting", "gauge", "Waiting tasks that have released their slot.",
         [line("titan_tasks_waiting", count, {"state": how}) for how, count in waiting.items()],
     )  # fmt: skip
-    jobs: Counter[JobState] = Counter()
-    for run in state.runs.values():
-        if not run.ended_ms:
-            jobs.update(run.counts)
+    jobs = totals.jobs
     yield family(
         "titan_jobs", "gauge", "Jobs in active runs, by state.",
         [line("titan_jobs", count, {"state": str(which)}) for which, count in sorted(jobs.items())],

@@ -35,10 +35,12 @@ class Offers:
         self.pending: dict[Lane, list[WorkerLoad]] = {}
         self._unranked: list[Lane] = []
         self._turns: list[tuple[Standing, int, Lane]] = []  # a heap
+        self._reranked = 0  # since a lane was last served
 
     def wake_lanes(self, *, work_max: float) -> None:
         """Wake lanes until the best lane of the queue is the next to be served, or the work is used up."""
         fleet, work = self._fleet, self._fleet.work
+        self._reranked = 0
         while work.done < work_max:
             if fleet.freed:
                 self._offer(fleet.loads[fleet.freed.popitem()[0]])
@@ -80,29 +82,39 @@ class Offers:
                 self._queue.wake(lane)
 
     def _rank(self, lane: Lane) -> None:
-        self._fleet.work.done += DECISION
+        self._fleet.work.done += DECISION + self._queue.standing_work
         if lane.parked_in is None:
             del self.pending[lane]
         else:
             heapq.heappush(self._turns, (self._queue.standing(lane), lane.number, lane))
 
     def _take_turn(self) -> bool:
-        """Let the first lane look at its offers. Return False if a lane that is awake goes before it."""
-        standing, _, lane = self._turns[0]
+        """Let the first lane look at its offers. Return False if a lane that is awake is next."""
+        known, _, lane = self._turns[0]
         best = self._queue.best()
-        if best is not None and self._queue.standing(best) < standing:
+        if best is not None and self._queue.standing(best) < known:
             return False
-        heapq.heappop(self._turns)
         offered = self.pending[lane]
         while offered and lane.parked_in is not None and not self._may_take(lane, offered[-1]):
             offered.pop()
-        if offered and lane.parked_in is not None:
-            if self._queue.standing(lane) > standing:  # its account has had a turn meanwhile
-                self._rank(lane)
-                return True
-            self._queue.wake(lane)
+        if not offered or lane.parked_in is None:
+            heapq.heappop(self._turns)
+            del self.pending[lane]
+            return True
+        self._fleet.work.done += 3 * self._queue.standing_work
+        now = self._queue.standing(lane)
+        # As in `FairRace`, priorities always hold, and the ranks of many lanes only nearly.
+        is_close_enough = (
+            self._reranked >= limits.TURNS_RERANKED_MAX and now[1].urgency == known[1].urgency
+        )
+        if now > known and not is_close_enough:
+            self._reranked += 1
+            heapq.heapreplace(self._turns, (now, lane.number, lane))
+            return True
+        heapq.heappop(self._turns)
         del self.pending[lane]
-        return True
+        self._queue.wake(lane)
+        return now <= known
 
     def _may_take(self, lane: Lane, load: WorkerLoad) -> bool:
         self._fleet.work.done += 1

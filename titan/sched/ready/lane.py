@@ -24,8 +24,24 @@ class Lane:
     """Ready jobs that ask for exactly the same thing, so what one cannot have none can."""
 
     __slots__ = (
-        "ahead", "avoids", "behind", "entered", "is_of_services", "key", "limit", "line", "need",
-        "number", "parked_in", "parked_with", "passed", "port", "prefers", "service", "size",
+        "ahead",
+        "avoids",
+        "behind",
+        "checked",
+        "entered",
+        "is_of_services",
+        "key",
+        "limit",
+        "line",
+        "need",
+        "number",
+        "parked_in",
+        "parked_with",
+        "passed",
+        "port",
+        "prefers",
+        "service",
+        "size",
         "unreserved_ms",
     )  # fmt: skip
 
@@ -48,6 +64,7 @@ class Lane:
         self.parked_with: ReadyJob | None = None  # the head that found no room
         self.ahead: dict[int, Lane] = {}  # parked lanes to which it left a place, by number
         self.behind: dict[int, Lane] = {}  # those that did so for this one
+        self.checked = 0  # the number of the last check for whether it should reserve
         self.unreserved_ms = 0  # when it last found no worker to reserve
         self.limit: Limit | None = None  # of a throttled lane, which never competes
         self.passed: ReadyJob | None = None  # its job that was let through and is still queued

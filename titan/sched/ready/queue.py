@@ -24,6 +24,7 @@ from titan.sched.ready.fair_line import FairLine
 from titan.sched.ready.lane import NO_SERVICE, Lane, LaneKey, Limit, Standing
 from titan.sched.ready.priority_line import PriorityLine, ReadyJob
 from titan.sched.ready.turns import Flow, Turns
+from titan.sched.work import DECISION
 from titan.spec.worker_policy import JobTraits
 
 
@@ -140,6 +141,11 @@ class ReadyQueue:
     def standing(self, lane: Lane) -> Standing:
         """Return the key by which the lane compares with others. The lowest goes first."""
         return ((), self.head(lane)) if self.turns is None else lane.standing()
+
+    @property
+    def standing_work(self) -> int:
+        """The work of one `standing`, which compares the teams that wait in the lane."""
+        return 1 if self.turns is None else DECISION + len(self.turns.root.waiting) // 4
 
     def goes_before(self, lane: Lane, head: ReadyJob) -> bool:
         """Whether the lane's turn comes before that of the head of another."""

@@ -26,7 +26,7 @@ from titan.sched.ready.queue import ReadyQueue
 from titan.sched.reserving.backfill import Occupant, Pass, Window, holds_of, how_to_pass, window_of
 from titan.sched.reserving.idle_limit import IdleLimit
 from titan.sched.timing.estimates import Estimates, Remaining
-from titan.sched.work import DECISION
+from titan.sched.work import COMPARISONS_PER_UNIT, DECISION
 from titan.sched.workers import filters
 from titan.sched.workers.fleet import Fleet, pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
@@ -68,6 +68,7 @@ class Reservations:
         self._hopeless: dict[LaneKey, None] = {}  # could reserve nothing since the last review
         self._passing: ReadyJob | None = None  # the job that earlier lanes last reserved against
         self._tries_left = 0  # for those lanes
+        self._checks = 0
         self._now_ms = 0
         self.review_at_ms = 0
         self._original: Reservations | None = None  # of a rehearsal
@@ -253,8 +254,8 @@ class Reservations:
     def _passed_lanes(self, load: WorkerLoad, lane: Lane, head: ReadyJob) -> list[Lane]:
         """Return the parked lanes that go before the job and could reserve the worker, in order."""
         queue = self._queue
-        lanes = [other for room in (load.waiting, *load.rooms) for other in room.values()]
-        self._fleet.work.done += len(lanes) * (1 if queue.turns is None else DECISION)
+        lanes = self._lanes_to_check(load, beside=lane)
+        self._fleet.work.done += len(lanes) * (1 + queue.standing_work)
         if len(self.by_lane) >= limits.RESERVATIONS_MAX:
             last = _order(self._last().head)
             lanes = [other for other in lanes if _order(queue.head(other)) < last]
@@ -266,15 +267,25 @@ class Reservations:
         else:
             standing = queue.lane_of(head).standing()
             lanes = [other for other in lanes if other.standing() < standing]
+        return sorted(lanes, key=queue.standing)
+
+    def _lanes_to_check(self, load: WorkerLoad, *, beside: Lane) -> list[Lane]:
+        """Return parked lanes without a reservation that fit the idle worker. Many take turns."""
+        parked = [lane for room in (load.waiting, *load.rooms) for lane in room.values()]
+        self._fleet.work.done += 2 * len(parked) // COMPARISONS_PER_UNIT
         able = (
-            other
-            for other in lanes
-            if other is not lane
-            and other.key not in self.by_lane
-            and other.key not in self._hopeless
-            and not filters.too_small(load, other.need)
+            lane
+            for lane in sorted(parked, key=attrgetter("checked"))
+            if lane is not beside
+            and lane.key not in self.by_lane
+            and lane.key not in self._hopeless
+            and not filters.too_small(load, lane.need)
         )
-        return sorted(able, key=queue.standing)
+        lanes = list(islice(able, limits.RESERVATION_LANES_MAX))
+        self._checks += 1
+        for lane in lanes:
+            lane.checked = self._checks
+        return lanes
 
     def _last(self) -> Reservation:
         return max(self.by_lane.values(), key=lambda reservation: _order(reservation.head))

@@ -507,8 +507,11 @@ Display and search:
   ATTENTION_LANES_MAX: Distinct resource requests checked for the attention list
   ATTENTION_FAILURE_MS: Time that a failed run stays in the attention list
   ATTENTION_OUTAGE_MS: Outage of a service or a busy worker before it needs attention
-  ATTENTION_FRESH_RUNS_MAX: Retained runs above which the attention list is cached
-  ATTENTION_REUSE_MS: Age of a cached attention list
+  FRESH_ANSWER_ROWS_MAX: Runs and schedules beyond which callers share recent overviews
+  SHARED_ANSWER_S: Time for which such an overview is reused
+  SHARED_ANSWERS_MAX: Overviews that a master keeps
+  RUNS_PER_TURN: Runs that an overview reads without a pause
+  METRIC_SERIES_PER_TURN: Series of pipelines that `/metrics` writes without a pause
   NAME_CANDIDATES_MAX: Candidates listed for an ambiguous name
   WHY_RUN_JOBS_MAX: Jobs explained by `titan why RUN`
   SUMMARY_JOBS_READ_MAX: Jobs scanned for a run summary
@@ -654,6 +657,7 @@ Scheduler internals:
   CALENDARS_KEPT: Parsed cron expressions in memory
   CALENDARS_PER_TURN: Schedules whose next time is computed without a pause
   RESERVATIONS_MAX: Jobs with reserved workers
+  RESERVATION_LANES_MAX: Waiting job sizes that are checked for a reservation each time a job is placed
   RESERVATION_TRIES_MAX: Waiting jobs that may reserve a worker each time a later job is placed
   RESERVATION_REVIEW_WORK_MAX: Steps of one review of reservations
   PLAN_WORK_MAX: Steps of searching before the planner lets other work run
