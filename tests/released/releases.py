@@ -20,6 +20,10 @@ from tests.examples import manual
 
 _PATHS = ("examples", "docs/*.md", "tests/examples", "README.md", "ARCHITECTURE.md", "LICENSE")
 _ADVICE = re.compile(r"^(?:\S+ +\| )?(?:warning|note|hint|titan): .*\n", re.MULTILINE)
+_MAY_DIFFER = (
+    r"(?<=cluster \w{16}, version )\d+",
+    "the same date of",  # A trigger's description says "upstream", since the dates can differ.
+)
 
 
 @functools.cache
@@ -42,7 +46,7 @@ class Reader(manual.Reader):
 
     def check(self, command: str, shown: str | None, *, where: str) -> None:
         is_compared = shown is not None and not command.startswith("titan init")
-        shown = re.sub(r"(?m)^(cluster \S+, version) \d+", r"\1 …", shown or "")
+        shown = re.sub("|".join(_MAY_DIFFER), "…", shown or "")
         super().check(command, _ADVICE.sub("", shown) if is_compared else None, where=where)
 
     def run(self, command: str) -> tuple[int, str]:

@@ -20,7 +20,7 @@ from tests.sim.children import Execution, Executions, SimWarden
 from tests.sim.workload import ANY_JOB
 from titan import limits
 from titan.api.states import JobState
-from titan.exec.functions.protocol import given_file
+from titan.exec.functions.protocol import given_file, output_file
 from titan.fsm.files.blob_refs import with_parts
 from titan.fsm.jobs.ranks import record_of
 from titan.fsm.jobs.retry_policy import decode_spec
@@ -325,5 +325,7 @@ def leftovers(world: World) -> Iterator[str]:
         # Results, and the files of processes that have ended, must be gone.
         files = {path for path in worker.folder.glob("**/calls/*") if path.is_file()}
         kept = {path for one in processes for path in (one.log, Path(given_file(one.base)))}
+        # The worker opens the next log of a living process in advance.
+        kept |= {Path(output_file(process.base, process._printed + 1)) for process in processes}
         if left := files - kept:
             yield f"I10 {worker.name} still has {sorted(one.name for one in left)} of calls"
