@@ -69,7 +69,7 @@ async def test_a_sandbox_that_needs_root_keeps_it_with_a_warning(
 
 async def test_the_container_engine_always_runs_as_the_worker(folder, master, start):
     engine = folder / "engine"
-    engine.write_text('#!/bin/sh\ntest "$(id -u)" = 0\n')
+    engine.write_text("""#!/bin/sh\necho '[{"Id": "0"}]'\ntest "$(id -u)" = 0\n""")
     engine.chmod(0o755)
     await start(run_as="nobody", data_dir=folder / "w", container_engine=str(engine))
     master.say(order(1, shell=b"true", isolation="container", image="any"))
