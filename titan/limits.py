@@ -394,6 +394,7 @@ DATE_RUNS_ACTIVE_MAX: Final = (
 DATE_RETRY_MS: Final = 60_000  # until a date whose run could not be started is tried again
 DATES_SHOWN_MAX: Final = 50  # that wait, in the view of a trigger
 UPSTREAM_DAYS_BACK_MAX: Final = 366  # for offsets and the latest earlier date; yearly schedules fit
+GRID_TIMES_MAX: Final = 2500  # that a grid by date checks for gaps: 100 days by the hour
 DEADLINE_DAYS_MAX: Final = 90  # that are searched for missed deadlines, at every look
 EVENT_ID_CHARS_MAX: Final = 1200  # by which its sender names an event, however often it sends it
 EVENT_BYTES_MAX: Final = 25 * MIB  # of a webhook body: the most that GitHub sends

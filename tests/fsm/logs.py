@@ -67,6 +67,7 @@ from titan.api.files import (
     RenewBlobs,
 )
 from titan.api.gates import DecideGate
+from titan.api.history import StageRestore
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import MutateRun
 from titan.api.notes import AddNote, RemoveNote
@@ -1151,6 +1152,8 @@ def _change_pipelines(state: State, dice: Dice) -> Command:
 def _fire(state: State, dice: Dice) -> Command:
     name = dice.choice(SCHEDULES)
     known = state.schedules.get(name)
+    if known is None and state.version >= StageRestore.since and state.index % 2:
+        return StageRestore(part=state.index % 3, records=b"records" * (state.index % 5))
     if known is None:
         return FireSchedule(name=name, revision=0, nominal_ms=1)
     kind = dice.choice(["due", "due", "due", "queued", "backfill", "missed"])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import AsyncIterator
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -25,19 +26,20 @@ from titan.api.history import ExpireFiles
 from titan.api.jobs import FinishAttempt
 from titan.api.mutations import CountDead, ListDead
 from titan.api.pipelines import SavePipeline
-from titan.api.repairs import PlanRepair, Repair
+from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import CancelRun, RetryJob
 from titan.api.schedules import GetSchedule
 from titan.api.services import ListServiceRevisions, RedeployService
 from titan.api.storage import PruneRuns
-from titan.api.triggers import SetTriggers
+from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import NotFound, Unavailable
 from titan.fsm.activity.attention import open_failures
 from titan.fsm.machine import Machine
 from titan.fsm.runs.archive import family_of
 from titan.ids import Digest, JobId, RunId
+from titan.spec.budgets import BudgetSpec
 from titan.spec.manifest import FileEntry, manifest_of
-from titan.spec.model import Input
+from titan.spec.model import Input, TriggerSpec
 
 SEEDS = range(60 if LONG else 2)
 
@@ -327,3 +329,41 @@ async def test_a_cached_result_follows_its_run_through_segments(archive: Archive
         assert is_cached(archive)
     archive.do(RetryJob(run=source, job=JobId("a")))
     assert not is_cached(archive)
+
+
+@pytest.mark.parametrize("waited_ms", [0, DAY_MS])
+async def test_a_run_returns_in_parts_and_with_its_budget(archive, monkeypatch, waited_ms) -> None:
+    archive.join()
+    run = archive.submit([job("a", retries=0)], budget=BudgetSpec(wall_ms=7_200_000))
+    archive.run_job(run, "a", exit_code=1)
+    archive.wait(waited_ms)
+    budgets = deepcopy(archive.state.budgets)
+    await archive.writer.archive([run])
+    assert not archive.state.budgets
+    plan = await archive.ask(PlanRepair(repair=Repair(runs=(run,))))
+    assert [planned.run for planned in plan.runs] == [run]
+    monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 64)
+    assert not await archive.writer.restore(run, namespace="default")
+    assert (archive.state.budgets, archive.state.restore_parts) == (budgets, {})
+    archive.do(RepairRun(run=run, action="rerun"))
+    archive.run_job(run, "a")
+    assert archive.state.runs[run].state.value == "COMPLETED"
+
+
+async def test_a_repair_names_the_success_of_a_newer_event(archive: Archive) -> None:
+    archive.join()
+    archive.do(SavePipeline(name="p", jobs=(job("a", retries=0),)))
+    archive.do(SetTriggers(pipeline="p", triggers={"t": TriggerSpec(on="files", what="/in/*")}))
+    runs, revision = [], archive.state.triggers["p.t"].revision
+    for event, exit_code in enumerate((1, 0, 1)):
+        archive.wait(1)
+        runs.append(
+            archive.do(TakeEvent(name="p.t", revision=revision, id=str(event), outcome="started"))[
+                1
+            ]
+        )
+        archive.run_job(runs[-1], "a", exit_code=exit_code)
+    for archived in ([], runs):
+        await archive.writer.archive(archived)
+        plan = await archive.ask(PlanRepair(repair=Repair(pipeline="p")))
+        assert [planned.newer_success for planned in plan.runs] == [runs[1], ""]

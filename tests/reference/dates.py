@@ -182,6 +182,7 @@ class DateScenario(Dated):
         self.pauses: list[Any] = []
         self.trials: set[RunId] = set()
         self.limit = (Concurrency(key="", limit=1),) * (rng.random() < 0.3)
+        self.edition = 3 if seed % 3 == 2 else 1
         self.is_cached = seed % 2 == 1
         self.codes: dict[str, list[int]] = {name: [] for name in self.needs}  # of each version
         self.source = dict.fromkeys(DAYS, 0)  # how often the data that `b` reads was corrected
@@ -255,7 +256,7 @@ class DateScenario(Dated):
         self.codes[name].append(code)
         env = {"CODE": str(code), "DAY": "$TITAN_RUN_DATE"}
         cache_ms = 30 * DAY_MS * (self.is_cached and code % 3 < 2)
-        jobs = chain("read", "write", retries=0, env=env, cache_ms=cache_ms)
+        jobs = chain("read", "write", retries=0, env=env, cache_ms=cache_ms, edition=self.edition)
         about = f"version {len(self.codes[name])}"
         self.do(
             SavePipeline(

@@ -12,6 +12,7 @@ from collections import Counter
 from itertools import pairwise
 
 from tests.fsm.driver import job
+from tests.fsm.invariants import validate
 from tests.reference.dates import DAY_MS, Dated
 from titan.api import backfills
 from titan.api.attention import GetAttention
@@ -100,7 +101,7 @@ class IntervalScenario(Intervals):
         self.retime("load")
         self.retime("total")
         offset = {"offset": self.offset_ms // 1000} if self.offset_ms else {}
-        self.depend("total", upstream="load", **offset)
+        self.depend("total", upstream="load", previous_date=seed % 2 == 1, **offset)
         first_ms = self.calendars["total"].last_before(self.machine.now_ms) - self.step_ms
         self.first_ms = self.calendars["load"].last_before(first_ms)
         self.fill("load", self.times("load", self.dates()))
@@ -138,6 +139,7 @@ class IntervalScenario(Intervals):
             assert not self.times("load", self.dates(), is_open=True)
             self.follow_advice()
         self.check(sorted(wanted))
+        validate(self.state)
 
     def follow_advice(self) -> None:
         """A coarser calendar can need a run from before the first date."""

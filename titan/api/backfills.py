@@ -70,8 +70,7 @@ def chosen(
         elif not (missing or failed):
             raise UserError(
                 f"{one.date} has a scheduled time in the future, which a backfill would run now",
-                hint="give earlier dates, or only the missing or failed times;"
-                " `titan schedules run NAME --date` runs a date early",
+                hint="give earlier dates, or only the missing or failed times",
             )
     return [
         one

@@ -14,6 +14,7 @@ from titan.api.retention import HistoryCut
 from titan.api.rules import LEADER_ONLY, Growth
 from titan.ids import Digest, RunId
 from titan.spec.version_gates import Since
+from titan.spec.versions import Since10
 
 
 class SegmentFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,6 +86,16 @@ class ReplaceSegment(Command, frozen=True, kw_only=True, tag="archive.replace"):
     cuts: tuple[HistoryCut, ...] = ()  # why
 
 
+class StageRestore(Command, frozen=True, kw_only=True, tag="archive.stage"):
+    """Keep a part of the records for the next `RestoreRun`. Part 0 drops all earlier parts."""
+
+    rules = LEADER_ONLY
+    growth = Growth.NONE
+    since: ClassVar[int] = Since.RESTORED_RUNS
+    part: int
+    records: bytes
+
+
 class RestoreRun(Command, frozen=True, kw_only=True, tag="archive.restore"):
     """Move a top-level run and its sub-runs back into the state. `replace` has the other runs."""
 
@@ -95,6 +106,7 @@ class RestoreRun(Command, frozen=True, kw_only=True, tag="archive.restore"):
     records: bytes  # see `titan/fsm/runs/restoring.py`
     replaced_by: RunId = RunId("")  # an archived run that has taken over its date
     is_revision: bool = False  # for a rollback, which only reads it
+    parts: Since10[int] = 0  # how many staged parts come before `records`
 
 
 class ExpireFiles(Command, frozen=True, kw_only=True, tag="archive.expire"):

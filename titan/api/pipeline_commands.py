@@ -23,6 +23,7 @@ from titan.limits import PIPELINE_JOBS_MAX
 from titan.spec import date_uses, dates, schedule_parameters
 from titan.spec import labels as run_labels
 from titan.spec.budgets import BudgetSpec
+from titan.spec.edition_rules import Rule
 from titan.spec.inputs import date_given, fill_typed, with_date
 from titan.spec.model import (
     SCHEDULED_TIME,
@@ -67,9 +68,7 @@ def run_command(
     supplied += [spec.schedule.parameters] if spec.schedule else []
     date = date or date_given(spec.inputs, given, supplied=supplied)
     if date and spec.schedule:
-        interval, given = _as_scheduled(
-            spec.name, spec.schedule, given, date=date, interval=interval
-        )
+        interval, given = _as_scheduled(spec, spec.schedule, given, date=date, interval=interval)
     if problem := date_uses.why_not_start(
         spec.jobs, labels=tags, concurrency=spec.concurrency, date=date, interval=interval
     ):
@@ -101,7 +100,7 @@ def run_command(
 
 
 def _as_scheduled(
-    name: str,
+    spec: PipelineSpec,
     schedule: ScheduleSpec,
     given: dict[str, Scalar],
     *,
@@ -110,16 +109,18 @@ def _as_scheduled(
 ) -> tuple[dates.Interval | None, dict[str, Scalar]]:
     """The interval of that date, and the parameters with those that the schedule computes from it."""
     from titan.spec.cron import Calendar
-    from titan.spec.timetable import interval_on
+    from titan.spec.timetable import interval_on, refuse_several_times
 
     wanted = {key: one for key, one in schedule.parameters.items() if key not in given}
     try:
-        interval = interval or interval_on(
-            Calendar(schedule.cron, timezone=schedule.timezone), date
-        )
+        if interval is None:
+            calendar = Calendar(schedule.cron, timezone=schedule.timezone)
+            if any(Rule.RUN_PER_TIME.applies(job.edition) for job in spec.jobs):
+                refuse_several_times(spec.name, calendar, date)
+            interval = interval_on(calendar, date)
         filled = schedule_parameters.filled(schedule_parameters.computed(wanted), date, interval)
     except ValueError as why:
-        raise InvalidSpec(problems=(f"{name}: schedule: {why}",)) from None
+        raise InvalidSpec(problems=(f"{spec.name}: schedule: {why}",)) from None
     return interval, filled | given
 
 

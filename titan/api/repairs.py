@@ -142,6 +142,8 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     new_run: RunId = RunId("")
     refused: str = ""
     why: str = ""
+    newer_success: RunId = RunId("")  # for a later event of the same trigger
+    superseded_by: RunId = RunId("")  # if that is why it is left out
 
 
 class BackfillStop(msgspec.Struct, frozen=True, kw_only=True):
@@ -263,9 +265,13 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
     """What happens to a run, on one line."""
     if one.refused:
         return f"refused: {one.why}"
+    newer = (
+        one.newer_success
+        and f"; warning: run {one.newer_success} has succeeded for a newer event, and this may overwrite it"
+    )
     if one.new_run:
         verb = "would be" if dry_run else "is"
-        return f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}"
+        return f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}{newer}"
     text = f"{_VERBS[action][not dry_run]} {_some(one.jobs, one.job_count)}"
     if one.following_count:
         then = "then" if action == "rerun" else "then reopening"
@@ -283,7 +289,7 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
             "; warning: a task's own code runs again, and if that deletes what its kept calls wrote,"
             " they will not write it again"
         )
-    return text
+    return text + newer
 
 
 def _some(names: list[JobId], count: int) -> str:

@@ -14,9 +14,10 @@ from titan.fsm.state.model import State
 from titan.fsm.triggers.needs import date_trigger
 from titan.fsm.triggers.seams import joined
 from titan.spec.cron import Calendar
+from titan.spec.edition_rules import Rule
 from titan.spec.inputs import date_given, date_parameter
-from titan.spec.namespaces import qualified
-from titan.spec.timetable import date_at, interval_on, interval_to
+from titan.spec.namespaces import plain, qualified
+from titan.spec.timetable import date_at, interval_on, interval_to, refuse_several_times
 from titan.spec.version_gates import Since
 
 _Start = TypeVar("_Start", bound=SubmitSaved | TriggerSchedule)
@@ -41,7 +42,7 @@ def dated(state: State, command: _Start, *, namespace: str, now_ms: int) -> _Sta
     """The command with the interval that the schedule has on its date, if it has one.
 
     A schedule that is run without a date runs for its latest scheduled time, and a pipeline for that
-    of its date parameter.
+    of its date parameter. In edition 3, a date with several scheduled times raises `Conflict`.
     """
     if state.version < Since.RUN_DATES or command.interval is not None:
         return command
@@ -52,6 +53,12 @@ def dated(state: State, command: _Start, *, namespace: str, now_ms: int) -> _Sta
         schedules = schedules_of(state, name) if command.date else []
     else:
         schedules = [state.schedules[name]] if name in state.schedules else []
+    for schedule in schedules if command.date else ():
+        saved = state.pipelines.get(schedule.pipeline)
+        if saved and Rule.RUN_PER_TIME.applies(saved.latest.edition):
+            with suppress(ValueError):
+                calendar = Calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
+                refuse_several_times(plain(schedule.name), calendar, command.date)
     times = {(one.spec.cron, one.spec.timezone) for one in schedules}
     if len(times) != 1:
         return command

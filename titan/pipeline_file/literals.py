@@ -16,6 +16,7 @@ from titan.spec import job_texts
 from titan.spec.edition_rules import Rule
 from titan.spec.fields import JOB_FIELD, ROOT_FIELD
 from titan.spec.problems import Problems
+from titan.spec.typed_values import typed_json
 
 # Fields whose values are evaluated, or refused by their own checks. An expression in any other is reported.
 _OF_JOBS: Final = {
@@ -50,6 +51,8 @@ _AIRFLOW: Final[Mapping[str, str]] = {
 _JINJA: Final = re.compile(
     rf"(?<![${{])\{{\{{-?\s*({'|'.join(map(re.escape, _AIRFLOW))})\b[^{{}}]*\}}\}}"
 )
+_PART_FORMATS: Final = {"year": "%Y", "month": "%m", "day": "%d", "hour": "%H", "minute": "%M"}
+_PART: Final = re.compile(rf"""\.(?:({"|".join(_PART_FORMATS)})\b|strftime\(["']([^"']+)["'])""")
 _DS_ADD: Final = re.compile(r"ds_add\(\s*ds\s*,\s*(?:days\s*=\s*)?\+?(-?\d+)\s*\)")
 _DS_FORMAT: Final = re.compile(r"""ds_format\(\s*ds\s*,[^,]*,\s*["']([^"']*)["']\s*\)""")
 
@@ -59,6 +62,11 @@ def _in_titan(template: re.Match[str]) -> str:
         return f"${{{{ add_days(run.date, {found[1]}) }}}}"
     if found := _DS_FORMAT.search(template[0]):
         return f"${{{{ format_date(run.date, '{found[1]}') }}}}"
+    if (time := _AIRFLOW[template[1]]).startswith("${{ run.interval_") and (
+        found := _PART.search(template[0])
+    ):
+        text = f"format_date({time.split()[1]}, '{found[2] or _PART_FORMATS[found[1]]}')"
+        return f"${{{{ {text if found[2] else f'int({text})'} }}}}"
     return _AIRFLOW[template[1]]
 
 
@@ -83,11 +91,23 @@ def check_matrix_names(reads: Iterable[JobRead], edition: int, problems: Problem
     tell = problems.add if Rule.REFUSE_UNUSED_SETTINGS.applies(edition) else problems.note
     for read in reads:
         if read.attrs.keys() & {"foreach", "foreach_items", "foreach_of"}:
+            _note_missing_keys(read, problems)
             for name, source in job_texts.left_alone(read.attrs):
                 if source.startswith("matrix."):
                     message = f"the values of a matrix are in item{source.removeprefix('matrix')}"
                     place = read.places.get(name, read.place)
                     tell(message, field=f"{read.label}.{name}", place=place)
+
+
+def _note_missing_keys(read: JobRead, problems: Problems) -> None:
+    """In GitHub Actions a missing key is empty, so ported matrices follow it with a default."""
+    for name, key in job_texts.item_fallbacks(read.attrs):
+        items = typed_json(read.attrs.get("foreach_items") or b"[]")
+        if any(isinstance(item, dict) and key not in item for item in items):
+            message = f"item.{key} fails for the items without that key; write get(item, '{key}', DEFAULT)"
+            problems.note(
+                message, field=f"{read.label}.{name}", place=read.places.get(name, read.place)
+            )
 
 
 def _instead(label: str) -> str:

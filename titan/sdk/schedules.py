@@ -25,7 +25,7 @@ from titan.moments import Moment, timestamp_of
 from titan.sdk.caller import date_of, dates_of, owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.pipelines import PipelinesApi
-from titan.spec.dates import Day, Parameter
+from titan.spec.dates import Day, Interval, Parameter
 from titan.spec.durations import Duration
 from titan.spec.inputs import scalars
 from titan.spec.model import ScheduleSpec
@@ -110,7 +110,12 @@ class SchedulesApi(PipelinesApi):
         """
         if date is not None:
             await self._need_version(Since.RUN_DATES, what="a run for a date")
-        command = TriggerSchedule(name=name, owner=owner(), date=date_of(date))
+        return await self._run_schedule(name, date, None)
+
+    async def _run_schedule(
+        self, name: str, date: Day | None, interval: Interval | None
+    ) -> AsyncRunHandle:
+        command = TriggerSchedule(name=name, owner=owner(), date=date_of(date), interval=interval)
         outcome, run, why = await self._write(command)
         if outcome != "started":
             raise InvalidSpec(why)

@@ -6,12 +6,17 @@ scheduled time, so the intervals of a schedule have neither gaps nor overlaps.
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from datetime import timedelta
-from itertools import takewhile
+from itertools import islice, takewhile
+from typing import Final
 
+from titan.errors import Conflict
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval, day_of
+
+SEVERAL_TIMES: Final = "several_times"  # the reason of a `Conflict`
 
 
 def date_at(calendar: Calendar, at_ms: int) -> str:
@@ -34,6 +39,21 @@ def times_on(calendar: Calendar, first: str, last: str) -> Iterator[int]:
     """The scheduled times of the dates from `first` to `last`. Raises `ValueError` for what is no date."""
     end_ms = _end_ms(calendar, last)
     return takewhile(end_ms.__gt__, calendar.firings(calendar.start_ms(day_of(first)) - 1))
+
+
+def has_several_times(calendar: Calendar, day: str) -> bool:
+    """Tell whether the schedule fires more than once on that date."""
+    return len(list(islice(times_on(calendar, day, day), 2))) > 1
+
+
+def refuse_several_times(name: str, calendar: Calendar, day: str) -> None:
+    """Raise `Conflict` if one run for the date would stand for several times of the named schedule."""
+    if has_several_times(calendar, day):
+        raise Conflict(
+            f"{name} has several scheduled times on {day}, and each needs its own run",
+            hint=shlex.join(["titan", "schedules", "backfill", name, "--dates", day]),
+            reason=SEVERAL_TIMES,
+        )
 
 
 def interval_on(calendar: Calendar, day: str) -> Interval | None:

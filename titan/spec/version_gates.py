@@ -193,6 +193,7 @@ class Since:
     JOINED_INTERVALS: Final = (
         10  # after a schedule changes, an interval begins where the last ended
     )
+    RESTORED_RUNS: Final = 10  # large archived runs, and those with their own budget, can return
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -75,7 +75,8 @@ def repair(*, runs: tuple[str, ...], since: str, until: str, wait: bool, **given
         code = await report(client, found, wait=wait, is_latest=given["latest"])
         is_default = found.action == "rerun" and not (runs or given["state"])
         if found.left_out and not output.wants_json():
-            if named := next((one.run for one in found.left_out if one.run), ""):
+            allowed = (left.run for left in found.left_out if left.run and not left.superseded_by)
+            if named := next(allowed, ""):
                 output.say(
                     f"hint: a run that you name is not left out: titan repair {named}", err=True
                 )

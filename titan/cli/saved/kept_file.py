@@ -15,7 +15,7 @@ from titan.api.pipelines import PipelineView
 from titan.api.schedules import DeleteSchedule, ScheduleView
 from titan.cli import ask, output
 from titan.cli.paths import is_task
-from titan.cli.saved import pipeline_changes
+from titan.cli.saved import deploy_notes, pipeline_changes
 from titan.errors import AccessDenied, Conflict, NotFound, TitanError
 from titan.pipeline_file.loader import LoadedPipeline
 from titan.pipeline_file.source_file import SourceFile
@@ -143,6 +143,8 @@ def keep_file(
     """Deploy a file with a schedule or triggers, and print when it will start."""
     from titan.cli.saved.schedules import lost_settings, readable
 
+    notes: list[str] = []
+
     async def work(client: AsyncClient) -> tuple[PipelineSpec, int, ScheduleView | None]:
         before = await pipeline_changes.deployed(client)
         spec, given, earlier = loaded.spec, parameters, before.schedules.get(loaded.spec.name)
@@ -164,14 +166,17 @@ def keep_file(
                 } | parameters
                 spec = replace(spec, schedule=when)
         changed = loaded._replace(spec=spec)
-        return (
-            spec,
-            await _deploy(client, changed, before, parameters=given, labels=labels),
-            earlier,
-        )
+        is_saved = spec.name in before.pipelines
+        settings = await deploy_notes.settings_of(client, spec.name) if is_saved else {}
+        version = await _deploy(client, changed, before, parameters=given, labels=labels)
+        notes.append(await deploy_notes.change_note(client, spec.name, before=settings))
+        notes.extend(before.warnings_for([spec]))
+        return spec, version, earlier
 
     spec, version, earlier = ask.run(work)
     print_kept(spec, version)
+    for note in filter(None, notes):
+        output.say(note, err=True)
     if earlier and (now := readable(spec.name)) and (lost := lost_settings(earlier, now)):
         output.say(f"note: the schedule no longer has {lost}", err=True)
 

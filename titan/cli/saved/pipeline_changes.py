@@ -22,9 +22,10 @@ from titan.api.pipelines import DeletePipeline, PipelineView, SavePipeline
 from titan.api.schedules import DeleteSchedule, ScheduleView, SetSchedule
 from titan.api.submission import COMMAND_BYTES_MAX
 from titan.api.triggers import SetTriggers, TriggerView
+from titan.cli.saved import deploy_notes
 from titan.errors import UserError
 from titan.sdk.caller import owner
-from titan.spec.model import PipelineSpec, Scalar
+from titan.spec.model import PipelineSpec, Scalar, ScheduleSpec
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -65,6 +66,17 @@ class Deployed(NamedTuple):
         return (
             f"note: schedule {spec.name} was set separately and stays; see `titan schedules delete`"
         )
+
+    def warnings_for(self, specs: Sequence[PipelineSpec]) -> Iterator[str]:
+        """Warn of the dependencies of these pipelines, as they will be once all are deployed."""
+        times: dict[str, list[ScheduleSpec]] = {
+            name: [] for name in (*self.pipelines, *(spec.name for spec in specs))
+        }
+        for schedule in self.schedules.values():
+            times.get(schedule.pipeline, []).append(schedule.spec)
+        times |= {spec.name: [spec.schedule] for spec in specs if spec.schedule}
+        for spec in specs:
+            yield from deploy_notes.dependency_warnings(spec, times)
 
     def steps_to_save(
         self, save: SavePipeline, spec: PipelineSpec, parameters: Mapping[str, Scalar]

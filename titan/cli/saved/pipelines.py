@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from titan.api.pauses import PauseView, how_to_end, pause_words
-from titan.api.pipelines import PipelineView
+from titan.api.pipelines import PipelineView, SubmitSaved
 from titan.api.printed import as_printed
 from titan.cli import ask, output, verbs
 from titan.cli.display.pauses import say_if_paused
@@ -22,12 +22,15 @@ from titan.cli.options import (
     reason_option,
 )
 from titan.cli.paths import PIPELINE_FILE, is_task
+from titan.cli.saved import whole_dates
 from titan.cli.saved.orphans import orphans
 from titan.cli.saved.sync import sync
 from titan.cli.submit.follow import follow_to_the_end
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import among
-from titan.errors import AccessDenied, TitanError, UserError
+from titan.errors import AccessDenied, Conflict, TitanError, UserError
+from titan.ids import new_run_id
+from titan.sdk.caller import owner
 from titan.spec.model import Input, JobSpec
 
 if TYPE_CHECKING:
@@ -290,7 +293,8 @@ def run(
 ) -> int:  # fmt: skip
     """Run a saved pipeline and wait for it.
 
-    Exits with 0 only if the run is COMPLETED.
+    Exits with 0 only if the run is COMPLETED. In edition 3, --date starts a run for each scheduled
+    time of that date, and all must complete.
 
     \b
     Examples:
@@ -299,11 +303,31 @@ def run(
     parameters = read_pairs(pairs)
 
     async def work(client: AsyncClient) -> int:
-        handle = await client.submit_saved_dag(
-            name, version, parameters, labels=labels, no_cache=no_cache, date=date
-        )
+        schedules = await whole_dates.schedules_of(client, name) if date else []
+        try:
+            handle = await client.submit_saved_dag(
+                name, version, parameters, labels=labels, no_cache=no_cache, date=date
+            )
+        except Conflict as refusal:
+            commands = [
+                SubmitSaved(
+                    run=new_run_id(),
+                    name=name,
+                    version=version or 0,
+                    parameters=dict(parameters),
+                    labels=labels,
+                    no_cache=no_cache,
+                    owner=owner(),
+                    date=date or "",
+                    interval=interval,
+                )
+                for interval in whole_dates.due_intervals(refusal, schedules, date)
+            ]
+            return await _run_each(client, commands, detach=detach)
         if date:
             await _warn_if_not_counted(client, handle.id)
+            for schedule in schedules[:1]:
+                whole_dates.warn_if_merged(schedule.name, schedule.spec, date)
         if not detach:
             return await follow_to_the_end(
                 client, handle.id, as_json=output.wants_json(), outlives_us=True
@@ -316,6 +340,26 @@ def run(
         return 0
 
     return ask.run(among(name, _saved, work))
+
+
+async def _run_each(client: AsyncClient, commands: list[SubmitSaved], *, detach: bool) -> int:
+    """Start the runs of one date. The exit code is 0 only if all complete, or nobody waits for them."""
+    runs, code = [await client._write(command) for command in commands], 0
+    await _warn_if_not_counted(client, runs[0])
+    await say_if_paused(client, runs[0])
+    states = {}
+    for run, command in zip(runs, commands, strict=True):
+        line = run
+        if not detach and command.interval:
+            await client.wait(run)
+            states[run] = (await client.get_run(run)).state
+            code |= states[run] != "COMPLETED"
+            line = f"run {run} until {command.interval.end}: {states[run]}"
+        if not output.wants_json():
+            output.say(line)
+    if output.wants_json():
+        output.print_json({"runs": runs, "states": states})
+    return code
 
 
 async def _warn_if_not_counted(client: AsyncClient, run: str) -> None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from titan.api.pipeline_commands import save_command
 from titan.api.schedules import SetSchedule
 from titan.cli import ask, output
-from titan.cli.saved import pipeline_changes
+from titan.cli.saved import deploy_notes, pipeline_changes
 from titan.cli.saved.kept_file import print_kept
 from titan.cli.saved.schedules import lost_settings, readable, with_policies
 from titan.cli.submit import streams
@@ -44,7 +44,7 @@ def schedule_work(
     job = TitanJob(work.name, **work.how)
     given = streams.given_to_stdin() if asked.stdin else None
 
-    async def deploy(client: AsyncClient) -> tuple[PipelineSpec, int]:
+    async def deploy(client: AsyncClient) -> tuple[PipelineSpec, int, str]:
         project, fields = await streams.prepared(
             client, work, given, is_attached=False, is_single=True
         )
@@ -64,10 +64,12 @@ def schedule_work(
             )
             await client._upload(packed)
         schedule = SetSchedule(name=spec.name, pipeline=spec.name, spec=when, owner=owner())
+        settings = await deploy_notes.settings_of(client, spec.name)
         versions = await pipeline_changes.apply(client, [save, schedule], revisions={})
-        return spec, versions[spec.name]
+        note = await deploy_notes.change_note(client, spec.name, before=settings)
+        return spec, versions[spec.name], note
 
-    spec, version = ask.run(deploy)
+    spec, version, changes = ask.run(deploy)
     print_kept(spec, version)
     if earlier and not asked.name:
         output.say(
@@ -81,6 +83,8 @@ def schedule_work(
         "path to a file that the next run must see",
         err=True,
     )
+    if changes:
+        output.say(changes, err=True)
     if earlier and (now := readable(spec.name)) and (lost := lost_settings(earlier, now)):
         output.say(f"note: the schedule no longer has {lost}", err=True)
 

@@ -23,12 +23,13 @@ from titan.cli.display.pauses import say_if_paused, say_if_pipeline_is_paused
 from titan.cli.groups import Group
 from titan.cli.operate.takeover import age_of
 from titan.cli.options import client_options, date_option, every_option, json_option, reason_option
+from titan.cli.saved import whole_dates
 from titan.cli.saved.crontab import import_crontab
 from titan.cli.saved.orphans import orphans
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import among
 from titan.cli.units import Duration
-from titan.errors import NotFound, TitanError, UserError
+from titan.errors import Conflict, NotFound, TitanError, UserError
 from titan.moments import timestamp_of
 from titan.spec.cron import Calendar
 from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
@@ -457,20 +458,29 @@ def resume(*, name: str, reason: str) -> None:
 def run_now(*, name: str, date: str | None) -> None:
     """Run the schedule's pipeline now and print the run ID."""
 
-    async def work(client: AsyncClient) -> tuple[ScheduleView, str, str]:
-        one, run = await client.get_schedule(name), str(await client.run_schedule(name, date=date))
+    async def work(client: AsyncClient) -> tuple[ScheduleView, list[str], str]:
+        one = await client.get_schedule(name)
+        try:
+            runs = [str(await client.run_schedule(name, date=date))]
+            if date:
+                whole_dates.warn_if_merged(name, one.spec, date)
+        except Conflict as refusal:
+            intervals = whole_dates.due_intervals(refusal, [one], date)
+            runs = [str(await client._run_schedule(name, date, interval)) for interval in intervals]
         if one.live and one.spec.overlap != "allow":
             why = f"overlap {one.spec.overlap} applies only to scheduled runs"
             output.say(f"warning: this runs beside {one.live[0]}: {why}", err=True)
-        await say_if_paused(client, run)
-        return one, run, (await client.get_run(run)).date
+        await say_if_paused(client, runs[0])
+        return one, runs, (await client.get_run(runs[0])).date
 
-    one, run, day = ask.run(among(name, _all, work))
-    output.report(run, run=run, pipeline=one.pipeline, is_paused=one.is_paused)
+    one, runs, day = ask.run(among(name, _all, work))
+    ids: dict[str, Any] = {"runs": runs} if runs[1:] else {"run": runs[0]}
+    output.report("\n".join(runs), **ids, pipeline=one.pipeline, is_paused=one.is_paused)
     still = "; the schedule is still paused" * one.is_paused
     what = f"{one.pipeline} for {day}" if day else one.pipeline
+    follow = f"titan schedules get {name}" if runs[1:] else f"titan wait {runs[0]}"
     output.say(
-        f"started pipeline {what}{still}; to follow it: titan wait {run}{output.here()}",
+        f"started pipeline {what}{still}; to follow it: {follow}{output.here()}",
         err=True,
     )
 

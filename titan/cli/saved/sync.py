@@ -135,6 +135,7 @@ def _plan(repository: Repository, source: GitSource) -> list[Row]:
                 err=True,
             )
     notes = [f"note: skipped {path}: {why}" for path, why in repository.skipped.items()]
+    notes += deployed.warnings_for([file.loaded.spec for file in files.values()])
     for note in filter(
         None, [*notes, *(deployed.note_on(one.loaded.spec) for one in files.values())]
     ):

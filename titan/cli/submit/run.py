@@ -567,12 +567,16 @@ async def _warn_if_saved(
     client: AsyncClient, run: str, *, date: str, pairs: tuple[str, ...]
 ) -> None:
     """A run of a file is listed with those of the saved pipeline, but is not one of them."""
+    from titan.cli.saved import whole_dates
+
     with contextlib.suppress(TitanError):  # the run has started in any case
         name = (await client.get_run(run)).name
         if not await _is_saved(client, name):
             return
         given = [word for pair in pairs for word in ("--param", pair)]
         command = shlex.join(["titan", "pipelines", "run", name, "--date", date, *given])
+        for schedule in (await whole_dates.schedules_of(client, name))[:1]:
+            command = whole_dates.backfill_for(schedule.name, schedule.spec, date) or command
         output.say(
             f"warning: this runs the file, not the saved pipeline {name}, so it does not count for "
             f"{date}: pipelines that depend on {name} are neither started nor rerun\n"

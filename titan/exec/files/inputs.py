@@ -160,7 +160,8 @@ def _require_match(wanted: Input, listings: Sequence[Listing]) -> None:
         left = "it has no artifacts" if not entries else f"it has {_names(entries)}"
         raise CannotStart(
             f"job {wanted.job!r} has no artifact {wanted.pattern!r}; {left}",
-            hint="declare the file in that job's artifacts: {out: […]}",
+            hint="declare the file in that job's artifacts: {out: […]}"
+            + "; if that job has failed, this one needs `trigger_rule: all_done`" * (not entries),
         )
 
 

@@ -30,6 +30,7 @@ from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.tolerance import failed_by_itself
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.repairs.passed_over import not_replayed, overtaken
+from titan.fsm.repairs.superseded import newer_successes
 from titan.fsm.services.replicas import name_of, wanted
 from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
@@ -363,6 +364,10 @@ def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
         return "status", run.id
     if run.date and any(one.is_overtaken for one in not_replayed(view, [run]).values()):
         return "status", run.id  # a rerun could overwrite the result of its date
+    trigger = view.triggers.get(run.trigger)
+    recent = (view.runs.get(event.run) for event in (trigger.events if trigger else ()))
+    if newer_successes([run], among=filter(None, recent)):
+        return "repair", run.id, "--dry-run"  # which names the newer run
     if not run.date or len(dates) < 2:
         return "rerun", run.id
     saved = view.pipelines.get(run.pipeline)
@@ -435,6 +440,16 @@ def _schedules(state: State) -> Iterator[Finding]:
         if last is not None and last.outcome == "failed" and last.at_ms >= schedule.changed_ms:
             name, cause = plain(key), f"could not start a run: {last.why}"
             details = Details(name, cause, ("schedules", "get", name), _path("schedules", name))
+            yield _known(AttentionKind.SCHEDULE, _namespace(state, key), last.at_ms, details)
+        elif (
+            last
+            and last.outcome == "missed"
+            and last.date
+            and last.nominal_ms > schedule.changed_ms
+        ):
+            name, cause = plain(key), f"has missed its latest scheduled time, on {last.date}"
+            command = ("schedules", "backfill", name, "--dates", last.date, "--missing")
+            details = Details(name, cause, command, _path("schedules", name))
             yield _known(AttentionKind.SCHEDULE, _namespace(state, key), last.at_ms, details)
 
 

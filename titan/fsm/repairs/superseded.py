@@ -88,6 +88,26 @@ def successors(
     return found
 
 
+def is_for_event(run: Run) -> bool:
+    """Tell whether a trigger has started the run for an event that has no date."""
+    return bool(run.trigger) and not (run.date or run.parent_run)
+
+
+def newer_successes(runs: Sequence[Run], *, among: Iterable[Run]) -> dict[RunId, RunId]:
+    """Pair runs for events with the newest later success of their trigger. `among` is oldest first.
+
+    Events may be independent, as files are, so this only informs the person who repairs.
+    """
+    asked = [run for run in runs if is_for_event(run)]
+    newest = {
+        run.trigger: run
+        for run in (among if asked else ())
+        if run.trigger and run.state is RunState.COMPLETED and not run.skipped
+    }
+    pairs = ((run, newest.get(run.trigger, run)) for run in asked)
+    return {run.id: other.id for run, other in pairs if other.created_ms > run.created_ms}
+
+
 def top_of(state: State, run: Run) -> Run:
     """The run itself, or the one that a sub-run is part of."""
     return read_only(state.runs).get(run.root, run) if run.parent_run else run

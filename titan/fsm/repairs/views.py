@@ -22,12 +22,12 @@ from titan.fsm.repairs.backfills import stops
 from titan.fsm.repairs.forgotten import forgotten
 from titan.fsm.repairs.handlers import check
 from titan.fsm.repairs.passed_over import passed_over
-from titan.fsm.repairs.superseded import successors
+from titan.fsm.repairs.superseded import newer_successes, successors
 from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.runs.origin import wanted_parameters
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers.results import unusual_parameters
-from titan.ids import JobId
+from titan.ids import JobId, RunId
 from titan.limits import REPAIR_RUNS_MAX
 from titan.spec.namespaces import plain, qualified
 from titan.spec.problems import did_you_mean
@@ -62,7 +62,7 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
             hint="narrow the selection by dates or time",
         )
     left_out = [
-        _left_out(state, run, why=f"superseded by run {by}")
+        replace(_left_out(state, run, why=f"superseded by run {by}"), superseded_by=by)
         for run in matching
         if (by := newer.get(run.id)) and by not in runs
     ]
@@ -73,6 +73,9 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
     if is_filtered and repair.pipeline:
         left_out += _failed_sub_runs(state, repair)
     found = [_plan(state, run, repair) for run in runs.values()]
+    if repair.action != "cancel":
+        later = newer_successes(list(runs.values()), among=state.runs.values())
+        found = [replace(plan, newer_success=later.get(plan.run, RunId(""))) for plan in found]
     found += [
         RunRepair(run=name, refused="unknown_run", why=f"run {name[:200]} not found")
         for name in dict.fromkeys(repair.runs)

@@ -10,7 +10,8 @@ from typing import cast
 import msgspec
 
 from titan import limits
-from titan.api.history import RestoreRun
+from titan.api.history import RestoreRun, StageRestore
+from titan.fsm.budgets import debits
 from titan.fsm.files import blob_refs, log_packs
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
@@ -18,8 +19,12 @@ from titan.fsm.runs import archive, retention
 from titan.fsm.runs.archived_rows import Record, Rows, dead_jobs, rows_of
 from titan.fsm.snapshot.indexes import Shared, rebuild_run
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import RunBudget
 from titan.fsm.state.watched import read_only
 from titan.ids import RunId
+from titan.spec.budgets import BudgetSpec
+from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
 
 
 def packed(records: Sequence[Record]) -> bytes:
@@ -34,19 +39,55 @@ def _unpacked(data: bytes) -> list[Rows]:
     return [rows_of(records) for records in by_run.values()]
 
 
-def why_not_restored(run: Run, *, is_revision: bool = False) -> str:
-    """What it would need that has not been archived with it."""
-    if run.budgets or run.agent_run_id:
-        return "it belongs to a budget or an agent run"
-    has_services = run.services or run.rollout is not None
-    return "it has services" if has_services and not is_revision else ""
+def why_not_restored(state: State, family: Sequence[Run], *, is_revision: bool = False) -> str:
+    """Say what a run and its sub-runs would need that has not been archived with them."""
+    own = _budget_owners(family) if state.version >= Since.RESTORED_RUNS else {}
+    for run in family:
+        if run.agent_run_id or any(
+            name not in own or name in state.budgets for name in run.budgets
+        ):
+            return "it belongs to an agent run, or to a budget that is shared or was added later"
+        if (run.services or run.rollout is not None) and not is_revision:
+            return "it has services"
+    return refusal.why if own and (refusal := debits.why_full(state)) else ""
+
+
+def _budget_owners(family: Sequence[Run]) -> dict[str, tuple[Run, BudgetSpec]]:
+    """Return the budgets that these runs were submitted with, by their keys."""
+    return {
+        qualified(run.namespace, run.id): (run, run.submitted_budget)
+        for run in family
+        if run.submitted_budget is not None
+    }
+
+
+def _reopen_budgets(state: State, family: Sequence[Run]) -> None:
+    for name, (owner, limit) in _budget_owners(family).items():
+        covered = [run for run in family if name in run.budgets]
+        budget = state.budgets[name] = RunBudget(id=name, limit=limit, began_ms=owner.created_ms)
+        budget.runs = {run.id: None for run in covered}
+        debits.add_all(budget.spent, covered)
+        if not debits.is_out_of_time(state, budget):
+            debits.set_wall(state, budget)
+
+
+@handles(StageRestore)
+def stage_restore(state: State, cmd: StageRestore, at: Stamp) -> Outcome:
+    """The leader restores one run at a time, so one list of parts is enough."""
+    if cmd.part not in (0, len(state.restore_parts)):
+        return Rejected("conflict", "an earlier part of the run's records is missing")
+    earlier = state.restore_parts if cmd.part else {}
+    state.restore_parts = earlier | {cmd.part: cmd.records} if cmd.records else {}
+    return Turn(state, at).done()
 
 
 @handles(RestoreRun)
 def restore_run(state: State, cmd: RestoreRun, at: Stamp) -> Outcome:
     """It takes its old place among the runs."""
     try:
-        family = _unpacked(cmd.records)
+        family = _unpacked(
+            b"".join([*list(state.restore_parts.values())[: cmd.parts], cmd.records])
+        )
     except (zlib.error, msgspec.MsgspecError, ValueError):
         return Rejected("invalid", "the records of the run are damaged")
     if refusal := archive.why_not_replaced(state, cmd.replace) or _why_not(state, cmd, family):
@@ -58,6 +99,8 @@ def restore_run(state: State, cmd: RestoreRun, at: Stamp) -> Outcome:
         if rows.run is not root:
             state.families.setdefault(root.id, {})[rows.run.id] = None
         retention.run_is_over(turn, rows.run)
+    _reopen_budgets(state, [rows.run for rows in family])
+    state.restore_parts = {}
     _put_in_order(state, since_ms=root.created_ms)
     archive.replace_with_remainders(turn, cmd.replace)
     return turn.done()
@@ -71,8 +114,7 @@ def _why_not(state: State, cmd: RestoreRun, family: list[Rows]) -> Rejected | No
         return Rejected("archived", "its files have expired")
     if any(one.run.id in state.runs or one.run.id in state.stages for one in family):
         return Rejected("archived", "another run has its id")
-    reasons = (why_not_restored(one.run, is_revision=cmd.is_revision) for one in family)
-    if why := next(filter(None, reasons), ""):
+    if why := why_not_restored(state, [rows.run for rows in family], is_revision=cmd.is_revision):
         return Rejected("archived", why)
     size = sum(log_packs.size_of(log) for one in family for log in one.logs.values())
     if state.log_tail_bytes + size > limits.LOG_TAIL_BYTES_MAX:

@@ -115,7 +115,13 @@ def late_job(facts: Facts, run: Run, rollout: Rollout) -> Step | None:
             if is_late or facts.now_ms >= due_ms:
                 return Step(Action.FAIL, run, job.id, unconfirmed.why_unknown(worker))
         if is_late:
-            why = f"it did not finish within {limit}; give it a `timeout` if it needs longer"
+            building = job.live and facts.state.attempts[job.live].building
+            what = (
+                f"was still being prepared ({building}) after"
+                if building
+                else "did not finish within"
+            )
+            why = f"it {what} {limit}; give it a `timeout` if it needs longer"
             return Step(Action.FAIL, run, job.id, why)
     since_ms = progress_ms(run, rollout)
     for job in () if running else live:  # else it may wait for what a running one holds

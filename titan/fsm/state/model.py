@@ -494,6 +494,7 @@ class State(msgspec.Struct, kw_only=True):
     over: Annotated[dict[RunId, int], Table(ROWS, BY_RUN)] = {}
     pipelines: Annotated[dict[str, SavedPipeline], Table(CUSTOM, BY_NAME, ("name",))] = {}
     pipeline_batches: Annotated[dict[str, PipelineBatch], Table(ROWS, HIDDEN)] = {}
+    restore_parts: Annotated[dict[int, bytes], Table(ROWS, HIDDEN)] = {}  # of one archived run
     schedules: Annotated[dict[str, Schedule], Table(ROWS, BY_NAME, ("name", "pipeline"))] = {}
     triggers: Annotated[dict[str, Trigger], Table(CUSTOM, BY_NAME, ("name", "pipeline"))] = {}
     ledgers: Annotated[dict[str, Ledger], Table(CUSTOM, BY_NAME)] = {}  # by pipeline

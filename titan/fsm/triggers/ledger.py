@@ -11,7 +11,8 @@ from __future__ import annotations
 import heapq
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator
+from operator import itemgetter
 
 from msgspec.structs import replace
 
@@ -526,7 +527,7 @@ def _outdate(turn: Turn, pipeline: str, date: str, changed: DatedRun) -> None:
     todo = [(pipeline, {date: None}, [(date, changed)])]
     while todo:
         pipeline, dates, redone = todo.pop()
-        dates |= _outdate_later(turn, pipeline, dates)
+        dates |= _outdate_later(turn, pipeline, dates, changed=changed.run)
         for name in state.ledgers[pipeline].downstream:
             below = needs.beside(pipeline, name)
             records = state.ledgers[below].dates
@@ -566,38 +567,57 @@ def _readers(
             return any(period.includes(*change) for period in periods for change in written)
         return date in dates and not (window and ends_ms)
 
-    found = {
+    return {
         date: [run for run in record.runs if _is_current(run) and has_read(date, run)]
         for date, record in state.ledgers[pipeline].dates.items()
     }
-    for date, runs in found.items() if trigger.spec.previous_date else ():
-        others = state.ledgers[pipeline].dates[date].runs
-        runs.extend(
-            [
-                later
-                for later in others
-                if any(needs.precedes(run.interval, later.interval) for run in runs)
-            ]
-        )
-    return found
 
 
 def _is_current(run: DatedRun) -> bool:
     return run.has_begun and (run.is_asked or not run.is_outdated)
 
 
-def _outdate_later(turn: Turn, pipeline: str, dates: dict[str, None]) -> dict[str, None]:
+def _outdate_later(
+    turn: Turn, pipeline: str, dates: dict[str, None], *, changed: RunId
+) -> dict[str, None]:
     """Follow the chain of previous dates from these, up to a gap or to what is outdated already."""
     trigger = needs.date_trigger(turn.state, pipeline)
     reached, records = dict(dates), turn.state.ledgers[pipeline].dates
     if trigger is not None and trigger.spec.previous_date:
         first = min(dates)
+        if needs.has_interval_rule(turn.state, pipeline):
+            since = needs.previous_date(first, None)  # a new time zone can set the date back
+            begun = [
+                (day, run)
+                for day in records
+                if day >= since
+                for run in records[day].runs
+                if run.has_begun
+            ]
+            for day, run in _following(begun, changed=changed):
+                if _mark(turn, pipeline, [run]):
+                    reached[day] = None
+            if all(run.interval for _, run in begun):
+                return reached
         for date in sorted(one for one in records if one > first):
             runs = records[date].runs
             follows = any(needs.previous_date(date, one.interval) in reached for one in runs)
             if follows and _mark(turn, pipeline, runs):
                 reached[date] = None
     return reached
+
+
+def _following(
+    runs: list[tuple[str, DatedRun]], *, changed: RunId
+) -> Iterator[tuple[str, DatedRun]]:
+    """Yield the runs whose intervals follow the changed run or an outdated one, up to a gap."""
+    spans = [(span, day, run) for day, run in runs if (span := coverage.span_of(run.interval))]
+    first_ms, last_ms = coverage.LATEST_MS, coverage.EARLIEST_MS  # the ends of the chain's runs
+    for (start_ms, end_ms), day, run in sorted(spans, key=itemgetter(0)):
+        if follows := first_ms <= start_ms <= last_ms:
+            yield day, run
+        if follows or run.run == changed or not _is_current(run):
+            first_ms, last_ms = min(first_ms, end_ms), max(last_ms, end_ms)
 
 
 def _mark(turn: Turn, pipeline: str, runs: Iterable[DatedRun]) -> bool:

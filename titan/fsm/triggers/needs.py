@@ -18,6 +18,7 @@ from titan.ids import RunId
 from titan.spec.dates import Interval, day_of, ms_of, time_of
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import namespace_of, plain, qualified
+from titan.spec.version_gates import Since
 
 COMPLETED: Final = RunState.COMPLETED.value
 NO_RUN: Final = "has no run"
@@ -251,6 +252,8 @@ def runs_before(state: State, trigger: Trigger, date: str, own: DatedRun) -> lis
     if previous == date:
         runs = [one for one in dates[date].runs if precedes(one.interval, interval)]
     elif previous in dates:
+        if state.version >= Since.JOINED_INTERVALS:  # a new time zone can set the date back
+            return [run for run in dates[previous].runs if not precedes(interval, run.interval)]
         return dates[previous].runs
     else:
         runs = []

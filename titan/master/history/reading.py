@@ -11,6 +11,7 @@ import contextlib
 import heapq
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from functools import partial
 from itertools import groupby, islice
 from operator import attrgetter, itemgetter
 from typing import Any, Final, NamedTuple, TypeVar, cast
@@ -49,13 +50,14 @@ from titan.fsm.budgets.views import agent_page, agent_starts, stages_of
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.mutations.views import page
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.repairs.superseded import begun, overlaps, span_of
+from titan.fsm.repairs.superseded import begun, is_for_event, overlaps, span_of
 from titan.fsm.repairs.views import latest_version, may_match, search_of
 from titan.fsm.runs.archive import key_of
 from titan.fsm.runs.archived_rows import Rows, is_outline, state_with
 from titan.fsm.runs.restoring import why_not_restored
 from titan.fsm.state.model import Run, State
 from titan.fsm.triggers import calendars
+from titan.fsm.triggers.timeline import calendar_of, dates_around
 from titan.fsm.views import SCANS, listed_runs, read, run_view
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.master.history import audit, deleted, index
@@ -504,7 +506,14 @@ class Reading:
         self._need_ledgers()
         if schedule is None or not dates:
             return self.read(query)
-        where = index.inside(self.namespace) & index.on_dates([(min(dates), max(dates))])
+        period = index.on_dates([(min(dates), max(dates))])
+        if calendar := calendar_of(schedule.spec.cron, schedule.spec.timezone):
+            # The runs of other dates may cover some of these, after a change of the schedule.
+            first, last = dates_around(calendar, min(query.times)[0], max(query.times)[0])
+            period = Where(
+                "date >= ? AND (date <= ? OR from_ms <= ?)", (first, last, max(query.times)[0])
+            )
+        where = index.inside(self.namespace) & period
         where &= Where("name = ? OR pipeline = ?", (schedule.pipeline,) * 2)
         selection = await self._selection()
         await selection.add(lambda one: one.newest(where, limit=-1))
@@ -612,7 +621,7 @@ class Reading:
         runs, refused = [], list(plan.refused)
         for one in plan.runs:
             found = None if self._is_live(one.run) else selection.found.get(one.run)
-            if why := found and _why_closed(Archived(found, selection.has_files(found))):
+            if why := found and _why_closed(self._store.replica.state, selection, found):
                 refused.append(replace(one, refused="archived", why=why))
             else:
                 runs.append(one)
@@ -654,6 +663,11 @@ class Reading:
             named_so = index.matching(self.namespace, SearchRuns(name=repair.pipeline))
             await selection.add(lambda one: one.newest(named_so, limit=1))
         await selection.add_rivals(together(live, found))
+        for name in dict.fromkeys(run.name for run in together(live, found) if is_for_event(run)):
+            done = index.matching(
+                self.namespace, SearchRuns(name=name, state="COMPLETED", origin="trigger")
+            )
+            await selection.add(partial(Index.newest, where=done, limit=1))
         outlines = (one.head.outline for one in selection.found.values())
         matching = [run for run in outlines if not repair.runs and may_match(run, repair)]
         roots = {one.head.root for one in found}
@@ -685,11 +699,14 @@ _ACROSS_RUNS: Final[dict[type[Query], Callable[[Reading, Any], Awaitable[Any]]]]
 }
 
 
-def _why_closed(one: Archived) -> str:
-    """Why a run cannot return from the archive, as far as its record tells."""
-    run = one.found.head.outline
-    why = why_not_restored(run) if one.has_files else "its files have expired"
-    return why and closed_words(run.id, why)
+def _why_closed(state: State, selection: Selection, found: Found) -> str:
+    """Say why a run cannot return from the archive, by the check that its return would make."""
+    heads = (other.head for other in selection.found.values())
+    family = [head.outline for head in heads if head.root == found.head.root]
+    why = (
+        why_not_restored(state, family) if selection.has_files(found) else "its files have expired"
+    )
+    return why and closed_words(found.head.outline.id, why)
 
 
 def _archived(seen: Seen[Any], found: Found) -> Archived:

@@ -19,7 +19,14 @@ import msgspec
 
 from titan import limits
 from titan.api.base import Command
-from titan.api.history import ArchiveRuns, Remainder, ReplaceSegment, RestoreRun, Segment
+from titan.api.history import (
+    ArchiveRuns,
+    Remainder,
+    ReplaceSegment,
+    RestoreRun,
+    Segment,
+    StageRestore,
+)
 from titan.api.pipelines import SubmitSaved
 from titan.api.retention import HistoryCut
 from titan.api.runs import StageJobs, SubmitRun
@@ -47,6 +54,7 @@ from titan.master.history.revisions import archived_source
 from titan.master.history.segments import Head
 from titan.master.history.store import SegmentStore
 from titan.master.leader.elections import CurrentLeadership
+from titan.spec.version_gates import Since
 from titan.wire.messages import WriteDone
 
 _SLICE_S: Final = 0.002  # of encoding, before the event loop gets a turn
@@ -296,7 +304,9 @@ class SegmentWriter:
             if not one.has_files:
                 return "its files have expired"
             parts, records = await self.store.read(old.digest, partial(_taken_out, old, root=root))
-            if len(records) > (most := limits.ENTRY_BYTES_MAX * 3 // 4):
+            most = limits.ENTRY_BYTES_MAX * 3 // 4
+            *staged, last = (records[at : at + most] for at in range(0, len(records), most))
+            if staged and self.store.replica.state.version < Since.RESTORED_RUNS:
                 return f"its compressed records exceed {most // limits.KIB} KiB"
             await reading.include(root)
             await reading.include_rivals(root)
@@ -304,14 +314,19 @@ class SegmentWriter:
             by = replacements(state, [state.runs[root]]).get(root, RunId(""))
             command = RestoreRun(
                 replace=await self._stored(old, parts),
-                records=records,
+                records=last,
+                parts=len(staged),
                 replaced_by=by if reading.archived(by) else RunId(""),
                 is_revision=is_revision,
             )
-            self._restored[root] = time.monotonic()
             try:
+                for number, data in enumerate(staged):
+                    await self.commit(StageRestore(part=number, records=data))
+                self._restored[root] = time.monotonic()
                 await self.commit(command)
             except Conflict as error:
+                if staged:
+                    await self.commit(StageRestore(part=0, records=b""))
                 return str(error)
         return ""
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shlex
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from datetime import date, timedelta
 from itertools import islice, takewhile
 from typing import Annotated, Final, NamedTuple
@@ -17,15 +19,18 @@ from titan.api.activity import JobHistory, PastRun
 from titan.api.fanouts import urgency
 from titan.api.pipelines import GetPipeline
 from titan.api.rules import Can
-from titan.api.schedules import GetSchedule, ScheduleView
+from titan.api.schedules import GetSchedule, GetScheduledRuns, ScheduledRun, ScheduleView
 from titan.api.states import RunState
-from titan.errors import NotFound, UserError
+from titan.errors import NotFound, Unavailable, UserError
 from titan.fsm.activity.history import past_run
 from titan.fsm.runs.origin import wanted_parameters, with_parameters
 from titan.fsm.schedules.dates import runs_of
 from titan.fsm.state.model import Run, State
+from titan.fsm.triggers.needs import schedules_of
 from titan.fsm.triggers.results import unusual_parameters, why_not_counted
-from titan.limits import GRID_FIRINGS_READ_MAX, GRID_RUNS_MAX
+from titan.fsm.triggers.timeline import calendar_of
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import GRID_FIRINGS_READ_MAX, GRID_RUNS_MAX, GRID_TIMES_MAX
 from titan.master.history.index import Where, with_values
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
@@ -64,7 +69,8 @@ class GridColumn(msgspec.Struct, frozen=True, kw_only=True):
     They are empty if the value is masked or shortened, or is not a choice or a time of the schedule.
     `missing` are the choices that other dates have a run for, and this one lacks. `starts` has the
     choices of each run of a backfill: the missing and failed ones, or else all. `label` is a scheduled
-    time's date in the schedule's zone, with the time of day if the date does not identify it.
+    time's date in the schedule's zone, with the time of day if the date does not identify it. `gaps` counts
+    the past scheduled times of a date that have no run.
     """
 
     value: str
@@ -74,11 +80,12 @@ class GridColumn(msgspec.Struct, frozen=True, kw_only=True):
     missing: list[dict[str, Scalar]] = []
     starts: list[dict[str, Scalar]] = []
     label: str = ""
+    gaps: int = 0
 
 
 class ParameterGrid(msgspec.Struct, frozen=True, kw_only=True):
     """`kind` is dates, times or values. `omitted` counts the other values, and `is_cut` says that
-    there are more jobs.
+    there are more jobs. `backfills` are the commands that fill the `gaps`.
     """
 
     kind: str
@@ -86,6 +93,7 @@ class ParameterGrid(msgspec.Struct, frozen=True, kw_only=True):
     omitted: int
     jobs: list[JobHistory]
     is_cut: bool
+    backfills: list[str] = []
 
 
 _Choice = tuple[tuple[str, Scalar], ...]  # a value for each of the other parameters with choices
@@ -125,6 +133,13 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
     telling = [
         min(one.values(), key=lambda run: urgency(run.state), default=None) for one in latest
     ]
+    is_dated = key == _RUN_DATE and axis.kind == "dates" and not wanted
+    times = await _scheduled_times(api, name, list(axis.values)) if is_dated else {}
+    standing = {due.run for own in times.values() for due in own}
+    gaps = Counter(due.date for own in times.values() for due in own if not due.run)
+    for place, same in enumerate(matching):  # nor because a later hour succeeded
+        candidates = filter(None, (telling[place], *(run for run in same if run.id in standing)))
+        telling[place] = min(candidates, key=lambda run: urgency(run.state), default=None)
     usual = _usual(latest) if axis.kind == "dates" else []
     columns = [
         GridColumn(
@@ -135,6 +150,7 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
             missing=[dict(choice) for choice in usual if choice not in last],
             starts=[dict(choice) for choice in _to_start(last, usual)],
             label=axis.labels.get(text, ""),
+            gaps=gaps[text],
         )
         for (text, value), run, same, last in zip(
             axis.values.items(), telling, matching, latest, strict=True
@@ -146,7 +162,46 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
     api.history.note_period(name, since_ms=min(starts) if is_full else 0)
     jobs, is_cut = await api.folds.rows(telling, fill=api.history.for_grid)
     omitted = len((known.keys() | map(as_text, inputs.get(key, Input()).choices)) - {*axis.values})
-    return ParameterGrid(kind=axis.kind, columns=columns, omitted=omitted, jobs=jobs, is_cut=is_cut)
+    return ParameterGrid(
+        kind=axis.kind,
+        columns=columns,
+        omitted=omitted,
+        jobs=jobs,
+        is_cut=is_cut,
+        backfills=list(_backfills(times, namespace=api.state.namespace)),
+    )
+
+
+async def _scheduled_times(api: Api, name: str, dates: list[str]) -> dict[str, list[ScheduledRun]]:
+    """Return, for each schedule of the pipeline, its newest past times on these dates with their runs."""
+    found = {}
+    for key, schedule in schedules_of(api.state, name).items() if dates else ():
+        if calendar := calendar_of(schedule.spec.cron, schedule.spec.timezone):
+            times = await asyncio.to_thread(_past_times, calendar, dates)
+            with suppress(Unavailable):  # the answer says that the history is incomplete
+                found[key] = await api.history.answer(GetScheduledRuns(name=key, times=times))
+    return found
+
+
+def _past_times(calendar: Calendar, dates: list[str]) -> tuple[tuple[int, str], ...]:
+    has_come = (time.time_ns() // 1_000_000).__ge__
+    days = (
+        day for day in reversed(dates) if len(day) > _MONTH_CHARS and day < date.max.isoformat()
+    )
+    times = (
+        (at_ms, day) for day in days for at_ms in takewhile(has_come, times_on(calendar, day, day))
+    )
+    return tuple(islice(times, GRID_TIMES_MAX))
+
+
+def _backfills(times: Mapping[str, list[ScheduledRun]], *, namespace: str) -> Iterator[str]:
+    where = () if namespace == DEFAULT_NAMESPACE else ("--namespace", namespace)
+    for name, own in times.items():
+        if dates := sorted({scheduled.date for scheduled in own if not scheduled.run}):
+            period = "..".join(dict.fromkeys((dates[0], dates[-1])))
+            yield shlex.join(
+                ["titan", "schedules", "backfill", name, "--dates", period, "--missing", *where]
+            )
 
 
 def _recurring(columns: Sequence[Sequence[Run]], inputs: Mapping[str, Input]) -> dict[str, Input]:

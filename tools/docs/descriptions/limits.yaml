@@ -173,6 +173,7 @@ Schedules and triggers:
   DATE_RETRY_MS: Delay before a date trigger retries a failed start
   DATES_SHOWN_MAX: Waiting dates shown per trigger
   UPSTREAM_DAYS_BACK_MAX: Days of a trigger's `offset`, and of the search for an earlier upstream date
+  GRID_TIMES_MAX: Newest scheduled times that the grid by date checks for gaps
   DEADLINE_DAYS_MAX: Days for which a missed deadline is listed
   TRIGGER_FILES_MAX: Files watched per trigger
   TRIGGER_LISTING_BYTES_MAX: File listing per trigger

@@ -5,7 +5,7 @@ import { sortableTime } from "../ui/time";
 
 export const RUN_DATE = "run.date"; // in place of a parameter
 
-export const isIncomplete = (column: GridColumn) => column.run === null || column.missing.length > 0;
+export const isIncomplete = (column: GridColumn) => column.run === null || column.missing.length > 0 || column.gaps > 0;
 
 /** Such as `region=eu mode=full`. */
 export const choiceWords = (choices: GridColumn["parameters"]) =>

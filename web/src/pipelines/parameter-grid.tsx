@@ -118,6 +118,11 @@ function Selectable({ grid, saved, by, schedule, last, filter }: SelectableProps
           {grid.is_cut && `Showing ${grid.jobs.length} jobs, failed jobs first.`}
         </small>
       </div>
+      {grid.backfills.map((command) => (
+        <p key={command}>
+          Some scheduled times have no run. To run only those: <code>{command}</code>
+        </p>
+      ))}
       {asked && saved && (schedule === "" ? <BackfillValues saved={saved} by={by} last={last} filter={filter} columns={asked} {...dialog} /> : <BackfillTimes schedule={schedule} isRange={isRange(columns, new Set(asked.map((column) => column.value)))} columns={asked} {...dialog} />)}
     </>
   );
@@ -165,10 +170,10 @@ function Table({ grid: { columns, kind, jobs }, title, selected, onToggle }: Tab
   );
 }
 
-function RunCell({ column: { run, runs, missing }, name }: { readonly column: GridColumn; readonly name: string }) {
+function RunCell({ column: { run, runs, missing, gaps }, name }: { readonly column: GridColumn; readonly name: string }) {
   if (run === null) return <span className="gap" role="img" aria-label={`${name}: no run`} title={`${name}: no retained run`} />;
-  if (missing.length > 0 && run.state === "COMPLETED") {
-    const words = `${name}: no run with ${missing.map(choiceWords).join(", ")}`;
+  if ((missing.length > 0 || gaps > 0) && run.state === "COMPLETED") {
+    const words = `${name}: no run ${missing.length > 0 ? `with ${missing.map(choiceWords).join(", ")}` : `for ${countOf(gaps, "scheduled time")}`}`;
     return <span className="gap" role="img" aria-label={words} title={words} />;
   }
   return (

@@ -171,7 +171,7 @@ function Preview({ view }: { readonly view: RepairView }) {
       {[...view.refused, ...view.runs, ...leftOut].map((run) => (
         <li key={run.run || `${run.name} ${run.date}`}>
           {run.run ? <Link href={runPath(run.run)}>{[run.name, run.date || run.run.slice(-6)].join(" ")}</Link> : `${run.name} ${run.date}`}{" "}
-          {run.refused ? <span className="is-refused">Refused: {run.why}</span> : leftOut.includes(run) ? `Left out: ${run.why}.${run.run ? " Open it to rerun it by itself." : ""}` : effect(run, view.action)}
+          {run.refused ? <span className="is-refused">Refused: {run.why}</span> : leftOut.includes(run) ? `Left out: ${run.why}.${run.run && !run.superseded_by ? " Open it to rerun it by itself." : ""}` : effect(run, view.action)}
         </li>
       ))}
     </ul>
@@ -179,14 +179,15 @@ function Preview({ view }: { readonly view: RepairView }) {
 }
 
 function effect(run: RunRepair, action: Action): string {
-  if (run.new_run) return `A new run of version ${run.version} replaces it, because ${run.why}.`;
+  const newer = run.newer_success ? ` Warning: run ${run.newer_success} has succeeded for a newer event, and this may overwrite it.` : "";
+  if (run.new_run) return `A new run of version ${run.version} replaces it, because ${run.why}.${newer}`;
   const parts = [`${VERBS[action]}: ${some(run.jobs, run.job_count)}`];
   if (run.following_count) parts.push(`Then run: ${some(run.following, run.following_count)}`);
   if (run.version && action === "rerun") parts.push(run.version === run.version_before ? `Version ${run.version}` : `Version ${run.version_before} → ${run.version}`);
   if (run.repeated_calls) parts.push(`Repeat completed calls: ${run.repeated_calls}`);
   if (run.kept_count) parts.push(`Keep older results: ${some(run.kept, run.kept_count)}`);
   if (run.kept_calls) parts.push("Warning: a task's own code runs again. If that deletes what its kept calls wrote, they will not write it again");
-  return `${parts.join(". ")}.`;
+  return `${parts.join(". ")}.${newer}`;
 }
 
 function some(names: readonly string[] = [], count = 0): string {

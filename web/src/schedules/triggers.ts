@@ -23,7 +23,7 @@ export function waitsFor({ spec }: TriggerView): string {
       return `new files in ${spec.what}`;
     case "date": {
       const upstream = spec.upstream ?? [];
-      const parts = [upstream.length > 0 && `the same date of ${upstream.join(", ")}`, spec.previous_date && "the previous date", spec.deadline_ms && `deadline ${duration(spec.deadline_ms)}`];
+      const parts = [upstream.length > 0 && `upstream ${upstream.join(", ")}`, spec.offset_ms && `offset ${spec.offset_ms < 0 ? "-" : ""}${duration(Math.abs(spec.offset_ms))}`, spec.previous_date && "the previous date", spec.deadline_ms && `deadline ${duration(spec.deadline_ms)}`];
       return parts.filter(Boolean).join("; ");
     }
     default:

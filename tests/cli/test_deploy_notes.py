@@ -1,0 +1,44 @@
+"""A deploy warns of dependencies whose calendars do not fit, and of no others."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.fsm.driver import job
+from titan.cli.saved.deploy_notes import dependency_warnings
+from titan.spec.model import PipelineSpec, ScheduleSpec
+from titan.spec.triggers import read
+
+
+def count(up: str, down: ScheduleSpec, *, edition: int, **needs) -> int:
+    jobs = (job("a", edition=edition),)
+    spec = PipelineSpec(name="down", jobs=jobs, schedule=down, triggers=read({"dates": needs}))
+    return len(list(dependency_warnings(spec, {"up": [ScheduleSpec(cron=up)]})))
+
+
+@pytest.mark.parametrize(
+    ("up", "down", "by_edition"),
+    [
+        ("0 1 * * *", "0 3 * * *", [0, 0]),
+        ("0 3 * * *", "0 1 * * *", [0, 0]),
+        ("0 1 * * 1-5", "0 1 * * 1-5", [0, 0]),
+        ("10 * * * *", "0 1 * * *", [1, 0]),
+        ("0 23 * * *", "0 3 * * *", [1, 0]),
+        ("@weekly", "@daily", [1, 0]),
+        ("@daily", "@monthly", [1, 0]),
+        ("* * * * *", "@monthly", [1, 1]),
+    ],
+)
+def test_calendars_that_do_not_fit(up, down, by_edition):
+    assert [
+        count(up, ScheduleSpec(cron=down), edition=edition, upstream="up") for edition in (2, 3)
+    ] == by_edition
+
+
+@pytest.mark.parametrize(
+    ("overlap", "upstream", "expected"),
+    [("queue", "up", 0), ("skip", "up", 1), ("queue", "typo", 1)],
+)
+def test_waits_that_would_never_end(overlap, upstream, expected):
+    down = ScheduleSpec(cron="@daily", overlap=overlap)
+    assert count("@daily", down, edition=3, upstream=upstream, previous_date=True) == expected

@@ -1,0 +1,181 @@
+"""Pipelines with different calendars, in the state machine."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.reference.dates import DAY_MS
+from tests.reference.intervals import HOUR_MS, Intervals, span_of
+from titan.api.attention import GetAttention
+from titan.api.repairs import RepairRun
+from titan.api.schedules import PauseSchedule
+from titan.api.triggers import SetTriggers
+from titan.fsm.triggers.calendars import steps_due
+from titan.spec.triggers import read, written
+
+
+class World(Intervals):
+    """It is noon on Saturday, 2026-03-28. The runs of `up` that end at a time in `failing` fail."""
+
+    failing: tuple[str, ...] = ()
+
+    def work(self, run) -> int:
+        return int(
+            run.pipeline == "up"
+            and bool(self.failing)
+            and run.interval.end.startswith(self.failing)
+        )
+
+    def run_dates(self, name: str, dates: str) -> None:
+        self.fill(name, self.times(name, dates))
+
+    def states(self, name: str) -> list[str]:
+        return [run.state.value for run in self.runs(name)]
+
+    def later(self, wait_ms: int) -> None:
+        self.machine.wait(wait_ms)
+        self.fire()
+
+    def advice(self, kind: str = "trigger") -> list[str]:
+        items = self.read(GetAttention()).items
+        return [
+            item.command.removesuffix(" --namespace team") for item in items if item.kind == kind
+        ]
+
+
+def pair(up: str, down: str, *, editions: tuple[int, int] = (3, 3), **needs) -> World:
+    world = World(namespace="team")
+    world.declare("up", up, edition=editions[0], paused=True)
+    world.declare("down", down, edition=editions[1], paused=True)
+    world.depend("down", upstream="up", **needs)
+    return world
+
+
+@pytest.mark.parametrize(
+    ("editions", "state"), [((3, 3), "PENDING"), ((2, 3), "PENDING"), ((3, 2), "COMPLETED")]
+)
+def test_a_rollup_waits_for_a_failure_in_its_interval(editions, state):
+    world = pair("10 */6 * * *", "0 1 * * *", editions=editions)
+    world.failing = ("2026-03-10T12",)
+    world.run_dates("up", "2026-03-10..2026-03-11")
+    world.run_dates("down", "2026-03-11")
+    assert world.states("down") == [state]
+    world.failing = ()
+    world.do(RepairRun(run=world.runs("up")[2].id, action="rerun"))
+    world.settle()
+    assert world.states("down") == ["COMPLETED"]
+
+
+@pytest.mark.parametrize(
+    ("up", "offset", "needed"),
+    [
+        ("0 23 * * *", None, "2026-03-10"),
+        ("0 4 * * *", "2h", "2026-03-11"),
+        ("0 23 * * *", "-2d", "2026-03-08"),
+        ("0 4 * * 1", None, "2026-03-09"),
+    ],
+)
+def test_only_the_run_that_was_waited_for_outdates(up, offset, needed):
+    world = pair(up, "0 3 * * *", offset=offset)
+    others = [time for time in world.times("up", "2026-03-02..2026-03-16") if time.date != needed]
+    world.fill("up", others)
+    world.run_dates("down", "2026-03-11")
+    assert world.advice() == [f"titan schedules backfill up --dates {needed} --missing --failed"]
+    for count in (1, 2):
+        world.run_dates("up", needed)
+        world.fill("up", others)
+        assert (world.states("down"), world.advice()) == (["COMPLETED"] * count, [])
+
+
+def test_a_week_reads_the_dates_of_a_pipeline_without_a_schedule():
+    world = pair("0 */12 * * *", "")
+    world.declare("week", "0 0 * * 1")
+    world.depend("week", upstream="down")
+    world.run_dates("week", "2026-03-16")
+    world.run_dates("up", "2026-03-10..2026-03-15")
+    assert world.advice() == ["titan schedules backfill up --dates 2026-03-09 --missing --failed"]
+    for date, count in (("2026-03-09", 1), ("2026-03-16", 1), ("2026-03-08", 1), ("2026-03-15", 2)):
+        world.run_dates("up", date)
+        assert world.states("week") == ["COMPLETED"] * count
+
+
+def test_a_daily_run_needs_its_own_date_of_a_manual_pipeline():
+    world = pair("", "0 0 * * *")
+    world.run_dates("down", "2026-03-11")
+    for day, states in (("10", ["PENDING"]), ("11", ["COMPLETED"]), ("11", ["COMPLETED"] * 2)):
+        world.start("up", f"2026-03-{day}")
+        world.settle()
+        assert (world.states("down"), world.advice()) == (states, [])
+
+
+def test_a_release_is_refused_if_the_upstream_has_changed_since():
+    world = pair("0 0 * * *", "0 3 * * *", offset="-1d")
+    world.run_dates("up", "2026-03-10")
+    world.backfill("down", "2026-03-11", "2026-03-11")
+    world.fire()
+    [trigger] = world.state.triggers.values()
+    [step] = steps_due(world.state, trigger, now_ms=world.machine.now_ms)
+    world.start("up", "2026-03-10")
+    assert world.machine.refuse(step) == "stale_event"
+
+
+def test_an_offset_is_written_back_and_needs_edition_3():
+    triggers = read({"dates": {"upstream": "up", "offset": "-90m"}})
+    assert read(written(triggers))["dates"].offset_ms == -90 * 60_000
+    world = pair("", "", editions=(2, 2))
+    assert world.send(SetTriggers(pipeline="down", triggers=triggers)).code == "invalid"
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_wait_for_a_skipped_time_needs_attention_until_its_backfill(edition):
+    world = World()
+    world.declare("load", "0 * * * *", edition=edition, overlap="skip")
+    world.depend("load", previous_date=True)
+    world.later(HOUR_MS)
+    world.later(HOUR_MS)
+    world.settle()
+    assert world.advice() == []
+    world.later(HOUR_MS)
+    world.settle()
+    assert world.advice() == ["titan schedules backfill load --dates 2026-03-28 --missing --failed"]
+    world.fill("load", world.times("load", "2026-03-28", is_open=True))
+    assert (set(world.states("load")), world.advice()) == ({"COMPLETED"}, [])
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+@pytest.mark.parametrize(("upstream", "count"), [("up", 0), ("typo", 1)])
+def test_a_wait_needs_attention_only_if_nothing_will_end_it(edition, upstream, count):
+    world = World()
+    world.declare("up", "0 14 * * *")
+    world.declare("down", "0 13 * * *", edition=edition)
+    world.depend("down", upstream=upstream, offset="1h" if edition == 3 else None)
+    world.later(HOUR_MS)
+    world.settle()
+    assert (world.states("down"), len(world.advice())) == (["PENDING"], count)
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+@pytest.mark.parametrize(("paused_ms", "minutes"), [(0, 75), (DAY_MS, 60)])
+def test_a_changed_schedule_continues_unless_a_pause_has_left_times_out(
+    edition, paused_ms, minutes
+):
+    world = World()
+    world.declare("load", "30 * * * *", edition=edition)
+    world.later(30 * 60_000)
+    world.do(PauseSchedule(name="load", is_paused=True))
+    world.later(paused_ms + 20 * 60_000)
+    world.declare("load", "45 * * * *", edition=edition)
+    world.do(PauseSchedule(name="load", is_paused=False))
+    world.later(55 * 60_000)
+    start_ms, end_ms = span_of(world.runs()[1])
+    assert end_ms - start_ms == minutes * 60_000
+
+
+def test_a_missed_time_and_its_deadline_need_attention_until_its_backfill():
+    world = World()
+    world.declare("load", "0 */6 * * *")
+    world.depend("load", deadline="1h")
+    world.later(8 * HOUR_MS)
+    assert (len(world.advice("deadline")), len(world.advice("schedule"))) == (1, 1)
+    world.fill("load", world.times("load", "2026-03-28")[-1:])
+    assert not world.read(GetAttention()).items

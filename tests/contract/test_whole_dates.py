@@ -1,0 +1,74 @@
+"""`--date`, the grid and deploys of pipelines with several scheduled times a day."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.cluster.cluster import titan
+from tests.cluster.pipelines import write_pipeline
+from titan.errors import Conflict
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+DATE = "2026-03-10"
+
+
+async def call(cluster, *words: str) -> tuple[int, str, str]:
+    end = words.index("--") if "--" in words else len(words)
+    return await titan(
+        *words[:end], "--masters", ",".join(cluster.addresses), *words[end:], timeout_s=120
+    )
+
+
+async def deploy(cluster, folder, *, edition: int) -> None:
+    jobs = [{"id": "load", "command": f"test $TITAN_RUN_INTERVAL_END != {DATE}T08:00:00+00:00"}]
+    schedule = {"cron": "0 */8 * * *", "paused": True}
+    write_pipeline(folder / "thirds.yaml", jobs, schedule=schedule, edition=edition)
+    assert (await call(cluster, "deploy", str(folder / "thirds.yaml")))[0] == 0
+
+
+async def test_a_date_gets_one_run_for_each_scheduled_time(shared, tmp_path):
+    await deploy(shared, tmp_path, edition=3)
+    for start, name in (
+        (shared.client.submit_saved_dag, "thirds"),
+        (shared.client.submit_yaml, tmp_path / "thirds.yaml"),
+    ):
+        with pytest.raises(Conflict) as refusal:
+            await start(name, date=DATE)
+        assert refusal.value.reason == "several_times"
+    code, out, _ = await call(shared, "pipelines", "run", "thirds", "--date", DATE, "--json")
+    assert (code, list(json.loads(out)["states"].values())) == (
+        1,
+        ["COMPLETED", "FAILED", "COMPLETED"],
+    )
+    _, out, _ = await call(shared, "schedules", "run", "thirds", "--date", "2026-03-12")
+    assert [await shared.client.wait(run, timeout=60) for run in out.split()] == ["COMPLETED"] * 3
+
+    url = f"http://{shared.masters[0].http}/api/v1/pipelines/thirds/grid?by=date"
+    async with shared.session() as session, session.get(url) as answer:
+        grid = await answer.json()
+    shown = [
+        (column["run"] and column["run"]["state"], column["gaps"]) for column in grid["columns"]
+    ]
+    assert shown == [("FAILED", 0), (None, 3), ("COMPLETED", 0)]
+    assert grid["backfills"][0].split()[3:7] == ["thirds", "--dates", "2026-03-11", "--missing"]
+
+
+async def test_a_merged_run_of_an_older_edition_names_the_backfill(shared, tmp_path):
+    await deploy(shared, tmp_path, edition=2)
+    code, out, err = await call(shared, "pipelines", "run", "thirds", "--date", DATE, "-d")
+    assert (code, len(out.split())) == (0, 1)
+    assert f"titan schedules backfill thirds --dates {DATE}" in err
+
+
+async def test_a_deploy_names_the_settings_that_it_drops(shared, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    words = ("deploy", "--cron", "@yearly", "--name", "report")
+    await call(
+        shared, *words, "--retries", "2", "--env", "TARGET=hush", "--label", "team=a", "--", "true"
+    )
+    _, _, err = await call(shared, *words, "--", "true")
+    assert [name in err for name in (".retries", "env.TARGET", "labels.team", "hush")] == [
+        True
+    ] * 3 + [False]

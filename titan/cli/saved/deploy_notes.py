@@ -1,0 +1,110 @@
+"""What a deploy reports besides its result: changed settings, and dependencies that do not fit."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from itertools import islice, pairwise, takewhile
+from typing import TYPE_CHECKING, Any, Final
+
+from titan.errors import TitanError
+from titan.limits import LEDGER_RESULTS_MAX
+from titan.pipeline_file.written_form import canonical_form, pipeline_form
+from titan.spec.cron import Calendar
+from titan.spec.edition_rules import Rule
+from titan.spec.model import PipelineSpec, ScheduleSpec
+from titan.spec.timetable import date_at, times_on
+
+if TYPE_CHECKING:
+    from titan.sdk import AsyncClient
+
+_TIMES_COMPARED: Final = 9  # so that a daily schedule meets every weekday
+
+
+async def settings_of(client: AsyncClient, name: str) -> dict[str, Any]:
+    """Return the saved pipeline as the fields of a file, or nothing if it cannot be read."""
+    try:
+        saved = await client.get_saved_dag(name)
+    except TitanError:
+        return {}
+    form = canonical_form(
+        pipeline_form(name, saved.jobs, parameters=saved.inputs, labels=saved.labels)
+    )
+    return form | {"jobs": {job["id"]: job for job in form["jobs"]}}
+
+
+def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield each setting that differs. Only numbers are shown, as text may be secret."""
+    for key, old in before.items():
+        new = after.get(key)
+        if isinstance(old, Mapping) and (isinstance(new, Mapping) or key in ("env", "labels")):
+            yield from ((verb, f"{key}.{name}") for verb, name in changes(old, new or {}))
+        elif old != new:
+            was = f" (was {old})" if type(old) in (int, float) else ""
+            yield "dropped" if new is None else "changed", f"{key}{was}"
+    yield from (("set", key) for key in after if key not in before)
+
+
+async def change_note(client: AsyncClient, pipeline: str, *, before: Mapping[str, Any]) -> str:
+    """Describe how a deploy has changed a pipeline's settings, or return "" if it has not."""
+    after = await settings_of(client, pipeline) if before else {}
+    names: dict[str, list[str]] = {}
+    for verb, name in changes(before, after) if after else ():
+        names.setdefault(verb, []).append(name)
+    text = "; ".join(f"{verb} {', '.join(alike)}" for verb, alike in sorted(names.items()))
+    return text and f"note: this deploy has {text}"
+
+
+def dependency_warnings(
+    spec: PipelineSpec, schedules: Mapping[str, list[ScheduleSpec]]
+) -> Iterator[str]:
+    """Warn of a pipeline's dependencies by date. `schedules` has those of every saved pipeline."""
+    own = [spec.schedule] if spec.schedule else schedules.get(spec.name, [])
+    by_interval = any(Rule.INTERVALS.applies(job.edition) for job in spec.jobs)
+    for key, trigger in spec.triggers.items():
+        start = f"warning: trigger {spec.name}.{key}:"
+        if trigger.previous_date and any(
+            when.overlap in ("skip", "cancel_running") for when in own
+        ):
+            yield (
+                f"{start} after one slow run, `previous_date` would wait for the time that `overlap` has "
+                "skipped or cancelled; use `overlap: queue`"
+            )
+        if trigger.offset_ms and not own:
+            yield f"{start} `offset` has no effect until the pipeline has a schedule"
+        for name in trigger.upstream:
+            if name not in schedules:
+                yield f"{start} {name} is not a saved pipeline, so runs wait until it is one and has run"
+            elif own and len(schedules[name]) == 1:
+                with suppress(ValueError):  # this machine does not know a time zone
+                    if why := _misfit(own[0], schedules[name][0], by_interval=by_interval):
+                        yield f"{start} {name} {why}"
+
+
+def _misfit(own: ScheduleSpec, upstream: ScheduleSpec, *, by_interval: bool) -> str:
+    """Compare the next few intervals of a schedule with the upstream times that they would wait for."""
+    below, above = (Calendar(when.cron, timezone=when.timezone) for when in (own, upstream))
+    advice = "with `edition: 3`, a run waits for those in its own interval instead of its date"
+    times = islice(
+        below.firings(time.time_ns() // 1_000_000), 2 if by_interval else _TIMES_COMPARED
+    )
+    for start_ms, end_ms in pairwise(times):
+        inside, date = takewhile(end_ms.__ge__, above.firings(start_ms)), date_at(below, end_ms)
+        if by_interval:
+            if next(islice(inside, LEDGER_RESULTS_MAX, None), None):
+                return f"runs over {LEDGER_RESULTS_MAX:,} times per interval; put a daily pipeline between"
+        elif next(times_on(above, date, date), None) is None:
+            return f"has no runs on some of this schedule's dates, such as {date}; {advice}"
+        elif _is_left_out(list(islice(inside, 2)), above, date=date, end_ms=end_ms):
+            return f"has runs in the interval of {date} that have another date; {advice}"
+    return ""
+
+
+def _is_left_out(first_times: list[int], above: Calendar, *, date: str, end_ms: int) -> bool:
+    """A daily run may start a little before its upstream run, to wait for it: the nearer one is meant."""
+    if not first_times or date_at(above, first_times[0]) == date:
+        return False
+    return (
+        len(first_times) > 1 or end_ms - first_times[0] < next(times_on(above, date, date)) - end_ms
+    )
