@@ -39,6 +39,9 @@ def test_a_file_that_is_run_for_a_date_names_the_command_that_counts(
         async def get_run(self, _run):
             return SimpleNamespace(name="src")
 
+        async def list_schedules(self):
+            return []
+
         async def _read(self, *_):
             if not is_saved:
                 raise NotFound("no such pipeline")

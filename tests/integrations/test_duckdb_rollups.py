@@ -9,12 +9,14 @@ import pytest
 
 from tests.cluster.pipelines import write_pipeline
 from tests.cluster.test_gates import call
+from tests.sizes import LONG
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 INSIDE = "t > '$TITAN_RUN_INTERVAL_START' AND t <= '$TITAN_RUN_INTERVAL_END'"
 FAILING = "2026-03-29T03:00:00+02:00"  # the hour in which Berlin's clocks change
 ROWS = (31 * 24 - 1) * 60  # one for each minute of March
+HOURLY = "@hourly" if LONG else "0 * 1,28-30 * *"  # 767 or 119 runs
 
 
 async def test_a_month_is_the_sum_of_its_rows(cluster, need, tmp_path):
@@ -57,7 +59,7 @@ async def test_a_month_is_the_sum_of_its_rows(cluster, need, tmp_path):
         "CREATE TABLE events AS SELECT to_timestamp(epoch(DATE '2026-02-27') + 60 * range) AS t, 1 AS n "
         "FROM range(36 * 1440)"
     )
-    await deploy("hourly", "@hourly", source="events")
+    await deploy("hourly", HOURLY, source="events")
     await deploy("daily", "@daily", source="hourly")
     await deploy("monthly", "@monthly", source="daily")
     (tmp_path / FAILING).touch()
@@ -76,16 +78,16 @@ async def test_a_month_is_the_sum_of_its_rows(cluster, need, tmp_path):
     await wait_for("monthly", 1)
     assert await sql("SELECT n FROM monthly") == [str(ROWS)]
 
-    await sql("INSERT INTO events VALUES ('2026-03-10T14:30:30+01:00', 1)")
+    await sql("INSERT INTO events VALUES ('2026-03-28T14:30:30+01:00', 1)")
     await call(
         cluster,
         "schedules",
         "backfill",
         "hourly",
         "--since",
-        "2026-03-10T15:00",
+        "2026-03-28T15:00",
         "--until",
-        "2026-03-10T15:01",
+        "2026-03-28T15:01",
     )
     await wait_for("monthly", 2)
     assert await sql("SELECT n FROM monthly") == [str(ROWS + 1)]
