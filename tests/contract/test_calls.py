@@ -84,6 +84,17 @@ print(json.dumps([changed, items, SEEN, counts, type(error) is Refused and error
     assert (outcome.value, outcome.stderr) == ([changed, [1], [], [1] * 12, [7]], "")
 
 
+async def test_an_object_in_two_large_arguments_arrives_as_one(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    main = """
+ROWS = [[number] for number in range(20_000)]
+is_held = task(lambda row, rows: row is ROWS[row[0]] is rows[row[0]])
+print(json.dumps(is_held.map(ROWS[-2:], rows=ROWS[:]).result()))
+"""
+    assert (await run(shared, tmp_path, main)).value == [True, True]
+
+
 async def test_an_unpicklable_global_needs_a_declared_import(
     shared: Cluster, tmp_path: Path
 ) -> None:

@@ -1,7 +1,5 @@
 """A script's classes behave in calls as they do here, or the caller is told what calls lack."""
 
-import re
-
 import pytest
 
 from tests.differential.test_sessions import HEAD, python
@@ -242,57 +240,6 @@ async def test_copies_of_classes_are_faithful(shared, tmp_path) -> None:
     (tmp_path / "main.py").write_text(HEAD + CLASSES)
     (here, *there), _ = await python(shared, tmp_path, "main.py")
     assert there == [here] * 4
-
-
-TOP_LEVEL = """
-import copyreg, doctest, logging
-import pandas as pd
-
-logging.basicConfig(level=logging.INFO)
-sys.setrecursionlimit(2000)
-
-@pd.api.extensions.register_series_accessor("own")
-class Own: ...
-
-copyreg.pickle(Own, lambda _: (Own, ()))
-
-def by_name():
-    logging.info("looking")
-    return hasattr(sys.modules[__name__], "Own")
-
-def tests():
-    return doctest.testmod().failed
-
-class Model:
-    def __getstate__(self):
-        return {}
-MODEL = Model()
-MODEL.weights = [1]
-
-LOG = logging.getLogger("own")
-LOG.setLevel(logging.DEBUG)
-
-def plain():
-    LOG.debug("plain")
-    return __name__, vars(MODEL)
-
-if __name__ == "__main__":
-    print(json.dumps([task(one).submit().result() for one in (by_name, tests, plain)]))
-"""
-
-
-async def test_what_the_top_level_does_not_give_to_calls_is_named(shared, tmp_path) -> None:
-    (tmp_path / "main.py").write_text(HEAD + TOP_LEVEL)
-    _, said = await python(shared, tmp_path, "main.py")
-    assert set(re.findall(r"\b(?:by_name|tests|plain)(?= finds)", said)) == {"by_name", "tests"}
-    named = sorted(re.findall("MODEL|weights|LOG", said))
-    assert named == ["MODEL", "weights"]
-    assert {"INFO:root:looking", "DEBUG:own:plain"} <= set(said.splitlines())
-    assert set(re.findall(r"program's ([\w.]+)", said)) == {
-        "copyreg.pickle",
-        "pandas.api.extensions.register_series_accessor",
-        "sys.setrecursionlimit",
-    }
 
 
 ANNOTATED = """

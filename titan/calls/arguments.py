@@ -26,6 +26,7 @@ from titan.limits import (
     CALL_NOTES_BYTES_MAX,
     CALL_VALUE_BYTES_MAX,
 )
+from titan.project.edition import follows_contract
 from titan.spec.call_buffers import Buffers, Serialized
 from titan.spec.call_marks import EMPTY_NOTES
 from titan.spec.call_values import Large, Ref
@@ -180,6 +181,9 @@ def _linked(
     values = [*(tuple(one for _, one in objects.values()) for objects in lent[:-1]), parts[-1]]
 
     def dump(number: int) -> Buffers:
+        # Editions 1 and 2 keep their bytes, which can be part of a cache key.
+        if number == 0 and follows_contract() and (made := leading.as_tuple_of(lent[0])):
+            return made
         return Pickled(values[number], where, borrowed=borrowed[number], with_code=with_code).data
 
     head = maps.once(parts[0], "lending", lambda: dump(0), variant=(with_code, *lent[0]))

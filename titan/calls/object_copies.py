@@ -66,7 +66,7 @@ def corrected(value: Any) -> Any:
 
 def has_correction(kind: Any) -> bool:
     """Tell whether `corrected` may return a pickle for some object of this class."""
-    return type(kind).__hash__ is not None and _correction_of(kind.__mro__) is not None
+    return _correction_of(kind.__mro__) is not None
 
 
 @functools.lru_cache(maxsize=1024)

@@ -15,6 +15,7 @@ import datetime
 import decimal
 import enum
 import functools
+import gc
 import io
 import operator
 import pickle
@@ -24,7 +25,7 @@ import sys
 import types
 import uuid
 import warnings
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import PurePath
 from typing import Any, Final, NoReturn
 
@@ -161,7 +162,7 @@ class _Pickler(pickle.Pickler):
 
     def reducer_override(self, value: Any) -> Any:
         if id(kind := type(value)) in self._plain:
-            return NotImplemented
+            return value.__reduce_ex__(5)  # which spares the lookup in cloudpickle's slow table
         if kind is Ref or kind is Large:
             raise _HasReference
         reduced = self._reduced(value)
@@ -202,6 +203,8 @@ class _Pickler(pickle.Pickler):
 
 def _is_plain_class(kind: Any) -> bool:
     """Tell whether pickle itself can be left with all objects of the class, whatever they hold."""
+    if type(kind).__hash__ is None or kind in copyreg.dispatch_table:
+        return False
     if kind.__module__ in ("datetime", "decimal"):
         return True
     if libraries.is_standard(kind.__module__) or libraries.is_installed(kind.__module__):
@@ -432,7 +435,23 @@ class Pickled:
     @functools.cached_property
     def objects(self) -> dict[int, tuple[int, Any]]:
         """Return the objects in the pickle by `id`, each with its number."""
-        return self._pickler.memo.copy()
+        # The copy makes a tuple for each object, and collecting meanwhile would triple its time.
+        was_collecting = gc.isenabled()
+        gc.disable()
+        try:
+            return self._pickler.memo.copy()
+        finally:
+            if was_collecting:
+                gc.enable()
+
+    def as_tuple_of(self, keys: Collection[int]) -> Buffers | None:
+        """Return a pickle of the tuple of the objects with these ids, if appending opcodes makes one."""
+        *pieces, last = self.data.pieces
+        if bytes(last[-1:]) != pickle.STOP or any(key not in self.objects for key in keys):
+            return None  # it has a trailer, or pickle does not number such an object
+        items = (pickle.LONG_BINGET + struct.pack("<I", self.objects[key][0]) for key in keys)
+        end = pickle.POP + pickle.MARK + b"".join(items) + pickle.TUPLE + pickle.STOP
+        return Buffers(b"".join((*pieces, last[:-1], end)))
 
     @functools.cached_property
     def paths(self) -> list[str]:

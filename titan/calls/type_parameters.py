@@ -49,21 +49,23 @@ def reduced(value: Any) -> Any:
 
 
 def _constructor(variable: Any) -> Any:
+    kind: Any = type(variable)
     options = {}
-    if type(variable) is not typing.TypeVarTuple:
+    if kind is not typing.TypeVarTuple:
         names = ["bound", "covariant", "contravariant"]
         names += ["infer_variance"] if sys.version_info >= (3, 12) else []
         options = {name: getattr(variable, f"__{name}__") for name in names}
     if sys.version_info >= (3, 13) and variable.has_default():
         options["default"] = variable.__default__
     constraints = getattr(variable, "__constraints__", ())
-    return functools.partial(type(variable), variable.__name__, *constraints, **options)
+    return functools.partial(kind, variable.__name__, *constraints, **options)
 
 
 def _of_alias(alias: Any) -> Any:
     target = _evaluated(alias, "__value__")
     if target is not _UNDEFINED and not _is_recursive(alias):
-        make = functools.partial(type(alias), type_params=alias.__type_params__)
+        kind: Any = type(alias)
+        make = functools.partial(kind, type_params=alias.__type_params__)
         return make, (alias.__name__, target)
     parts = {"_value": target}
     declared = ", ".join(_declaration(variable, parts) for variable in alias.__type_params__)

@@ -363,8 +363,9 @@ def touched(nodes: Iterable[ast.AST]) -> Touched:
 def joined(parts: Iterable[tuple[set[Any], ...]]) -> Touched:
     """Return what `touched` would for the nodes of all these parts together."""
     found = touched(())
+    fields: tuple[set[Any], ...] = found
     for part in parts:
-        for whole, names in zip(found, part, strict=True):
+        for whole, names in zip(fields, part, strict=True):
             whole.update(names)
     found.results.update(one for name, one in found.made_by if name in found.changed)
     return found
