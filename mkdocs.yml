@@ -64,6 +64,7 @@ nav:
       - get-started/comparison.md
   - Concepts:
       - concepts/pipelines-runs-jobs.md
+      - concepts/contract.md
       - concepts/high-availability.md
       - concepts/scheduling.md
       - concepts/glossary.md

@@ -327,7 +327,7 @@ class Rule:
     REPLAYED_SIGNALS: Final = EditionRule(
         3,
         "Steps",
-        case="A failed script has consumed a signal that no step has followed",
+        case="A script has consumed a signal, and has no steps or fails before the next one",
         now="The retry gets the signal again",
         before="The retry waits for a new one",
     )
