@@ -115,7 +115,7 @@ def order(name, *undoes):
 
 
 def interrupted_refund(how):
-    def refund():
+    def interrupted():
         die_once() if how == "killed" else fail_once("try")
         effect("refund")
 
@@ -123,7 +123,7 @@ def interrupted_refund(how):
     try:
         step("ship", fail_once, "ship")
     except ConnectionError:
-        step("refund", key=1, undoes="charge")(refund)
+        step("refund", key=1, undoes="charge")(interrupted)
         raise
 
 
@@ -137,6 +137,29 @@ def unrecorded_error():
 
 def nested(name, *arguments):
     step("outer", globals()[name], *arguments)
+
+
+def refund():
+    step("refund", undoes="charge")(effect, "refund")
+
+
+def wrapped_refund():
+    step("charge", effect, "charge")
+    try:
+        fail_once("check")
+    except ConnectionError:
+        step("compensate", refund)
+        raise
+    step("ship", effect, "ship")
+
+
+def skipped_refund():
+    """A resumed graph skips its finished nodes, which are parts of one step."""
+    if is_first():
+        current()._find_parts_with(lambda: "node")
+        refund()
+        current()._find_parts_with(str)
+    step("mail", fail_once, "mail")
 
 
 def fallback():

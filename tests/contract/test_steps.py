@@ -94,6 +94,8 @@ ERRORS = {
     "interrupted_refund failed": ("FAILED", "charge ship try try refund"),
     "unrecorded_error": ("FAILED", "charge refund"),
     "nested unrecorded_error": ("FAILED", "charge refund"),
+    "wrapped_refund": ("FAILED", "charge check refund check"),
+    "nested skipped_refund": ("COMPLETED", "refund mail mail"),
     "fallback": ("COMPLETED", "card invoice mail mail"),
     "batch": ("COMPLETED", "a b B a A"),
     "timeout": ("COMPLETED", "alert answer"),

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from titan.sdk.graph.node import as_argument
 from titan.sdk.nouns.attributes import Nouns
-from titan.sdk.task.context import Identity, TaskFacts, current_step
+from titan.sdk.task.context import Identity, TaskFacts
 from titan.sdk.task.step_keys import split_key
 from titan.singletons import fork_safe_lock
 
@@ -166,15 +166,11 @@ class TaskBase(TaskFacts):
         steps = self._there().steps
         doing = steps.name(name, work, args, given)
         with doing.beside(), doing.replaying():
-            if self._call(steps.recall(doing)).is_known:
+            if not steps.begin_here(doing) and self._call(steps.recall(doing)).is_known:
                 return cast("T", doing.value)
             with doing:
                 value = work(*args, **given)
             return cast("T", self._end_step(doing, value))
-
-    def _holds_secret(self, data: bytes) -> bool:
-        """Whether a step would refuse to record this."""
-        return bool(self._call(self._there().steps.secrets()).found_in(data))
 
     def _is_strict(self) -> bool:
         """Whether a replay fails where a released program gets a warning."""
@@ -182,20 +178,7 @@ class TaskBase(TaskFacts):
 
         order = current_order() if self.number > 1 else None  # only a retry has loaded its history
         has_futures = order is not None and order.history.is_strict
-        return has_futures or self._call(cast("Any", self._there().steps).is_of_strict_edition())
-
-    def _is_in_adapter(self) -> bool:
-        """Whether the innermost step around this code is a framework adapter's."""
-        from titan.sdk.task.steps import _DOING
-
-        return (doing := _DOING.get()) is not None and doing.place is None
-
-    def _is_in_main_line(self) -> bool:
-        """Whether every attempt gets to this code in the same order."""
-        from titan.sdk.task.call_order import current_order
-        from titan.sdk.task.history import _MAIN
-
-        return (order := current_order()) is not None and order.history.place() == _MAIN
+        return has_futures or self._call(self._there().steps.is_of_strict_edition())
 
     def _resumes_own_state(self) -> None:
         """So a replay need not reach the steps and calls that have made that state."""
@@ -203,114 +186,6 @@ class TaskBase(TaskFacts):
 
         if (order := current_order()) is not None and order.history.place():
             order.history.may_skip = order.history.turns.is_loose = True
-
-    def _begin_call(self, key: str, *, name: str, is_strict: bool = True) -> BaseException | None:
-        """For an adapter, after the first step of a call. The call must end with the error, if any."""
-        from titan.sdk.task.call_order import current_order, note_if_refusal
-
-        if (order := current_order()) is None:
-            return None
-        try:
-            kept = cast("Any", order.history).begin_adapters_call(key, name)
-        except Exception as error:  # the next attempt would take it for the program's own failure
-            note_if_refusal(error)
-            raise
-        if kept is not None:
-            return kept
-        if (
-            kept := cast("Any", order.history).error_before_kill(key, name, is_strict=is_strict)
-        ) is not None:
-            self._call(order.history.flush(self.client._there()))
-        return kept
-
-    def _begin_wait(self, what: str, *, is_kept: bool = False) -> Callable[[], None]:
-        """For an adapter. Returns what notes that the task has given it up.
-
-        Raises `TimeoutError` if an earlier attempt did, and went on.
-        """
-        from titan.sdk.task.call_order import current_order
-
-        order = current_order()
-        return order.history.begin_wait(what, is_kept=is_kept) if order else lambda: None
-
-    def _note_stage(self, key: str, stage: str, *, is_urgent: bool = False) -> None:
-        """See `History.note_stage`. Unless it `is_urgent`, the next step's record carries it."""
-        from titan.sdk.task.call_order import current_order
-
-        if (order := current_order()) is not None:
-            cast("Any", order.history).note_stage(key, stage, is_urgent=is_urgent)
-            if is_urgent:
-                self._call(order.history.flush(self.client._there()))
-
-    def _load_history(self) -> None:
-        from titan.sdk.task.call_order import current_order
-
-        if (order := current_order()) is not None:
-            self._call(order.load(self.client._there()))
-
-    def _note_agent_run(self, key: str) -> None:
-        from titan.sdk.task.call_order import current_order
-
-        if (order := current_order()) is not None:
-            cast("Any", order.history).note_agent_run(key)
-
-    def _note_failed_call(self, key: str, error: Exception, *, is_raised: bool = True) -> None:
-        """`_begin_call` of a replay returns the error if the task goes on from it.
-
-        `is_raised`: to the task, so it does too if that is killed next.
-        """
-        from titan.sdk.task.call_order import current_order
-
-        if (order := current_order()) is not None:
-            order.history.note_error(key, error, place=b"", is_refused=self._holds_secret)
-            if is_raised:
-                cast("Any", order.history).keep_if_killed(key)
-                self._call(order.history.flush(self.client._there()))
-
-    def _note_cancelled_call(self) -> None:
-        """For an adapter. If the task is killed next, its replay waits for the same cancellation."""
-        from titan.sdk.task.call_order import current_order
-
-        if (order := current_order()) is not None and cast(
-            "Any", order.history
-        ).keep_cancellations():
-            self._call(order.history.flush(self.client._there()))
-
-    def _first_value(self, key: str, value: bytes) -> bytes:
-        """For an adapter: that of an earlier attempt, if an effect has followed it."""
-        from titan.sdk.task.call_order import current_order
-
-        if (order := current_order()) is None:
-            return value
-        if key not in order.history.recorded:
-            order.history.keep(key, value)
-        return order.history.recorded.get(key, value)
-
-    def _dump_cause(self, error: BaseException) -> bytes:
-        """For `_with_cause`: the pickle of an error lacks it."""
-        return b"" if error.__cause__ is None else self._dump_error(error.__cause__)
-
-    def _dump_error(self, error: BaseException) -> bytes:
-        """For `_load_error`; empty if it cannot be stored or holds a secret."""
-        from titan.calls.exceptions import dump_chain
-
-        data = dump_chain(error)
-        return b"" if self._holds_secret(data) else data
-
-    def _reduce_error(self, error: BaseException) -> Any:
-        from titan.calls.exceptions import reduced
-
-        return reduced(error)
-
-    def _load_error(self, data: bytes) -> BaseException | None:
-        from titan.sdk.task.history import restored
-
-        return restored(data)
-
-    def _with_cause(self, error: BaseException, cause: bytes) -> BaseException:
-        if cause:
-            error.__cause__ = self._load_error(cause)
-        return error
 
     def _restore_files_of_nodes(self) -> None:
         """For an adapter, in the step of a graph call that it resumes."""
@@ -323,16 +198,6 @@ class TaskBase(TaskFacts):
         from titan.sdk.task.steps import spend_with_step
 
         spend_with_step(units)
-
-    def _enclosing_step(self) -> str:
-        return current_step.get()
-
-    def _recorded_by(self, function: str) -> bytes:
-        return self._call(cast("Any", self._there().steps).recorded_by(function))
-
-    def _check_replayed(self, *paths: str) -> None:
-        if self.number > 1:
-            self._call(cast("Any", self._there().steps).check_replayed(paths))
 
     def _end_step(self, doing: Doing, value: Any) -> Any:
         from titan.sdk.task.step_streams import is_stream, recording

@@ -17,7 +17,7 @@ from pydantic_ai.tool_manager import ToolManager
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.agent_keys import path_of
 from titan.compat.agents.agent_work import AgentRun, Work, run_of
-from titan.sdk import current
+from titan.compat.steps import adapters
 
 keep_released_name(globals())
 
@@ -34,7 +34,7 @@ def record_decisions(runs: Mapping[str | None, AgentRun]) -> None:
     async def resolve_calls(manager: Any, requests: DeferredToolRequests) -> Any:
         ctx, root = manager.ctx, manager.root_capability
         run = run_of(ctx, runs) if ctx and root and root._handles_deferred_tool_calls(ctx) else None
-        if run is None or current()._may_suspend():  # a task is not suspended during a step
+        if run is None or adapters.may_suspend():  # a task is not suspended during a step
             return await resolve(manager, requests)
         calls = sorted(one.tool_call_id for one in (*requests.approvals, *requests.calls))
         work = Work(run, ctx, "deferred tools", (run.id, run.place_of(ctx), calls), tool=None)

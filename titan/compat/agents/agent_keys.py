@@ -13,7 +13,7 @@ from pydantic_ai._uuid import uuid7
 from pydantic_ai.messages import ModelMessage, ModelMessagesTypeAdapter
 from pydantic_ai.models import Model
 
-from titan.sdk import current
+from titan.compat.steps import adapters
 
 _VOLATILE: Final = ("timestamp", "id")  # of a request's parts
 _VOLATILE_FIELDS: Final = (*_VOLATILE, "record_id", "run_id", "conversation_id")
@@ -33,9 +33,7 @@ def conversation_digest(messages: Sequence[ModelMessage], *, is_released: bool) 
     for part in () if is_released else (part for one in said for part in one[1:]):
         if isinstance(data := part.get("metadata"), dict) and data.get("code_mode"):
             del part["metadata"]  # the times of its calls, which the model is not sent
-    return hashlib.sha256(
-        current()._labelled(json.dumps(said, sort_keys=True)).encode()
-    ).hexdigest()
+    return hashlib.sha256(adapters.labelled(json.dumps(said, sort_keys=True)).encode()).hexdigest()
 
 
 def has_new_ids(messages: Sequence[ModelMessage]) -> bool:
@@ -46,7 +44,7 @@ def has_new_ids(messages: Sequence[ModelMessage]) -> bool:
 
 def path_of(*place: object) -> str:
     """A digest of plain data."""
-    return hashlib.sha256(current()._labelled(repr(place)).encode()).hexdigest()[:32]
+    return hashlib.sha256(adapters.labelled(repr(place)).encode()).hexdigest()[:32]
 
 
 def comparable(value: Any) -> Any:

@@ -24,6 +24,7 @@ from titan.compat.agents.agent_work import RUN, AgentRun
 from titan.compat.agents.call_journal import current_call
 from titan.compat.agents.model_memory import RequestMemory, StreamMemory
 from titan.compat.agents.model_streams import LeftStream, Listener, Streamed, is_partial, replayed
+from titan.compat.steps import adapters
 from titan.integrations.pydantic_ai import cost_of
 from titan.sdk import current, step
 
@@ -71,7 +72,7 @@ class DurableModel(WrapperModel):
                 if not is_own:
                     return await respond()
                 run.check_replayed()
-                current()._step_must_follow(path, inputs="instructions, messages, tools or model")
+                adapters.step_must_follow(path, inputs="instructions, messages, tools or model")
                 try:
                     with memory.watched():
                         answer = await respond()

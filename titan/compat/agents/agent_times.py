@@ -9,7 +9,7 @@ from typing import Final
 
 from pydantic_ai.messages import ModelMessage
 
-from titan.sdk import current
+from titan.compat.steps import adapters
 
 _FIELDS: Final = ("timestamp", "request_timestamp", "duration")
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
@@ -26,7 +26,7 @@ def keep_times(messages: Sequence[ModelMessage], *, run: str) -> None:
         if type(value := getattr(one, name, None)) is timedelta or getattr(value, "tzinfo", None)
     ]
     now = [(getattr(one, name) - start) // _UNIT for one, name, _, start in places]
-    first = json.loads(current()._first_value(f"times {run[:12]}", json.dumps(now).encode()))
+    first = json.loads(adapters.first_value(f"times {run[:12]}", json.dumps(now).encode()))
     if len(first) == len(now):
         for (one, name, value, start), units in zip(places, first, strict=True):
             if value != (earlier := start + units * _UNIT):

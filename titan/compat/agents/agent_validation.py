@@ -22,6 +22,7 @@ from titan.compat.agents.agent_hooks import only_reads
 from titan.compat.agents.agent_work import AgentRun, Work, run_of
 from titan.compat.agents.object_changes import View
 from titan.compat.agents.outside_state import view_of_code
+from titan.compat.steps import adapters
 from titan.sdk import current
 from titan.user_log import warn
 
@@ -134,7 +135,7 @@ async def _once(due: _Postponed, run: AgentRun, ctx: RunContext[Any], *, name: s
             value = _Invalid.of(error)
         with contextlib.suppress(Exception):  # each class refuses in its own way
             data = look().dump(value)[0]
-            return b"" if current()._holds_secret(data) else data
+            return b"" if adapters.holds_secret(data) else data
         return b""
 
     async def validate() -> Any:  # recorded steps refer to it by name

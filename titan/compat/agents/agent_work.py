@@ -41,6 +41,7 @@ from titan.compat.agents.run_context import OtherParts, restorable_parts
 from titan.compat.agents.tool_steps import Tool, ToolStep, check_left
 from titan.compat.agents.unchanged import Reuse
 from titan.compat.agents.usage_shares import durable_run, measured
+from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.limits import REPLAYED_ORDER_WAIT_S, TOOL_EVENTS_BYTES_MAX, TOOL_EVENTS_MAX
 from titan.sdk import current, step
@@ -143,10 +144,8 @@ class AgentRun:
         self.has_partial_output = self._is_cancelled = False
         self._given: dict[str, object] = {}  # see `watching`
         # It has to end with this error.
-        self.error = current()._begin_call(
-            id_, name="an agent run", is_strict=strict or is_strict()
-        )
-        current()._note_agent_run(id_)
+        self.error = adapters.begin_call(id_, name="an agent run", is_strict=strict or is_strict())
+        adapters.note_agent_run(id_)
         self.model_errors = ModelErrors(id_)
         self.late_usage = _LateUsage(id_)
         self.failures = _Failures(id_, is_final=self.error is not None)
@@ -227,7 +226,7 @@ class AgentRun:
 
     def check_replayed(self, *, is_end: bool = False) -> None:
         """Raises `Conflict` if it has left out a step that had followed the model's last answer."""
-        current()._check_replayed(f"{self.path}/", *[self.path] * is_end)
+        adapters.check_replayed(f"{self.path}/", *[self.path] * is_end)
 
     def note_cancellation(self) -> None:
         """A timeout can end a replay before it has repeated what the run had changed."""
@@ -249,7 +248,7 @@ class AgentRun:
     def keep_cancellations(self) -> None:
         """Its steps may be cancelled before it or after it."""
         if self._is_cancelled:
-            current()._note_cancelled_call()
+            adapters.note_cancelled_call()
 
     def raise_refusal(self) -> None:
         """One that the code in a sandbox may have caught."""
@@ -309,7 +308,7 @@ class Work:
 
     @property
     def _id(self) -> str:
-        return hashlib.sha256(current()._labelled(repr(self.key)).encode()).hexdigest()[:24]
+        return hashlib.sha256(adapters.labelled(repr(self.key)).encode()).hexdigest()[:24]
 
     @property
     def _keeps_failure(self) -> bool:
@@ -368,7 +367,7 @@ class Work:
         if current_call() is run.caller:
             path = f"{run.path}/{path_of(self.ctx.run_step, self.name, *self.key[2:])[:12]}"
             is_lost = run.is_released and has_new_ids(self.ctx.messages)  # its key had random IDs
-            current()._step_must_follow(path, inputs="messages", after=[""] * is_lost)
+            adapters.step_must_follow(path, inputs="messages", after=[""] * is_lost)
 
     def note_event(self, event: object) -> None:
         """One beyond the limit shows that some are missing."""
@@ -397,14 +396,14 @@ class Work:
         self.agent_run.go_on()
         self.agent_run.model_errors.record()
         outside, has_failed = self.agent_run.outside, False
-        files, tools = current()._written_files(), _registered_tools(self.ctx)
+        files, tools = adapters.written_files(), _registered_tools(self.ctx)
         usage, on_late = self.ctx.usage, self.agent_run.late_usage.note
         with (
             files.watched(),
             outside.running(self._id, name=self.name) as beside,
             self._journal.running(self._id, name=self.name) as call,
             measured(usage, on_late=on_late) as share,
-            current()._watching_steps(
+            adapters.watching_steps(
                 functools.partial(
                     ToolStep, tool := Tool(call, beside, outside, usage, on_late, set())
                 )
@@ -441,7 +440,7 @@ class Work:
             call.obstacle = f"it has added the tool {min(added)}; select tools by deps instead"
         outcome, is_plain = self._journal.outcome(call, self._error or self._result)
         if self._error is not None:
-            outcome.has_raised, outcome.cause = True, current()._dump_cause(self._error)
+            outcome.has_raised, outcome.cause = True, adapters.dump_cause(self._error)
         outcome.usage, outcome.outside = share.own, outside.outcome(beside)
         outcome.files, outcome.left = tuple(files.changes), handover.left
         outcome.events = self._dump_events(has_changes=bool(call.changes or outcome.outside))
@@ -479,9 +478,7 @@ class Work:
             return None
         with contextlib.suppress(Exception):  # each class refuses in its own way
             data = pickle.dumps(events) if events else b""
-            is_refused = len(data) > TOOL_EVENTS_BYTES_MAX or (
-                data and current()._holds_secret(data)
-            )
+            is_refused = len(data) > TOOL_EVENTS_BYTES_MAX or (data and adapters.holds_secret(data))
             return None if is_refused else data
         return None
 
@@ -511,12 +508,12 @@ class Work:
         if not isinstance(recorded, Outcome):
             self.ctx.usage.incr(RunUsage(tool_calls=int(bool(self.tool))))
             return
-        current()._written_files().repeat(recorded.files)
+        adapters.written_files().repeat(recorded.files)
         self._emit_again(recorded.events)
         self.ctx.usage.incr(recorded.usage)
         self._has_cancelled, self._is_interrupted = recorded.has_cancelled, recorded.is_interrupted
         if recorded.has_raised:
-            self._error = current()._with_cause(self._result, recorded.cause)
+            self._error = adapters.with_cause(self._result, recorded.cause)
             if isinstance(self._error, ToolRetryError) and self.tool and self.ctx.tool_manager:
                 self.ctx.tool_manager.failed_tools.add(self.tool)  # it counts toward `retries`
 

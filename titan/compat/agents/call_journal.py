@@ -20,8 +20,8 @@ from titan.compat.agents import keep_released_name
 from titan.compat.agents.harmless import drop_clients
 from titan.compat.agents.left_work import Left
 from titan.compat.agents.object_changes import View, apply
+from titan.compat.steps import adapters
 from titan.errors import Conflict
-from titan.sdk import current
 
 keep_released_name(globals())
 
@@ -275,7 +275,7 @@ class Journal:
         except Exception as error:  # each class refuses in its own way
             obstacle = f"{what} cannot be pickled ({type(error).__name__})"
         else:
-            if not current()._holds_secret(data):
+            if not adapters.holds_secret(data):
                 return data, is_linked
             obstacle = f"{what} holds a secret"
         for call in calls:

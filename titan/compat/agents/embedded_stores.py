@@ -11,8 +11,8 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final
 
+from titan.compat.steps import adapters
 from titan.limits import OUTSIDE_ITEMS_MAX
-from titan.sdk import current
 
 _DEPTH: Final = 3  # a memory has a vector store, which has a client, which has a backend
 _ROWS_MAX: Final = 1_000_000  # that are hashed; the others are counted
@@ -44,7 +44,7 @@ def stored_in_module(module: ModuleType) -> bytes | None:
 
 def _is_lost(folder: str | None) -> bool:
     """An open store would not see the files that a replay restores under it."""
-    return not folder or current()._labelled(path := str(Path(folder).resolve())) != path
+    return not folder or adapters.labelled(path := str(Path(folder).resolve())) != path
 
 
 def _of_chroma(backend: Any) -> object:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from titan.compat.steps import adapters
 from titan.sdk import current
 
 _GRACE_S: Final = 0.2  # a command's own helpers, such as a watchdog, end just after it
@@ -57,7 +58,7 @@ def _is_own(pid: int, status: list[bytes]) -> bool:
     if marks := [one for one in variables if one.startswith(b"TITAN_ATTEMPT=")]:
         return marks == [b"TITAN_ATTEMPT=%d" % current().attempt]
     folder = str(Path(f"/proc/{pid}/cwd").readlink())
-    return folder.startswith("/job/") or current()._labelled(folder) != folder
+    return folder.startswith("/job/") or adapters.labelled(folder) != folder
 
 
 def _status(pid: int) -> list[bytes]:

@@ -29,6 +29,7 @@ from typing import Any, Final, NamedTuple
 from titan.compat.agents import keep_released_name, left_programs
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.object_changes import View, is_library
+from titan.compat.steps import adapters
 from titan.errors import UserError
 from titan.limits import LEFT_WORK_MAX
 from titan.sdk import current
@@ -309,7 +310,7 @@ def _audit(event: str, args: tuple[Any, ...]) -> None:
             return
         path = os.path.realpath(os.fsdecode(args[0]))
         with contextlib.suppress(UserError):  # the attempt is over
-            if current()._labelled(path) != path:  # it is in a folder of the job
+            if adapters.labelled(path) != path:  # it is in a folder of the job
                 note_change()
 
 

@@ -11,6 +11,7 @@ from collections import Counter
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.call_journal import refusal
+from titan.compat.steps import adapters
 from titan.sdk import current
 
 keep_released_name(globals())
@@ -31,7 +32,7 @@ class ModelErrors:
 
     def note(self, request: str, error: Exception) -> None:
         """A retry sends it again, unless `record` follows."""
-        self._unrecorded[request] = current()._dump_error(error)
+        self._unrecorded[request] = adapters.dump_error(error)
 
     def record(self) -> None:
         """The agent has recovered."""
@@ -43,7 +44,7 @@ class ModelErrors:
         """Does nothing unless an earlier attempt has recovered from its error."""
         if (data := self._earlier.get(request)) is None:
             return
-        if (error := current()._load_error(data) if data else None) is None:
+        if (error := adapters.load_error(data) if data else None) is None:
             error = refusal(name, "its error could not be recorded", hint="start a new run")
             current()._note_if_refusal(error)
         raise error

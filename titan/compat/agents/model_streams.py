@@ -18,9 +18,9 @@ from pydantic_ai.models import CompletedStreamedResponse, ModelRequestParameters
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.outside_state import is_strict
+from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.limits import REPLAYED_ORDER_WAIT_S
-from titan.sdk import current
 from titan.user_log import warn
 
 keep_released_name(globals())
@@ -72,7 +72,7 @@ class LeftStream:
         self._failed = AttemptNotes("failed stream", request)
         self.earlier: Streamed | None = None
         try:
-            self._give_up = current()._begin_wait(key, is_kept=is_strict())
+            self._give_up = adapters.begin_wait(key, is_kept=is_strict())
         except TimeoutError:
             self.earlier, self._give_up = self._notes.latest(), lambda: None
 

@@ -33,6 +33,7 @@ from titan import local_classes
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.hidden_state import fingerprint, has_changed, is_database, pickle_digest
 from titan.compat.agents.unchanged import Entry, Reuse, Stretch
+from titan.compat.steps import adapters
 from titan.errors import UserError
 from titan.limits import OUTSIDE_OBJECTS_MAX
 from titan.open_objects import open_state
@@ -219,7 +220,7 @@ class _WithErrors:
     def reducer_override(self, value: object) -> Any:
         if issubclass(type(value), Exception) and not isinstance(value, ExceptionGroup):
             with contextlib.suppress(UserError):  # outside a job
-                return current()._reduce_error(cast("Exception", value))
+                return adapters.reduce_error(cast("Exception", value))
         usual = getattr(super(), "reducer_override", None)
         return NotImplemented if usual is None else usual(value)
 
@@ -227,7 +228,7 @@ class _WithErrors:
 def _names_job_folder(text: str) -> bool:
     """A later attempt has other folders."""
     try:
-        return "/" in text and current()._labelled(text) != text
+        return "/" in text and adapters.labelled(text) != text
     except UserError:  # outside a job
         return False
 

@@ -6,15 +6,15 @@ import contextlib
 import os
 
 from titan.compat.agents.versions import check_replayable
+from titan.compat.steps import adapters
 from titan.errors import TitanError
-from titan.sdk import current
 
 
 def expect_earlier() -> None:
     """On an adapter's import, because the retry of a script may end without taking any step."""
     if os.environ.get("TITAN_ATTEMPT_NUMBER", "1") != "1" and "TITAN_CALL_FOLDER" not in os.environ:
         with contextlib.suppress(TitanError):  # its first step reports that
-            current()._load_history()
+            adapters.load_history()
 
 
 class OpenCall:
@@ -22,7 +22,7 @@ class OpenCall:
 
     def __init__(self, key: str, *, is_strict: bool) -> None:
         check_replayable()
-        self._key = "" if current()._enclosing_step() else key
+        self._key = "" if adapters.enclosing_step() else key
         self._note("needed" if is_strict else "open", is_urgent=True)
 
     def give_up(self) -> None:
@@ -36,4 +36,4 @@ class OpenCall:
 
     def _note(self, stage: str, *, is_urgent: bool) -> None:
         if self._key:
-            current()._note_stage(self._key, stage, is_urgent=is_urgent)
+            adapters.note_stage(self._key, stage, is_urgent=is_urgent)

@@ -38,6 +38,7 @@ from titan.compat.agents.object_changes import (
     states_of,
 )
 from titan.compat.agents.unchanged import Reuse
+from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.sdk import current
@@ -273,7 +274,7 @@ def dump_changes(view: View, found: list[Any]) -> tuple[bytes, str]:
         return b"", f"the change cannot be pickled ({type(error).__name__})"
     if len(data) > OUTSIDE_CHANGE_BYTES_MAX:
         return b"", "the change is too large to record"
-    return (b"", "the change holds a secret") if current()._holds_secret(data) else (data, "")
+    return (b"", "the change holds a secret") if adapters.holds_secret(data) else (data, "")
 
 
 def _code_of(value: type | FunctionType) -> dict[str, object]:

@@ -45,6 +45,7 @@ from titan.compat.agents.left_work import note_work
 from titan.compat.agents.open_calls import OpenCall
 from titan.compat.agents.outside_state import is_strict
 from titan.compat.agents.stream_groups import record_groups
+from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.integrations import pydantic_ai as public
 from titan.sdk import current, step
@@ -136,7 +137,7 @@ class TitanDurability(public.TitanDurability):
                 with contextlib.suppress(Conflict):  # the task cannot complete after it
                     run.check_replayed(is_end=True)
             run.failures.record_final()
-            current()._note_failed_call(run.id, error)
+            adapters.note_failed_call(run.id, error)
             raise
         run.raise_kept_error()
         run.check_replayed(is_end=True)
@@ -294,7 +295,7 @@ async def _operate(work: Work, usual: Callable[[], Awaitable[Any]], given: list[
 
     async def operation() -> Any:
         earlier = (f"{path}.{one}" for one in range(number))
-        current()._step_must_follow(f"{path}.{number}", inputs="arguments", after=earlier)
+        adapters.step_must_follow(f"{path}.{number}", inputs="arguments", after=earlier)
         return await work.run(usual)
 
     if not any(isinstance(one, ModelRequestContext) for one in given):

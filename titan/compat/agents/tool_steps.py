@@ -20,7 +20,7 @@ from titan.compat.agents.object_changes import States, View, apply, states_of
 from titan.compat.agents.outside_state import OutsideState, dump_changes, note_loss, view_of_code
 from titan.compat.agents.run_context import restorable_parts
 from titan.compat.agents.usage_shares import measured
-from titan.sdk import current
+from titan.compat.steps import adapters
 
 keep_released_name(globals())
 
@@ -96,7 +96,7 @@ class ToolStep:
         try:
             with (
                 measured(tool.usage, on_late=tool.on_late) as share,
-                current()._watching_steps(self._inner),
+                adapters.watching_steps(self._inner),
                 handover.watched(),
             ):
                 yield

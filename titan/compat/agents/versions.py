@@ -11,6 +11,7 @@ import importlib.metadata
 import re
 from typing import Final, NoReturn
 
+from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.sdk import current, step
 from titan.singletons import singleton
@@ -65,7 +66,7 @@ def _ran_unpatched(package: str) -> str:
 
 
 def _recorded(function: str) -> bytes:
-    return current()._recorded_by(function) if current().number > 1 else b""
+    return adapters.recorded_by(function) if current().number > 1 else b""
 
 
 def _refuse(package: str) -> NoReturn:

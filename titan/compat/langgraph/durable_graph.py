@@ -45,6 +45,7 @@ from titan.compat.langgraph.input_digests import digest_of
 from titan.compat.langgraph.process_state import ProcessState
 from titan.compat.langgraph.saver import TitanSaver
 from titan.compat.langgraph.stream_journal import StreamJournal
+from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.integrations.langgraph import durable_graph as public
 from titan.integrations.langgraph.durable_graph import _is_recorded
@@ -342,10 +343,10 @@ class _Call:
         token = self._began["token"]
         unrecorded.uses().begun.add(token)
         self._open = OpenCall("" if self._kind == "update" else token, is_strict=True)
-        end = current()._begin_call(f"closed {token}", name="a stream")
+        end = adapters.begin_call(f"closed {token}", name="a stream")
         self._was_left = end is not None
         self.cancelled_after_s: float = end.args[0] if isinstance(end, TimeoutError) else 0.0
-        self._error = current()._begin_call(token, name="a graph call")
+        self._error = adapters.begin_call(token, name="a graph call")
         if isinstance(self._error, GraphDrained) and callable(signal.getsignal(signal.SIGTERM)):
             raise self._refusal(
                 "a shutdown may have drained it, and the task went on to other steps",
@@ -410,7 +411,7 @@ class _Call:
                     AttemptNotes("graph closed", self._began["token"]).write(self._seen)
                 key = f"closed {self._began['token']}"
                 end = TimeoutError(time.monotonic() - began_s) if is_cancelled else EOFError()
-                current()._note_failed_call(key, end, is_raised=is_cancelled)
+                adapters.note_failed_call(key, end, is_raised=is_cancelled)
             raise
 
     def _follow_on_thread(self) -> None:
@@ -533,7 +534,7 @@ class _Call:
         except asyncio.CancelledError:
             self._restore(for_reader=True)
             self.process.note()
-            current()._note_cancelled_call()
+            adapters.note_cancelled_call()
             raise
         except Exception as error:
             self._end_on_thread()
@@ -548,7 +549,7 @@ class _Call:
             if self._kind != "invoke":
                 with contextlib.suppress(UserError):  # a replay then refuses
                     AttemptNotes("graph error", token).write(self._seen)
-            current()._note_failed_call(token, error, is_raised=not isinstance(error, GraphDrained))
+            adapters.note_failed_call(token, error, is_raised=not isinstance(error, GraphDrained))
             raise
 
     @_noting_refusal()

@@ -17,8 +17,8 @@ from langgraph.types import Send
 
 from titan import local_classes
 from titan.compat.agents import keep_released_name
+from titan.compat.steps import adapters
 from titan.errors import UserError
-from titan.sdk import current
 
 keep_released_name(globals())
 
@@ -35,14 +35,14 @@ class ErrorText(str):
         """Without the error if that cannot be stored or holds a secret."""
         text = cls(repr(error))
         with contextlib.suppress(UserError):  # outside a job, nothing is replayed
-            text.error = current()._dump_error(error) if isinstance(error, Exception) else b""
+            text.error = adapters.dump_error(error) if isinstance(error, Exception) else b""
         return text
 
     @staticmethod
     def error_of(stored: Any) -> Exception | None:
         """None if only the text was kept."""
         has_error = isinstance(stored, ErrorText) and stored.error
-        error = current()._load_error(stored.error) if has_error else stored
+        error = adapters.load_error(stored.error) if has_error else stored
         return error if isinstance(error, Exception) else None
 
 

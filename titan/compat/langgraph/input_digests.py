@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from langchain_core.messages import BaseMessage
 
-from titan.sdk import current
+from titan.compat.steps import adapters
 
 _DIGEST_CHARS: Final = 32
 
@@ -22,7 +22,7 @@ def digest_of(value: Any) -> str:
 def text_of(value: Any) -> str:
     """What its digest is made of."""
     try:
-        return current()._labelled(repr(_plain(value)))
+        return adapters.labelled(repr(_plain(value)))
     except RecursionError:  # it contains itself
         return type(value).__name__
 

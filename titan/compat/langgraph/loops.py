@@ -57,6 +57,7 @@ from titan.compat.langgraph.task_calls import (
     SUBGRAPH_MARK,
     TaskCalls,
 )
+from titan.compat.steps import adapters
 from titan.integrations.langgraph.saver import CALL_MARK
 from titan.sdk import current
 from titan.singletons import singleton
@@ -120,7 +121,7 @@ def _running(task: Any, policies: Any) -> Iterator[None]:
     about = task.config["metadata"]
     place = [one.partition(":")[0] for one in about["langgraph_checkpoint_ns"].split("|")]
     with (
-        current()._in_part(repr((place, about["langgraph_step"], task.path))),
+        adapters.in_part(repr((place, about["langgraph_step"], task.path))),
         call._process.running(call._lineage(task.id), task.input, is_copy=task.path[0] == PULL),
         call._tries.counted(task, task.retry_policy or policies),
     ):

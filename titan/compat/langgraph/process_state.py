@@ -38,6 +38,7 @@ from titan.compat.langgraph.shared_objects import (
     places_beside,
     places_in,
 )
+from titan.compat.steps import adapters
 from titan.limits import GRAPH_CHANGE_AUTHORS_MAX, GRAPH_CHANGE_STEPS_MAX
 from titan.sdk import current
 from titan.singletons import singleton
@@ -121,7 +122,7 @@ def _watching_files(handlers: Sequence[object]) -> contextlib.AbstractContextMan
     )
     if len(found) != 1:
         return contextlib.nullcontext()
-    return current()._written_files(on_change=functools.partial(found[0]._add_file, ())).watched()
+    return adapters.written_files(on_change=functools.partial(found[0]._add_file, ())).watched()
 
 
 def _report(owner: object, kind: str, edit: Any) -> None:
@@ -230,11 +231,11 @@ class ProcessState:
     @contextlib.contextmanager
     def running(self, lineage: Lineage, given: object, *, is_copy: bool) -> Iterator[None]:
         """Around a node or `@task`. `is_copy`: nobody else has the top of its input, `given`."""
-        me, on_change = current(), functools.partial(self._add_file, lineage)
+        on_change = functools.partial(self._add_file, lineage)
         with (
             self._comparing(lineage, given, is_copy=is_copy),
-            me._written_files(on_change=on_change, has_company=self._has_reader).watched(),
-            me._watching_steps(_Step),
+            adapters.written_files(on_change=on_change, has_company=self._has_reader).watched(),
+            adapters.watching_steps(_Step),
         ):
             yield
 
@@ -272,17 +273,17 @@ class ProcessState:
 
     def note_generators(self, author: Lineage) -> None:
         """LangGraph itself has drawn random numbers."""
-        current()._written_files(on_change=functools.partial(self._add_file, author)).note_draw()
+        adapters.written_files(on_change=functools.partial(self._add_file, author)).note_draw()
 
     def generators(self) -> bytes:
         """In place of `note_generators`, for a checkpoint to store. No bytes unless they are seeded."""
         found: list[object] = []
-        current()._written_files(on_change=found.append).note_draw()
+        adapters.written_files(on_change=found.append).note_draw()
         return pickle.dumps(found) if found else b""
 
     def restore_generators(self, data: bytes) -> None:
         """Takes the result of `generators`."""
-        current()._written_files().repeat(pickle.loads(data))  # noqa: S301 - the job's own record
+        adapters.written_files().repeat(pickle.loads(data))  # noqa: S301 - the job's own record
 
     def links_in(self, root: object, *, given: object) -> bytes:
         """See `shared_parts.py`."""
@@ -630,7 +631,7 @@ class ProcessState:
                 raise self.failure
             return
         if change.kind == "file":
-            current()._written_files().repeat([pickle.loads(change.data)])  # noqa: S301 - its own
+            adapters.written_files().repeat([pickle.loads(change.data)])  # noqa: S301 - its own
             return
         scopes = [one for author in change.authors for one in self._scopes(author)]
         own = next((one for one in scopes if one.lineage == change.scope), None)

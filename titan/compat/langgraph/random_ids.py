@@ -19,8 +19,8 @@ from langchain_core.utils import uuid as langchain_uuid
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.object_changes import is_library
 from titan.compat.langgraph.input_digests import text_of
+from titan.compat.steps import adapters
 from titan.errors import TitanError
-from titan.sdk import current
 from titan.singletons import singleton
 
 _BEGINNING: Final = re.compile(r"[0-9a-f]{8}")  # programs often shorten an ID
@@ -57,7 +57,7 @@ def _drawn(new: bytes, caller: FrameType | None) -> bytes:
     if not (attempt and caller) or is_library(module := str(caller.f_globals.get("__name__"))):
         return new
     with contextlib.suppress(TitanError):  # a graph call with the new ID is then refused
-        if current()._is_in_main_line():
+        if adapters.is_in_main_line():
             if not (found := _draws_of(attempt)):
                 found.append(_Draws())
             file = caller.f_code.co_filename.rpartition("/")[2]  # a job can run several scripts

@@ -20,6 +20,7 @@ from titan.compat.agents import keep_released_name
 from titan.compat.langgraph import unrecorded
 from titan.compat.langgraph.exact_values import allows_pickle, exact_copy, pickled
 from titan.compat.langgraph.process_state import note_changes
+from titan.compat.steps import adapters
 from titan.errors import UserError
 from titan.integrations.langgraph import saver as public
 from titan.integrations.langgraph.chunks import Chunks
@@ -44,7 +45,7 @@ class TitanSaver(public.TitanSaver):
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         """Returns the checkpoint that `config` names, or the newest of its thread."""
         is_of_run = _is_of_run(config)
-        if not is_of_run and self._records() and not current()._is_in_adapter():
+        if not is_of_run and self._records() and not adapters.is_in_adapter():
             return step("graph checkpoint", key=_place(config))(lambda: self._read(config))
         found = self._read(config)
         if is_of_run and not _place(config)[1]:  # before its first node
@@ -82,7 +83,7 @@ class TitanSaver(public.TitanSaver):
             self._before_plain_change(_place(config)[:1])
             if continues:
                 unrecorded.warn_of_repetition()
-        elif not current()._is_in_adapter():
+        elif not adapters.is_in_adapter():
             unrecorded.check_first_write(_place(config)[0])
 
     def list(
@@ -104,7 +105,7 @@ class TitanSaver(public.TitanSaver):
             return saved
 
         found = map(reached, super().list(config, filter=filter, before=before, limit=limit))
-        if not self._records() or CALL_MARK in (filter or {}) or current()._is_in_adapter():
+        if not self._records() or CALL_MARK in (filter or {}) or adapters.is_in_adapter():
             return found
         return self._as_first_listed(found, key=(str(place), before_id, limit, repr(filter)))
 
@@ -118,7 +119,7 @@ class TitanSaver(public.TitanSaver):
             for one in found:
                 data = pickled(one) if room > 0 else b""
                 room -= len(data)
-                is_kept = data and room > 0 and not current()._holds_secret(data)
+                is_kept = data and room > 0 and not adapters.holds_secret(data)
                 kept.append(one if is_kept else one.config)
             return kept
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from titan.compat.agents.object_changes import View, is_library
 from titan.compat.agents.outside_state import view_of_code
-from titan.sdk import current
+from titan.compat.steps import adapters
 
 
 def places_in(view: View) -> set[object]:
@@ -69,7 +69,7 @@ def places_beside() -> set[object]:
     frames = [frame for top in tops for frame, _ in traceback.walk_stack(top)]
     roots, variables = signal_handlers(), set[object]()
     if (loop := asyncio._get_running_loop()) is not None:
-        is_main = current()._is_main_task
+        is_main = adapters.is_main_task
         others = (one for one in asyncio.all_tasks() if one is not asyncio.current_task())
         frames += (frame for one in others if not is_main(one) for frame in one.get_stack())
         roots += ((it._callback, it._args) for it in getattr(loop, "_signal_handlers", {}).values())

@@ -8,6 +8,7 @@ import os
 import uuid
 
 from titan.compat.agents import keep_released_name
+from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.sdk import current, step
 from titan.singletons import singleton
@@ -27,7 +28,7 @@ class _Uses:
     @functools.cached_property
     def earlier(self) -> bytes:
         """The first steps of the earlier attempts' durable calls, with their tokens and threads."""
-        return current()._recorded_by("_Call.begin.") if is_retry() else b""
+        return adapters.recorded_by("_Call.begin.") if is_retry() else b""
 
 
 @singleton
@@ -89,7 +90,7 @@ def check_not_restarted(thread: str, token: object) -> None:
 
 def check_first_write(thread: str) -> None:
     """For a durable graph's checkpointer, before a write that belongs to none of its calls."""
-    if (place := (thread, current()._enclosing_step())) in uses().written:
+    if (place := (thread, adapters.enclosing_step())) in uses().written:
         return
     is_first: list[bool] = []
     step("graph write", key=thread)(lambda: is_first.append(True))

@@ -13,15 +13,15 @@ import os
 import pickle
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from itertools import islice, pairwise
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from titan.calls.by_value import variables_of
 from titan.compat.steps.attempt import WrittenFiles, has_open_files
 from titan.compat.steps.journal import refuse
 from titan.limits import FAILED_STEP_EFFECTS_BYTES_MAX, FAILED_STEP_FILES_MAX
 from titan.open_objects import open_state
-from titan.sdk.task.context import step_watcher
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.step_effects import Effects
 from titan.sdk.task.step_inputs import is_library
@@ -30,6 +30,24 @@ from titan.user_log import warn
 
 _GLANCE_ITEMS_MAX: Final = 32
 _GLANCE_DEPTH: Final = 2
+
+
+class StepMemory(Protocol):
+    """How an adapter restores what a user's step changes in memory, inside one of its calls."""
+
+    def watched(self) -> contextlib.AbstractContextManager[None]:
+        """Around the step's function, and around each item of its stream."""
+
+    def record(self) -> object:
+        """What to keep with the step."""
+
+    def replay(self, recorded: Any, /) -> None:
+        """In place of the step. Raises `Conflict` if it cannot."""
+
+
+# Gets a step's name, its key, and its function with the arguments.
+StepWatcher = Callable[[str, str, object], StepMemory]
+step_watcher: ContextVar[StepWatcher | None] = ContextVar("step watcher", default=None)
 
 
 class StepEffects:

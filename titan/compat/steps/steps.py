@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 from titan.api.steps import STEP_ENTRY, StepValue
@@ -13,10 +13,9 @@ from titan.compat.steps.history import OlderHistory
 from titan.errors import UserError
 from titan.sdk.fingerprint import name_of
 from titan.sdk.task.call_order import CallOrder, current_order
-from titan.sdk.task.context import Identity, current
+from titan.sdk.task.context import Identity
 from titan.sdk.task.step_keys import Keyed
-from titan.sdk.task.steps import _DOING, _KEY_CHARS, Doing, Steps, _recorded_label
-from titan.spec.edition_rules import Rule
+from titan.sdk.task.steps import _KEY_CHARS, Doing, Steps, _recorded_label
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -29,18 +28,6 @@ def older_history(order: CallOrder) -> OlderHistory:
     if not isinstance(order.history, OlderHistory):
         raise UserError("the edition has changed during the job", hint="call use_edition first")
     return order.history
-
-
-def step_must_follow(path: str, *, inputs: str, after: Iterable[str] = ()) -> None:
-    """For an adapter's step that this code is part of: only one step can follow `path`.
-
-    Raises `Conflict` if an earlier attempt has recorded another. `inputs`: what may differ.
-    `after`: other paths, whose recorded steps must have been replayed. "" stands for those without one.
-    """
-    if (doing := _DOING.get()) is not None and isinstance(steps := doing.steps, OlderSteps):
-        doing.path = path
-        if steps._known and any(steps._has_unclaimed(doing, one) for one in (path, *after)):
-            current()._call(steps._note_fork(doing, inputs=inputs))
 
 
 class OlderSteps(Steps):
@@ -67,6 +54,10 @@ class OlderSteps(Steps):
 
     def _is_users(self, work: Callable[..., Any], /) -> bool:
         return not name_of(work).startswith("titan.")
+
+    def begin_here(self, _doing: Doing, /) -> bool:
+        """Return False: these editions watch files from `recall` on."""
+        return False
 
     def note_output(self, data: bytes) -> None:
         """Record the output with the running step, tool or node."""
@@ -128,10 +119,6 @@ class OlderSteps(Steps):
             for labels in self._unclaimed.values()
             for key, label in labels.items()
         )
-
-    async def is_of_strict_edition(self) -> bool:
-        """Whether the job's pipeline has chosen the current defaults."""
-        return Rule.STRICT_AGENT_REPLAY.applies((await self._job_spec()).edition)
 
     async def recorded_by(self, function: str) -> bytes:
         """The encoded results of the steps whose function has this in its name, for a search."""

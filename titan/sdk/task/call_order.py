@@ -72,6 +72,7 @@ class CallOrder:
         self._is_declared = follows_contract()  # steps say what they undo
         self.history = ContractHistory() if self._is_declared else _older_history()
         self._watches_exit = False
+        self._flushes = 0  # under way
         self.looks: Counter[str] = Counter()  # equal ones so far: see `looks.py`
         self.in_steps: dict[str, list[Any]] = {}  # the futures of each step that is under way
         self.is_function = False  # its end is checked by whatever has called it
@@ -180,13 +181,24 @@ class CallOrder:
     def before_own_effect(self, *, may_undo: bool = False) -> None:
         """Of one that leaves no record."""
         self.history.commit()
-        if may_undo or self.history.must_flush or self._has_new_failure:
+        if may_undo or self.must_flush:
             _blocking(functools.partial(self.flush, may_undo=may_undo))
+
+    @property
+    def must_flush(self) -> bool:
+        """Whether an effect in this process has to wait for `flush`."""
+        return self.history.must_flush or self._has_new_failure or self._flushes > 0
 
     async def flush(self, client: RunsApi, *, may_undo: bool = False) -> None:
         """Records what the task has observed, before an effect in its own process."""
-        follows_failure, self._has_new_failure = may_undo or self._has_new_failure, False
-        await self.history.flush(client, follows_failure=follows_failure)
+        with self._lock:
+            self._flushes += 1
+            follows_failure, self._has_new_failure = may_undo or self._has_new_failure, False
+        try:
+            await self.history.flush(client, follows_failure=follows_failure)
+        finally:
+            with self._lock:
+                self._flushes -= 1
 
     def had_ended(self, jobs: Iterable[str]) -> bool:
         """Whether these are calls of earlier attempts, with the outcomes that they had then."""

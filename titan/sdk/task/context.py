@@ -5,22 +5,20 @@ What it does to the world is in `async_context.py`; `TaskContext` is generated f
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 import json
 import math
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.errors import UserError
 from titan.singletons import singleton
 
 if TYPE_CHECKING:
-    from titan.compat.steps.attempt import WrittenFiles
     from titan.sdk.sync_client import TaskContext
     from titan.spec.durations import Duration
 
@@ -67,24 +65,6 @@ def identity() -> Identity:
 current_step: ContextVar[str] = ContextVar("current step", default="")
 # A part of that step which a replay may skip, such as a graph's node. Equal steps are counted in each.
 current_part: ContextVar[str] = ContextVar("current part of a step", default="")
-
-
-class StepMemory(Protocol):
-    """How an adapter restores what a user's step changes in memory, inside one of its calls."""
-
-    def watched(self) -> contextlib.AbstractContextManager[None]:
-        """Around the step's function, and around each item of its stream."""
-
-    def record(self) -> object:
-        """What to keep with the step."""
-
-    def replay(self, recorded: Any, /) -> None:
-        """In place of the step. Raises `Conflict` if it cannot."""
-
-
-# Gets a step's name, its key, and its function with the arguments.
-StepWatcher = Callable[[str, str, object], StepMemory]
-step_watcher: ContextVar[StepWatcher | None] = ContextVar("step watcher", default=None)
 
 
 class Shared:
@@ -147,9 +127,6 @@ class TaskFacts:
         shared_by(self.attempt).suspend_after_s = seconds
         MAY_SUSPEND.set(self.attempt)
 
-    def _may_suspend(self) -> bool:
-        return MAY_SUSPEND.get() == self.attempt
-
     def _note_if_refusal(self, error: BaseException) -> bool:
         """For an adapter, whose call ends with the error."""
         from titan.sdk.task.call_order import note_if_refusal
@@ -157,32 +134,8 @@ class TaskFacts:
         return note_if_refusal(error)
 
     def _find_parts_with(self, find: Callable[[], str]) -> None:
-        """For an adapter that cannot wrap its parts in `_in_part`: `find` names the running part."""
+        """For an adapter: `find` names the running part of its step, such as a node."""
         shared_by(self.attempt).find_part = find
-
-    @contextlib.contextmanager
-    def _in_part(self, name: str) -> Iterator[None]:
-        """For an adapter: around code that a replay may skip. `name` is the same in every attempt."""
-        token = current_part.set(f"{current_part.get()}/{name}")
-        try:
-            yield
-        finally:
-            current_part.reset(token)
-
-    @contextlib.contextmanager
-    def _watching_steps(self, watcher: StepWatcher) -> Iterator[None]:
-        """For an adapter: around a tool or node."""
-        token = step_watcher.set(watcher)
-        try:
-            yield
-        finally:
-            step_watcher.reset(token)
-
-    def _written_files(self, **how: Any) -> WrittenFiles:
-        """For an adapter: those of a tool or node that is about to run, or to be skipped."""
-        from titan.compat.steps.attempt import WrittenFiles
-
-        return WrittenFiles(is_tool=True, **how)
 
     def _moved(self, recorded: Any) -> Any:
         """For an adapter: the value with this attempt's folders in place of earlier ones."""
@@ -190,29 +143,11 @@ class TaskFacts:
 
         return moved(recorded)
 
-    def _step_must_follow(self, path: str, **how: Any) -> None:
-        """For an adapter: see `step_must_follow`."""
-        from titan.compat.steps.steps import step_must_follow
-
-        step_must_follow(path, **how)
-
     def _digest_of_inputs(self, *args: Any) -> str:
         """For an adapter's keys."""
         from titan.sdk.task.steps import digest_of_inputs
 
         return digest_of_inputs(args, job=f"{self.run}/{self.job}")
-
-    def _labelled(self, text: str) -> str:
-        """For an adapter's keys: the text with labels in place of the job's folders."""
-        from titan.sdk.task.files.places import to_labels
-
-        return to_labels()(str(self._moved(text)))
-
-    def _is_main_task(self, task: object) -> bool:
-        """For an adapter: whether the event loop was started for this asyncio task."""
-        from titan.sdk.task.turns import is_main_task
-
-        return is_main_task(task)
 
     @property
     def run_date(self) -> datetime.date:

@@ -377,7 +377,7 @@ class History:
     def note_failure(self, doing: Doing, error: Exception) -> None:
         """Follow `note_error` with the step itself. Only edition 3 needs that."""
 
-    def check_compensations(self, above: str) -> None:
+    def check_compensations(self, scope: str) -> None:
         """Raise `Conflict` if the step with this key must not end yet. Only edition 3 does."""
 
     def note_unhandled(self, causes: list[BaseException]) -> None:

@@ -6,7 +6,8 @@ retry runs the failed step again.
 
 A *compensation* is a step that declares that it undoes others. Those never run again, so a retry that got
 past the error would rely on effects that no longer exist. Once a compensation has begun, every error before
-it is therefore kept, and a replay must reach it before it does anything new.
+it is therefore kept, and a replay must reach it before it does anything new. The steps around a
+compensation count as compensations too, because a replay may not get inside them.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _COMPENSATION: Final = "u "  # before the key of its step
 
 class _Compensation(NamedTuple):
     name: str
-    above: str  # the key of the enclosing step
+    scope: str  # see `Doing`
     is_sequential: bool
 
 
@@ -48,6 +49,7 @@ class ContractHistory(History):
         self._owed: dict[str, _Compensation] = {}  # begun by earlier attempts, and not yet reached
         self._optional: dict[str, str] = {}  # recorded steps that this attempt may leave out
         self._mishaps: list[_Mishap] = []  # since the last compensation
+        self._scopes = {""}  # those that this attempt has entered
         self._steps: list[str] = []  # the entries of those that this attempt has reached
         self._standing: dict[str, set[str]] = {}  # by name, the keys of those that have not failed
 
@@ -70,12 +72,13 @@ class ContractHistory(History):
     def note_step(self, doing: Doing, name: str, *, is_known: bool) -> None:
         """Also record a compensation before it begins, and refuse a step that overtakes one."""
         with self._lock:
+            self._scopes.add(doing.scope)
             was_owed = self._owed.pop(doing.key, None) is not None
             if was_owed or self._is_compensation(doing.undoes):
                 self._mishaps.clear()
-                if not (was_owed or is_known):
-                    begun = _Compensation(name, doing.above, doing.is_sequential)
-                    self.observe(_COMPENSATION + doing.key, msgspec.msgpack.encode(begun))
+                for step in () if was_owed or is_known else doing.lineage():
+                    begun = _Compensation(name, step.scope, step.is_sequential)
+                    self.observe(_COMPENSATION + step.key, msgspec.msgpack.encode(begun))
             elif doing.handled is not None:  # without this step, they would be forgotten
                 for entry in self._seen:
                     if entry.startswith(_MISHAPS):
@@ -91,7 +94,7 @@ class ContractHistory(History):
                 raise
             standing.add(doing.key)
             if self._owed and not is_known and doing.is_sequential and not self._was_left(doing):
-                self.check_compensations(doing.above, only_sequential=True)
+                self.check_compensations(doing.scope, only_sequential=True)
 
     def _is_compensation(self, undoes: Collection[str]) -> bool:
         """A step that has only failed needs no undoing. An unknown name counts, as it may be mistyped."""
@@ -103,11 +106,11 @@ class ContractHistory(History):
         was_cancelled = bool(self.recorded.get(CANCELLED + doing.turn_key))
         return was_cancelled or (has_begun and _ERROR + doing.key not in self.recorded)
 
-    def check_compensations(self, above: str, *, only_sequential: bool = False) -> None:
-        """Raise `Conflict` if a compensation directly inside this step has not been reached."""
+    def check_compensations(self, scope: str, *, only_sequential: bool = False) -> None:
+        """Raise `Conflict` if a compensation of this scope has not been reached."""
         with self._lock:
             for owed in () if self.may_skip else self._owed.values():
-                if owed.above == above and (owed.is_sequential or not only_sequential):
+                if owed.scope == scope and (owed.is_sequential or not only_sequential):
                     why = f"it goes on without step '{owed.name}', which has undone earlier steps"
                     self.leave(why, hint="start a new run")
 
@@ -123,7 +126,8 @@ class ContractHistory(History):
     def note_unhandled(self, causes: list[BaseException]) -> None:
         """Let the next attempt retry what has led to the error that ends this one."""
         with self._lock:
-            if self._owed or self._left or not causes:
+            is_owing = any(owed.scope in self._scopes for owed in self._owed.values())
+            if is_owing or self._left or not causes:
                 return
             # An error that is only the context of the last one was handled, perhaps by a fallback.
             raised = {id(error) for error in error_chain(causes[0], with_context=False)}

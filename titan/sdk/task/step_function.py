@@ -99,12 +99,20 @@ def is_async(work: Callable[..., Any]) -> bool:
 
 async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) -> Any:
     """The work runs in the caller's loop, which goes on while the task's client talks to the cluster."""
+    import asyncio
+
     from titan.record_threads import in_record_thread
 
     me = current()
     steps = me._there().steps
     doing = steps.name(name, work, args, kwargs)
-    async with doing.in_turn(lambda: in_record_thread(lambda: me._call(steps.recall(doing)))):
+
+    async def recall() -> None:
+        await asyncio.sleep(0)  # steps that start together get their keys before any of them runs
+        if not steps.begin_here(doing):
+            await in_record_thread(lambda: me._call(steps.recall(doing)))
+
+    async with doing.in_turn(recall):
         if doing.is_known:
             return doing.value
         with doing:

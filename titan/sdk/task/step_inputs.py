@@ -27,7 +27,7 @@ from titan.calls.values import encode_argument
 from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import digest, is_importable, name_of, of_content, of_whole_content
 from titan.sdk.graph.projects import is_installed
-from titan.sdk.task.files.places import to_labels
+from titan.sdk.task.files.places import Move, to_labels
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
@@ -283,11 +283,15 @@ class _Walk:
         self._is_in_table = self._has_cycle = False
         self.owners: dict[int, tuple[object, _Digests]] = {}
         self.opaque: dict[str, None] = {}
-        self._before, self._labelled = before, to_labels()
+        self._before = before
         self._seen: dict[int, tuple[object, bytes]] = {}
         # Per owner, so that the digest of a variable does not depend on where a cycle was entered.
         self._containers: dict[int, tuple[object, bytes]] = {}
         self._depth = self._library_depth = self._repeats = 0
+
+    @functools.cached_property
+    def _labelled(self) -> Move:
+        return to_labels()
 
     def value(self, value: Any) -> bytes:
         if type(value) in _SCALARS:

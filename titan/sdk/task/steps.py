@@ -73,6 +73,7 @@ from titan.sdk.task.step_previews import preview_of_call, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
 from titan.spec.call_values import CannotTravel
+from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.secret_forms import forms_of
 from titan.spec.secrets import values_in
@@ -112,9 +113,10 @@ class Doing:
         self.inputs = inputs
         self.work = work
         self.above = above
+        self.scope = above + part_here()  # the code that a replay runs or skips as a whole
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
-        self.is_known = self.follows_failure = self.is_awaited = False
+        self.is_known = self.follows_failure = self.is_awaited = self.has_begun = False
         self.handled = sys.exception()  # the error that its caller is handling
         self.around = _DOING.get()
         self.is_in_node = bool(shared_by(attempt).find_part())  # which a resumed graph may skip
@@ -289,6 +291,7 @@ class Steps:
         self._secrets: OwnSecrets | None = None
         self._spec: JobSpec | None = None
         self._has_reused = False
+        self._has_begun = False  # a new step has loaded all that `begin_here` needs
         self._previews: bool | None = None
         self._inline_bytes = 0  # of the job's values in the cluster's state
 
@@ -356,8 +359,27 @@ class Steps:
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
 
+    def begin_here(self, doing: Doing, /) -> bool:
+        """Begin a new step in the caller's thread. Return False if it still needs `recall`.
+
+        Most need no request, so this saves them a round trip to the client's event loop.
+        """
+        order, secrets = doing.order, self._secrets
+        if not self._has_begun or order is None or secrets is None or doing.files:
+            return False
+        if doing.key[:_KEY_CHARS] in self._unclaimed:  # it may have a record
+            return False
+        doing.steps, doing.secrets = self, secrets
+        order.history.note_step(doing, secrets.masked(doing.name), is_known=False)
+        self._preview_input(doing, secrets)
+        doing.has_begun = True
+        return not order.must_flush
+
     async def recall(self, doing: Doing) -> Doing:
         """Give the step the value that an earlier attempt has left, if any. Raises as `begin`."""
+        if doing.has_begun and doing.order is not None:
+            await doing.order.flush(self._client)
+            return doing
         recorded, doing.steps = await self._all(), self
         known = recorded.get(doing.key) or recorded.get(doing.old_key)
         if known is None:
@@ -365,7 +387,11 @@ class Steps:
         if doing.order is not None:
             await self._follow_history(doing, doing.order, is_known=known is not None)
         if known is None:
-            await self._preview_input(doing)
+            if name_of(doing.work) != WAIT_WORK:
+                if self._previews is None:
+                    self._previews = await self._client._has_version(Since.STEP_PREVIEWS)
+                self._preview_input(doing, await self.secrets())
+                self._has_begun = True
             if doing.files:
                 self.files.claim(doing.files, [step.key for step in doing.lineage()])
             return doing
@@ -450,15 +476,11 @@ class Steps:
                 " a class can say what identifies it with __titan_key__()",
             )
 
-    async def _preview_input(self, doing: Doing) -> None:
+    def _preview_input(self, doing: Doing, secrets: OwnSecrets) -> None:
         """Before the step runs, because it may change its arguments."""
-        if name_of(doing.work) == WAIT_WORK or os.environ.get("TITAN_STEP_PREVIEWS") == "0":
-            return
-        if self._previews is None:
-            self._previews = await self._client._has_version(Since.STEP_PREVIEWS)
-        if self._previews:
-            mask, names = (await self.secrets()).masked, _parameters(doing.work)
-            doing.input = preview_of_call(*doing.call, names=names, mask=mask)
+        if self._previews and os.environ.get("TITAN_STEP_PREVIEWS") != "0":
+            names = _parameters(doing.work) if doing.call[0] else []
+            doing.input = preview_of_call(*doing.call, names=names, mask=secrets.masked)
 
     def _warn_of_unused(self, doing: Doing) -> None:
         """A retry that records a step before it has reused any has left its predecessor's path."""
@@ -572,6 +594,10 @@ class Steps:
         if self._secrets is None:
             self._secrets = OwnSecrets((await self._job_spec()).secrets)
         return self._secrets
+
+    async def is_of_strict_edition(self) -> bool:
+        """Whether the job's pipeline has chosen the current defaults."""
+        return Rule.STRICT_AGENT_REPLAY.applies((await self._job_spec()).edition)
 
     async def _job_spec(self) -> JobSpec:
         if self._spec is None:
