@@ -291,6 +291,12 @@ def _settle(env: dict[str, str], cwd: str) -> None:
         setattr(sys.modules["titan.limits"], name, value)
 
 
+def _find_first_variables() -> None:
+    """The kernel shows the variables of the server, so a script would seem to have set its own."""
+    first = dict(os.environ)
+    importlib.import_module("titan.sdk.graph.call_warnings")._variables_at_start = lambda: first
+
+
 def _find_logins() -> None:
     """The one thing that Titan reads from the environment on import."""
     from titan.sdk.transport import retry
@@ -372,6 +378,7 @@ def _main() -> None:
                 sys.path[0] = str(script.parent)
                 if not is_release:
                     _find_edition(str(script))
+                    _find_first_variables()
                 runpy.run_path(str(script), run_name="__main__")
                 sys.exit(0)
             main.main()
