@@ -197,7 +197,8 @@ def verb_of(noun: str, verb: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDe
     for one in (*parameters.args[1:], *parameters.kwonlyargs):
         older = one.arg
         passed[older] = _renamed(one, parameters, flat)
-    doc = _docstring(method.__doc__ or "", set(passed), flat)
+    # From Python 3.13 on, `__doc__` lacks the indentation of the source.
+    doc = _docstring(ast.get_docstring(function, clean=False) or "", set(passed), flat)
     is_awaited = inspect.iscoroutinefunction(method)
     filters = _add_filters(f"{noun} {verb}", parameters, passed)
     lines = _resolving(noun, verb, parameters, is_awaited=is_awaited)

@@ -123,7 +123,9 @@ async def test_a_kind_that_needs_a_library_says_which(monkeypatch: pytest.Monkey
     assert error.is_final
 
 
-async def test_apprise_splits_long_messages_and_stays_out_of_the_master(hook: Receiver) -> None:
+async def test_apprise_splits_long_messages_and_stays_out_of_the_master(
+    hook: Receiver, extra
+) -> None:
     address = hook.url.replace("http:", "mmost:")  # Mattermost takes 4,000 characters
     long = msgspec.structs.replace(MESSAGE, text="§\n" * 3000)
     assert await Others().send(address, long, fill=str) == "taken"

@@ -473,7 +473,8 @@ def mypy(*files: Path, cwd: Path) -> tuple[int, str]:
     return found.returncode, found.stdout + found.stderr
 
 
-def test_type_checkers_accept_user_code_and_find_its_mistakes(tmp_path: Path) -> None:
+def test_type_checkers_accept_user_code_and_find_its_mistakes(tmp_path: Path, extra) -> None:
+    extra("mypy")
     wrong = tmp_path / "wrong.py"
     wrong.write_text(
         "from titan.sdk import TitanClient, pipeline, task\n"
