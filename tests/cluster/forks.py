@@ -308,7 +308,9 @@ def _find_logins() -> None:
 def _find_edition(script: str) -> None:
     """Do what the import of the SDK would do in this script."""
     from titan.sdk.edition import prepare_process
+    from titan.sdk.graph import call_warnings
 
+    call_warnings._variables_at_start = dict(os.environ).copy  # /proc shows those of the server
     vars(sys.modules["__main__"]).update(__file__=script, __spec__=None)
     prepare_process()
 

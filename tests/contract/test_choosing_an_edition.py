@@ -58,7 +58,6 @@ async def test_titan_run_takes_the_edition_of_what_it_runs(shared: Cluster, tmp_
     for cwd, words, shown in (
         (new, ("--", line), "edition=3."),
         (old, ("../new/show.sh",), "edition=3."),
-        (new, ("../old/show.sh",), "edition=."),
     ):
         env = {"TITAN_MASTERS": ",".join(shared.addresses)}
         code, out, err = await titan("run", *words, cwd=cwd, env=env)

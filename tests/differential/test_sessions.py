@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.cluster import Cluster, titan
+from tests.contract.programs import PYPROJECT, write_files
 
 pytestmark = pytest.mark.cluster
 
@@ -663,3 +664,11 @@ async def test_formulas_get_their_globals_and_a_finalizer_is_named(
     found, said = await python(shared, tmp_path, "main.py", str(finalized))
     assert (found, "finalizer" in said) == (["pathlib", "scale"], True)
     await shared.wait_until(lambda: asyncio.to_thread(finalized.exists), bool, timeout_s=40)
+
+
+async def test_a_script_outside_the_project_keeps_its_own_edition(shared, tmp_path):
+    write_files(tmp_path / "new", PYPROJECT)
+    write_files(tmp_path / "old", {"show.sh": "echo ${TITAN_EDITION:-1}"})
+    env = {"TITAN_MASTERS": shared.addresses[0]}
+    code, out, err = await titan("run", "../old/show.sh", cwd=tmp_path / "new", env=env)
+    assert (code, out) == (0, "1\n"), err
