@@ -6,6 +6,7 @@ import asyncio
 import functools
 import operator
 import os
+import time
 from typing import Annotated, TypedDict
 from unittest import mock
 
@@ -130,7 +131,24 @@ def equal_steps(_case):
         size = len(state["log"])
         return {"log": [step("count", key=0)(lambda: effect(f"count {size}") or size)]}
 
-    return durable(chain(a=count, b=count, c=count).compile()).invoke({"log": []})
+    inner = chain(a=count).compile()
+    return durable(chain(a=count, b=count, c=inner, d=inner).compile()).invoke({"log": []})
+
+
+def unsaved(_case):
+    """An entrypoint's tasks record their steps, but its checkpoint is never stored."""
+    if not is_retry():
+        mock.patch.object(TitanSaver, "put", lambda *_: time.sleep(60)).start()
+
+    @task
+    def attempt(n):
+        return step("attempt", key=0)(lambda: [n, current().number])
+
+    def both(_):
+        found = [attempt(n).result() for n in (1, 2)]
+        return found if is_retry() else die()
+
+    return durable(entrypoint()(both)).invoke(1)
 
 
 def deleted(case):
@@ -143,10 +161,10 @@ def deleted(case):
 
 def main(agents):
     for agent in (globals()[name] for name in agents.split()):
-        if agent is deleted:
-            assert retried(deleted) == ["killed", REFUSED]
+        if right := {deleted: REFUSED, unsaved: [[1, 1], [2, 1]]}.get(agent):
+            assert (answers := retried(agent)) == ["killed", right], answers
             continue
-        in_flight = agent not in (equal_steps, functional)
+        in_flight = agent is not equal_steps
         check(agent, in_flight=in_flight, may_refuse=REFUSED * (agent is breakpoints), points=3)
         keys = [entry.key for entry in current().client.store_list("langgraph/streams")]
         assert [key for key in keys if "/s/" in key] == []

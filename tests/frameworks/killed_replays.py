@@ -326,10 +326,10 @@ def deferring(case):
 
 
 def advised(_case):
-    with mock.patch.object(steps, "_log") as log:
+    with mock.patch.object(steps, "warn") as warn:
         scripted().run_sync(str(os.getpid()))
         scripted().run_sync("", deps=httpx.Client())
-    said = [one.args[-1] for one in log.warning.call_args_list]
+    said = [one.args[-1] for one in warn.call_args_list]
     return killed(["step's name" in one or "key=" in one for one in said])
 
 

@@ -24,18 +24,18 @@ def frozen_class(name: str) -> type | None:
     return entry.class_for(name)
 
 
-def new_object(asked: type, *, implementation: type | None) -> Any:
+def new_object(asked: Any, *, implementation: Any) -> Any:
     """Create an object of a public class, or of a user's subclass, with that implementation."""
-    if implementation is None or issubclass(asked, implementation):
-        return object.__new__(asked)
-    if issubclass(implementation, asked):
-        return object.__new__(implementation)
-    return object.__new__(_combined(asked, implementation))
+    return object.__new__(asked if implementation is None else _combined(asked, implementation))
 
 
 @functools.lru_cache(maxsize=64)
-def _combined(subclass: type, implementation: type) -> type:
-    return type(subclass.__name__, (subclass, implementation), {"__module__": subclass.__module__})
+def _combined(asked: type, implementation: type) -> type:
+    if issubclass(asked, implementation):
+        return asked
+    if issubclass(implementation, asked):
+        return implementation
+    return type(asked.__name__, (asked, implementation), {"__module__": asked.__module__})
 
 
 def note_import(framework: str) -> None:

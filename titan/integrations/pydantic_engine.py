@@ -260,7 +260,9 @@ def _restore(state: Any, *, recorded: Any) -> None:
         state.clear()
         state.update(recorded)
     attributes = _attributes_of(recorded)
-    if type(state).__getstate__ is object.__getstate__:  # otherwise the class may leave some out
+    if (
+        state.__class__.__getstate__ is object.__getstate__
+    ):  # otherwise the class may leave some out
         for name in _attributes_of(state).keys() - attributes.keys():
             object.__delattr__(state, name)
     for name, value in attributes.items():

@@ -31,14 +31,14 @@ def record_decisions(runs: Mapping[str | None, AgentRun]) -> None:
             tool = replace(tool, args_validator_func=_as_step(tool.args_validator_func, run, call))
         return await validate(manager, call, tool, ctx, **how)
 
-    async def resolve_calls(manager: Any, requests: DeferredToolRequests) -> Any:
+    async def resolve_calls(manager: Any, requests: DeferredToolRequests, **more: Any) -> Any:
         ctx, root = manager.ctx, manager.root_capability
         run = run_of(ctx, runs) if ctx and root and root._handles_deferred_tool_calls(ctx) else None
         if run is None or adapters.may_suspend():  # a task is not suspended during a step
-            return await resolve(manager, requests)
+            return await resolve(manager, requests, **more)
         calls = sorted(one.tool_call_id for one in (*requests.approvals, *requests.calls))
         work = Work(run, ctx, "deferred tools", (run.id, run.place_of(ctx), calls), tool=None)
-        return await _once(work, lambda: resolve(manager, requests))
+        return await _once(work, lambda: resolve(manager, requests, **more))
 
     setattr(ToolManager, "_validate_tool_args", validate_args)  # noqa: B010
     setattr(ToolManager, "resolve_deferred_tool_calls", resolve_calls)  # noqa: B010

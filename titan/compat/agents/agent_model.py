@@ -247,14 +247,15 @@ def _leave(left: LeftStream, listener: Listener) -> None:
 
 def record_compactions() -> None:
     """pydantic-ai asks for a summary past the wrappers of its model."""
-    usual = _native_compaction.compact_with_model
+    usual: Any = _native_compaction.compact_with_model
 
-    async def compact(request: Any, *args: Any, **kwargs: Any) -> Any:
+    async def compact(*args: Any, **kwargs: Any) -> Any:
+        *before, request, mode = args  # from 2.85 on, the run context comes first
         if (run := RUN.get()) is not None and current_call() is run.caller:
             asked = request.conversation_request
             model = DurableModel(asked.model, run=run)
             request = replace(request, conversation_request=replace(asked, model=model))
-        return await usual(request, *args, **kwargs)
+        return await usual(*before, request, mode, **kwargs)
 
     for name, module in list(sys.modules.items()):
         if name.startswith("pydantic_ai.") and vars(module).get(usual.__name__) is usual:

@@ -98,8 +98,6 @@ async def _validate_output(usual: Any, run: AgentRun, ctx: RunContext[Any], data
         code = _code_of(*(one.validator for one in members))
         if code and not ctx.partial_output:
             raise _Postponed(code, validate)
-        if code and not (run.is_new or run.has_partial_output):
-            run.has_partial_output = True
         return validate()
 
     token = _INSTEAD.set(postpone)
@@ -182,7 +180,8 @@ class _Invalid(NamedTuple):
 
 def _code_of(*validators: Any) -> list[Any]:
     """What they run that may have effects or give other values. Some are not pydantic's."""
-    inner = (getattr(one, "_schema_validator", one) for one in validators)
+    unwrapped = (getattr(one, "validator", one) for one in validators)  # as in pydantic-ai 2.85
+    inner = (getattr(one, "_schema_validator", one) for one in unwrapped)
     return _in_schemas(*(one for one in inner if type(one).__name__ == "SchemaValidator"))
 
 

@@ -141,7 +141,7 @@ class AgentRun:
         self.is_new = is_new  # no earlier attempt has begun it
         self.is_released = not id_.endswith(RUN_MARK)  # its steps keep the keys of that release
         self.operations = Counter[str]()  # how many have begun, by their path
-        self.has_partial_output = self._is_cancelled = False
+        self._is_cancelled = False
         self._given: dict[str, object] = {}  # see `watching`
         # It has to end with this error.
         self.error = adapters.begin_call(id_, name="an agent run", is_strict=strict or is_strict())
@@ -274,6 +274,8 @@ class AgentRun:
         controller = vars(ctx).get("_cancellation")
         if controller is not None and "cancel" not in vars(controller):
             controller.cancel = functools.partial(self._cancel, controller.cancel)
+            if from_tool := getattr(controller, "cancel_from_run_work", None):  # from 2.84 on
+                controller.cancel_from_run_work = functools.partial(self._cancel, from_tool)
 
     def _cancel(self, cancel: Callable[[], None]) -> None:
         works = [one for one in WORKS.get() if one.call is not None]

@@ -166,11 +166,12 @@ class Journal:
             self._begin(key, [], name=name)
 
     @contextlib.contextmanager
-    def running(self, key: str, *, name: str) -> Iterator[Call]:
-        """For a call that has no record."""
+    def running(self, key: str, *, name: str, has_begun: bool = False) -> Iterator[Call]:
+        """For a call that has no record. `has_begun`: `begin` has just compared the objects."""
         call = Call(self, key, _CALL.get())
         with _LOCK:
-            self._begin(key, [], name=name)
+            if not has_begun:
+                self._begin(key, [], name=name)
             self._running.append(call)
             for one in self._running:
                 one.had_company |= len(self._running) > 1

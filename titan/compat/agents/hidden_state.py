@@ -12,6 +12,7 @@ import os
 import pickle
 import sys
 import types
+import zlib
 from typing import Any, Final, NamedTuple
 
 from titan.compat.agents import keep_released_name
@@ -115,6 +116,14 @@ def has_changed(old: object, now: object) -> bool:
         return True
     is_saved = (old.is_file or now.is_file) and not now.in_transaction
     return old.rows_changed != now.rows_changed and not is_saved
+
+
+def array_checksum(array: Any) -> int:
+    """Return a checksum of an array's memory, without copying it if that is possible."""
+    try:
+        return zlib.crc32(array)
+    except (ValueError, TypeError, BufferError):  # it is not contiguous, or offers no buffer
+        return zlib.crc32(array.tobytes())
 
 
 def pickle_digest(value: object) -> bytes | None:

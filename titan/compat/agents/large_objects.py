@@ -9,7 +9,6 @@ import contextlib
 import hashlib
 import pickle
 import types
-import zlib
 from collections import deque
 from collections.abc import Sized
 from itertools import islice
@@ -19,6 +18,7 @@ from titan.compat.agents.embedded_stores import stored_in
 from titan.compat.agents.harmless import is_client
 from titan.compat.agents.hidden_state import (
     Digest,
+    array_checksum,
     database_in_memory,
     digest_of_client,
     is_bookkeeping,
@@ -79,7 +79,7 @@ class Digests:
             data = getattr(column, "array", column)
             plain = getattr(data, "_ndarray", getattr(data, "_data", data))
             if hasattr(plain, "tobytes"):
-                found.append((repr(name), zlib.crc32(plain[::every].tobytes())))
+                found.append((repr(name), array_checksum(plain[::every])))
             else:
                 found.append((repr(name), id(getattr(data, "_pa_array", None))))
         return Digest(

@@ -31,7 +31,13 @@ from typing import Any, Final, NamedTuple, cast
 
 from titan import local_classes
 from titan.compat.agents import keep_released_name
-from titan.compat.agents.hidden_state import fingerprint, has_changed, is_database, pickle_digest
+from titan.compat.agents.hidden_state import (
+    array_checksum,
+    fingerprint,
+    has_changed,
+    is_database,
+    pickle_digest,
+)
 from titan.compat.agents.unchanged import Entry, Reuse, Stretch
 from titan.compat.steps import adapters
 from titan.errors import UserError
@@ -376,6 +382,11 @@ def _digest(value: Any) -> object:
         return operator.length_hint(value)
     if isinstance(value, itertools.count):
         return repr(value)
+    if (
+        type(value) is getattr(sys.modules.get("numpy"), "ndarray", None)
+        and value.dtype.kind in "biuf"
+    ):
+        return value.shape, value.dtype.str, array_checksum(value)
     return pickle_digest(value) or (list(map(id, value)) if isinstance(value, deque) else None)
 
 

@@ -107,7 +107,7 @@ class OutsideState:
         """Enter it before the call of `inside`."""
         with _warning(name):
             self._journal.begin(key, name=name)
-        with self._journal.running(key, name=name) as call:
+        with self._journal.running(key, name=name, has_begun=True) as call:
             yield call
 
     def outcome(self, call: Call) -> Outcome | None:

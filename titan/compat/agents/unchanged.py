@@ -106,4 +106,5 @@ def _grouped(entries: Iterable[Entry]) -> list[Entry | Stretch]:
 
 
 def _is_plain(entry: Entry) -> bool:
-    return (kind := type(entry[1])) in _CONTAINERS or kind.__new__ is object.__new__
+    kind: Any = type(entry[1])
+    return kind in _CONTAINERS or kind.__new__ is object.__new__

@@ -246,5 +246,11 @@ def _is_recorded() -> bool:
 
 def _durable_node() -> str:
     """Return the path of the running node or `@task`, which is the same in every attempt, or ""."""
-    metadata = _running_config().get("metadata", {})
-    return str(metadata.get("langgraph_checkpoint_ns", "")) if CALL_MARK in metadata else ""
+    config = _running_config()
+    metadata = config.get("metadata", {})
+    if CALL_MARK not in metadata or "langgraph_path" not in metadata:
+        return ""
+    if len(config.get("configurable", {}).get("checkpoint_map", ())) > 1:  # it is in a subgraph
+        return str(metadata["langgraph_checkpoint_ns"])
+    # A task's ID depends on its checkpoint, and an entrypoint starts before that is stored.
+    return f"{metadata['langgraph_step']} {metadata['langgraph_path']}"

@@ -16,6 +16,7 @@ from typing import Any, Final, cast
 from langchain_core.messages import BaseMessage
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs
+from langgraph.constants import START
 from langgraph.pregel import Pregel
 from langgraph.types import Command, StateSnapshot
 
@@ -140,6 +141,10 @@ class GraphCall:
                 raise self._refusal(
                     "it had just stopped at a breakpoint, which resuming would pass"
                 )
+            if has_checkpoint and [task.name for task in state.tasks] == [START]:
+                # Only the input was stored. Resuming would stream the state from before it.
+                self._saver._delete_checkpoint(state.config)
+                has_checkpoint = False
         if has_checkpoint:
             self.config["configurable"].pop("checkpoint_id", None)  # or it would fork again
             return None
@@ -207,7 +212,7 @@ def place_in(graph: Graph, config: RunnableConfig | None) -> tuple[str, str, str
 
 
 def _includes(breakpoints: Any, state: StateSnapshot) -> bool:
-    nodes = {task.name for task in state.tasks} - {"__start__"}
+    nodes = {task.name for task in state.tasks} - {START}
     return bool(nodes if breakpoints == "*" else nodes.intersection(breakpoints))
 
 

@@ -298,6 +298,11 @@ class TitanSaver(BaseCheckpointSaver[int]):
             return row.id, self._load(row.metadata, self._chunks(thread)).get(CALL_MARK)
         return None, None
 
+    def _delete_checkpoint(self, config: RunnableConfig) -> None:
+        thread, namespace, id_ = _place(config)
+        self._client.store_delete(self._key(thread, "c", namespace, _inverted(str(id_))))
+        self._delete(self._keys(self._key(thread, "w", namespace, str(id_))))
+
     def _questions(self, thread: str, *, among: Sequence[str]) -> dict[str, Any]:
         """Find the tasks, at any depth, that wait at these interrupts.
 
