@@ -7,7 +7,8 @@ from tests.sizes import LONG
 
 SWEEPS = {
     "agents": "stateful approved concurrent delegating custom streamed caught",
-    "graphs": "conversation approvals breakpoints streams left functional equal_steps unsaved deleted",
+    "graphs": "conversation approvals breakpoints streams forms tokens left functional "
+    "equal_steps unsaved deleted",
 }
 
 

@@ -107,6 +107,20 @@ def streams(wrap, config):
 
 
 @as_plain
+def forms(wrap, config):
+    """The caller gets each form of stream without the items that the adapter has asked for."""
+    graph = wrap(chain(a=None).compile())
+    ways = {"subgraphs": True}, {"version": "v2"}, {"stream_mode": ["values"], "subgraphs": True}
+    return [[*graph.stream({"log": []}, config, **{"stream_mode": "values"} | way)] for way in ways]
+
+
+def tokens(case):
+    """A kill in a node loses no item of the nodes before it."""
+    graph = durable(chain(a=None, b=None, c=lambda _: {} if is_retry() else die()).compile())
+    return list(graph.stream({"log": []}, stream_mode="custom"))
+
+
+@as_plain
 def left(wrap, config):
     """The reader leaves the stream at its interrupt, and answers with another call."""
     graph = wrap(chain(a=None, ask=lambda _: {"log": [interrupt("?")]}, b=None).compile())
@@ -138,7 +152,7 @@ def equal_steps(_case):
 def unsaved(_case):
     """An entrypoint's tasks record their steps, but its checkpoint is never stored."""
     if not is_retry():
-        mock.patch.object(TitanSaver, "put", lambda *_: time.sleep(60)).start()
+        TitanSaver.put = lambda *_: time.sleep(60)  # only in this fork
 
     @task
     def attempt(n):
@@ -159,9 +173,12 @@ def deleted(case):
     return [graph.invoke({"log": [n]}, {"configurable": {"thread_id": case}}) for n in (1, 2)]
 
 
+RETRIED = {deleted: REFUSED, unsaved: [[1, 1], [2, 1]], tokens: ["in a", "in b"]}
+
+
 def main(agents):
     for agent in (globals()[name] for name in agents.split()):
-        if right := {deleted: REFUSED, unsaved: [[1, 1], [2, 1]]}.get(agent):
+        if right := RETRIED.get(agent):
             assert (answers := retried(agent)) == ["killed", right], answers
             continue
         in_flight = agent is not equal_steps

@@ -112,8 +112,7 @@ class DurableGraph(Runnable[Any, Any]):
         def run(_shown: Any) -> Iterator[Any]:
             yield from call.earlier_items()
             for item in self._graph.stream(call.remaining_input(), call.config, **call.options):
-                call.note_item(item)
-                yield item
+                yield from call.pass_on(item)
 
         call.begin()
         yield from step("graph stream", key=call.token)(run, input)
@@ -156,8 +155,8 @@ class DurableGraph(Runnable[Any, Any]):
                 yield item
             given = await asyncio.to_thread(call.remaining_input)
             async for item in source(given, call.config, **call.options):
-                call.note_item(item)
-                yield item
+                for passed in await call.apass_on(item):
+                    yield passed
 
         async def run(_shown: Any) -> AsyncIterator[Any]:
             return items()
@@ -250,7 +249,8 @@ def _durable_node() -> str:
     metadata = config.get("metadata", {})
     if CALL_MARK not in metadata or "langgraph_path" not in metadata:
         return ""
-    if len(config.get("configurable", {}).get("checkpoint_map", ())) > 1:  # it is in a subgraph
+    checkpoints = config.get("configurable", {}).get("checkpoint_map", {})
+    if len(set(checkpoints.values())) > 1:  # it is in a subgraph
         return str(metadata["langgraph_checkpoint_ns"])
     # A task's ID depends on its checkpoint, and an entrypoint starts before that is stored.
     return f"{metadata['langgraph_step']} {metadata['langgraph_path']}"

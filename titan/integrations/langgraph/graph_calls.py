@@ -88,7 +88,9 @@ class GraphCall:
         self.config = merge_configs(self.config, self._on_thread(), mark)
         if self._kind == "stream":
             prefix = self._saver._stream_prefix(self._thread, self.token)
-            self._items = StreamItems(self._saver._client, prefix=prefix)
+            asked = self.options.get("stream_mode") or self._graph.stream_mode
+            self._items = StreamItems(self._saver._client, prefix=prefix, asked=asked)
+            self.options["stream_mode"] = self._items.modes
 
     def _on_thread(self) -> RunnableConfig:
         return {"configurable": {"thread_id": self._thread}}
@@ -100,11 +102,20 @@ class GraphCall:
         current()._restore_files_of_nodes()  # the reader of these items may use them
         return self._items.load({row.id for _, row in self._saver._rows(self._thread, "")})
 
-    def note_item(self, item: object) -> None:
-        """Keep an item of the call's stream, to be stored with the next checkpoint."""
-        if self._items is not None:
-            self._saver.streams[self._thread] = self._items
-            self._items.add(item)
+    def pass_on(self, item: object) -> list[Any]:
+        """Note an item of the graph's stream, and return what the caller gets for it."""
+        if self._items is None:
+            return [item]
+        self._saver.streams[self._thread] = self._items
+        if checkpoint := self._items.mark_in(item):
+            self._items.store(checkpoint)
+        return self._items.for_caller(item)
+
+    async def apass_on(self, item: object) -> list[Any]:
+        """See `pass_on`, which blocks only for a mark."""
+        if self._items is not None and self._items.mark_in(item):
+            return await asyncio.to_thread(self.pass_on, item)
+        return self.pass_on(item)
 
     def finish(self) -> None:
         """Delete what only a retry needed. Nobody can continue a thread that the caller did not name."""
@@ -132,7 +143,13 @@ class GraphCall:
 
     def remaining_input(self) -> Any:
         """Return what the graph still has to be given."""
-        has_checkpoint = self.own_checkpoint() is not None
+        own = self.own_checkpoint()
+        while (
+            own and self._items and own["configurable"]["checkpoint_id"] not in self._items.marked
+        ):
+            # Its items were not stored. LangGraph repeats them from the writes of the one before.
+            self._saver._delete_checkpoint(own)
+            own = self.own_checkpoint()
         if not self._is_new:
             if self._items is None:
                 current()._restore_files_of_nodes()
@@ -141,11 +158,7 @@ class GraphCall:
                 raise self._refusal(
                     "it had just stopped at a breakpoint, which resuming would pass"
                 )
-            if has_checkpoint and [task.name for task in state.tasks] == [START]:
-                # Only the input was stored. Resuming would stream the state from before it.
-                self._saver._delete_checkpoint(state.config)
-                has_checkpoint = False
-        if has_checkpoint:
+        if own is not None:
             self.config["configurable"].pop("checkpoint_id", None)  # or it would fork again
             return None
         return self._rest_of(self._given) if "pending" in self._start else self._given

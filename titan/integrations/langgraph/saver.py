@@ -179,9 +179,6 @@ class TitanSaver(BaseCheckpointSaver[int]):
             links=self._take_links(checkpoint["id"]),
         )
         chunks.store()
-        # The graph does not wait for the checkpoint of its input, so no items belong to that.
-        if not namespace and metadata.get("source") == "loop" and thread in self.streams:
-            self.streams[thread].store(row.id)
         with self._lock:  # LangGraph does not wait for the writes that lead to a checkpoint
             self._lock.wait_for(lambda: (thread, namespace, parent) not in self._writing)
         self._client.store_put(self._row_key(thread, row), msgspec.msgpack.encode(row))
