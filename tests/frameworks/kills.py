@@ -185,7 +185,7 @@ def check(agent: Agent, *, in_flight: int = 0, may_refuse: str = "", points: int
 
 def sampled(cases: Iterable[T]) -> list[T]:
     """Return every fourth case of a table, beginning with the first, or all of them with `LONG`."""
-    return list(cases)[:: 1 if LONG or os.environ.get("ALL_CASES") else 4]
+    return list(cases)[:: 1 if LONG else 4]
 
 
 def retried(agent: Agent, *, attempts: int = 2) -> list[Any]:

@@ -19,8 +19,7 @@ CASES += [("pydantic_ai", "memory"), ("langgraph", "memory"), ("pydantic_ai", "u
 CASES += [("langgraph", "tokens"), ("graph_memory", "all"), ("writers", "all")]
 CASES += [("memory", "objects"), ("memory", "sweeps"), ("replays", "all")]
 CASES += [("graph_calls", one) for one in ("threads", "events", "readers", "answers")]
-CASES += [("background", one) for one in ("handed deferred", "edited siblings", "started located")]
-CASES += [("background", "streamed unanswered transported"), ("plugins", "all")]
+CASES += [("background", "all"), ("plugins", "all")]
 if LONG:
     CASES += [
         ("pydantic_ai", "more"),
