@@ -249,7 +249,7 @@ def test_the_check_fails_for_what_would_break_jobs(
     monkeypatch.setattr(os, "statvfs", statvfs)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(LogOutput, "set_up", lambda _: None)
-    monkeypatch.setattr("titan.cli.servers.trial_job.find_problem", lambda _: "")
+    monkeypatch.setattr("titan.cli.servers.worker._try_job", lambda _: "")
     words = ["--check", "--container-engine", "none", "--python", python]
     assert CliRunner().invoke(cli.at("worker"), words, catch_exceptions=False).exit_code == code
     if code == 1:  # a released script

@@ -6,6 +6,7 @@ import asyncio
 import functools
 import os
 import signal
+import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -334,7 +335,6 @@ def _tell_launcher(folder: Path) -> None:
 
 
 def _show_what_it_can(config: WorkerConfig) -> None:
-    from titan.cli.servers import trial_job
     from titan.exec.host import site
     from titan.exec.host.job_user import JobUser
     from titan.exec.isolation.detect import detect, report
@@ -356,7 +356,7 @@ def _show_what_it_can(config: WorkerConfig) -> None:
     if is_usable and not of_python:
         options = ["--python", config.python, "--container-engine", "none"]
         options += [word for variable in config.env for word in ("--env", variable)]
-        of_job = trial_job.find_problem([*options, *(["--run-as", config.run_as] if user else [])])
+        of_job = _try_job([*options, *(["--run-as", config.run_as] if user else [])])
         rows.append(("trial job", "no" if of_job else "yes", ""))
     rows = [(shown_feature(feature), available, how) for feature, available, how in rows]
     output.print_table(("feature", "available", "details"), rows, empty="")
@@ -371,6 +371,17 @@ def _show_what_it_can(config: WorkerConfig) -> None:
         user.check_access(config.data_dir.resolve())
     if of_python or of_job or not is_usable:
         raise click.exceptions.Exit(1)
+
+
+def _try_job(worker_options: list[str]) -> str:
+    """Return why a worker with these options cannot run a job, or "" if it can."""
+    # A separate process keeps the token, namespace and masters of the real cluster out of the trial.
+    env = {name: value for name, value in os.environ.items() if not name.startswith("TITAN_")}
+    argv = [sys.executable, "-P", "-m", "titan.cli.submit.trial_job", *worker_options]
+    done = subprocess.run(
+        argv, env=env, capture_output=True, text=True, errors="replace", check=False
+    )
+    return (done.stderr.strip() or f"exit code {done.returncode}") if done.returncode else ""
 
 
 def _work(config: WorkerConfig, *, drain_s: float) -> None:
