@@ -30,7 +30,7 @@ class SharedAnswers(Generic[T]):
         """Return a recent answer, wait for one that is being computed, or compute it."""
         if len(state.runs) + len(state.schedules) <= limits.FRESH_ANSWER_ROWS_MAX:
             return await compute()
-        shared = self._by_key[key] = self._by_key.pop(key, None) or _Shared()
+        shared = self._by_key[key] = self._by_key.pop(key, _Shared[T]())
         if len(self._by_key) > limits.SHARED_ANSWERS_MAX:
             del self._by_key[next(iter(self._by_key))]
         now_s = asyncio.get_running_loop().time
