@@ -17,6 +17,7 @@ from tests.sim.tls import SimDoor
 from titan.errors import ConnectionLost, TimedOut
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
+from titan.sdk.transport.retry import Transport
 from titan.wire.connection import Connection
 from titan.wire.endpoint import Listener, dial, listen
 from titan.wire.handler import Refusing
@@ -25,6 +26,7 @@ from titan.wire.messages import (
     ROLE_WORKER,
     Heartbeat,
     Hello,
+    MasterInfo,
     Message,
     Ok,
     Register,
@@ -221,6 +223,29 @@ def test_a_worker_registers_with_a_master_whose_every_turn_takes_seconds(two: Tw
     )
     assert two.run(two.client, session.run(owner), seconds=60) is None
     assert session.presence.registrations == 1
+
+
+@pytest.mark.parametrize("successor", ["t:1", "s:1", ""])
+def test_a_client_leaves_a_frozen_leader_once_another_master_names_a_successor(
+    two: Two, successor: str
+) -> None:
+    leader, masters = "s:1", tuple(MasterInfo(id="", address=name) for name in ("s:1", "t:1"))
+
+    async def serve(address: str) -> Listener:
+        about = {"cluster_id": "c", "id": address, "address": address, "masters": masters}
+        return await listen(address, lambda *_: (Welcome(leader=leader, **about), two.handler))
+
+    two.run(two.server, serve("s:1"))
+    two.run(Life("t", 1), serve("t:1"))
+    transport = Transport(["s:1"], client_id="c")
+    assert two.run(two.client, transport.call(Ok()), seconds=0.05) == Ok()
+    two.server.is_paused, leader = True, successor
+    answer = two.run(two.client, transport.call(Ok()), seconds=1.5)
+    assert answer == (Ok() if successor == "t:1" else None)
+    two.server.is_paused = False
+    two.loop.wake(two.server)
+    two.loop.run(two.loop.now + 1)
+    two.run(two.client, transport.close())
 
 
 def test_a_spinning_callback_is_an_error(two: Two) -> None:

@@ -10,7 +10,7 @@ async def test_a_stall_between_hello_and_welcome_sends_no_ping():
     connection = Connection(is_dialler=False)
     connection.send_frame = Mock()
     connection.greeting.set_result(None)
-    connection._heard_s -= PING_AFTER_S
+    connection.heard_s -= PING_AFTER_S
     for pings in (0, 1):
         connection._watch()
         connection._watchdog.cancel()

@@ -74,7 +74,7 @@ class Connection(asyncio.Protocol):
         self._closed = self._loop.create_future()
         self._gone = asyncio.Event()  # after `_closed`: the transport has nothing left to do
         self._error: TitanError = ConnectionLost("closed")
-        self._heard_s = self._loop.time()
+        self.heard_s = self._loop.time()
         self._silent_looks = 0  # of the watchdog, in a row
         self._has_sent = False  # since the watchdog last looked
         self._heard_bytes = 0  # the same
@@ -145,9 +145,9 @@ class Connection(asyncio.Protocol):
 
     def is_heard_since(self, since_s: float) -> bool:
         """Whether anything has arrived after that time of the loop. If not, it pings the peer."""
-        if self._heard_s <= since_s and not self.is_closed:
+        if self.heard_s <= since_s and not self.is_closed:
             self.send_frame(Kind.PING, 0)
-        return self._heard_s > since_s
+        return self.heard_s > since_s
 
     def note_transfer(self) -> None:
         """Data is on its way that can fill a slow link."""
@@ -319,7 +319,7 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Bytes came."""
-        self._heard_s = self._loop.time()
+        self.heard_s = self._loop.time()
         self._heard_bytes += len(data)
         try:
             for frame in self._decoder.feed(data):
@@ -356,7 +356,7 @@ class Connection(asyncio.Protocol):
         self._can_write.set()
 
     def _watch(self) -> None:
-        silent_s = self._loop.time() - self._heard_s
+        silent_s = self._loop.time() - self.heard_s
         self._silent_looks = self._silent_looks + 1 if silent_s >= PING_AFTER_S else 0
         # After a stall of this process, the peer's data may be waiting unread. It gets a ping first.
         if silent_s > SILENCE_S + self.patience_s and self._silent_looks > 1:

@@ -37,6 +37,7 @@ from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
+from titan.wire.leader_watch import LeaderWatch
 from titan.wire.messages import (
     ROLE_CLIENT,
     Heartbeat,
@@ -278,6 +279,7 @@ class LeaderSession:
     async def _beat(self, connection: Connection, *, interval_s: float) -> None:
         """Heartbeats until the connection ends."""
         closed = asyncio.create_task(connection.wait_closed(), name="leader connection")
+        watch = LeaderWatch(connection, tls=self._tls, on_replaced=self._try_next)
         try:
             while not connection.is_closed and not self._is_closing:
                 connection.note(self._owner.heartbeat())
@@ -288,6 +290,10 @@ class LeaderSession:
             closed.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await closed
+            await watch.aclose()
+
+    def _try_next(self, address: str) -> None:
+        self._hint = address
 
     def _learn(self, masters: tuple[str, ...]) -> None:
         if masters:

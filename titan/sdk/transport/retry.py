@@ -60,6 +60,7 @@ from titan.wire.connection import Connection
 from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
+from titan.wire.leader_watch import LeaderWatch
 from titan.wire.messages import ROLE_CLIENT, ClusterInfo, GetCluster, Hello, Message, Welcome
 from titan.wire.messages.base import Scoped
 
@@ -178,6 +179,7 @@ class Transport:
         self._identify()
         self._connection: Connection | None = None
         self._address = ""  # of the connection
+        self._watch: LeaderWatch | None = None
         self._dialling = asyncio.Lock()
         self._ahead: Dials | None = None
         self._strikes = 0
@@ -369,6 +371,8 @@ class Transport:
         self._is_closed = True
         if self._ahead is not None:
             await self._ahead.aclose()
+        if self._watch is not None:
+            await self._watch.aclose()
         if self._connection is not None:
             self._connection.hang_up()
             await self._connection.wait_closed()
@@ -384,10 +388,15 @@ class Transport:
                 if self._is_closed:
                     raise ProtocolError("this client has been closed")
                 if self._connection is None or self._connection.is_closed:
+                    if self._watch is not None:
+                        await self._watch.aclose()
                     dials, self._ahead = self._ahead or Dials(self._candidates(), self._greet), None
                     async with aclosing(dials):
                         self._connection = connection = await self._dial_any(dials)
                         self._strikes = 0
+                        self._watch = LeaderWatch(
+                            connection, tls=self._tls, on_replaced=self._try_next
+                        )
                     return connection
                 return self._connection
         except TimeoutError:
@@ -438,6 +447,9 @@ class Transport:
             from titan.security.credentials import following
 
             self._tls = following(os.environ["TITAN_ROOTS"].encode("ascii"))
+
+    def _try_next(self, leader: str) -> None:
+        self._leader = leader
 
     def _candidates(self) -> list[str]:
         """The leader, then the others, the one that failed last at the end."""
