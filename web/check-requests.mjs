@@ -5,7 +5,7 @@ import { relative } from "node:path";
 import ts from "typescript";
 
 const ANY = "\0"; // a part of a path that is known only at run time
-const READERS = new Set(["get", "text", "blob", "bytes", "useAnswer", "useLatest", "usePolled", "useRefetched"]);
+const READERS = new Set(["get", "text", "blob", "bytes", "useAnswer", "useLatest", "usePolled", "useRefetched", "useWholeList"]);
 
 const config = ts.getParsedCommandLineOfConfigFile("tsconfig.json", {}, { ...ts.sys, onUnRecoverableConfigFileDiagnostic() {} });
 const program = ts.createProgram(config.fileNames, config.options);
@@ -98,7 +98,7 @@ function check(call) {
   const verb = method ? texts(method)[0].toLowerCase() : "get";
   for (const text of path && verb !== ANY ? texts(path).filter((one) => one.startsWith("/")) : []) {
     const [, route, query] = /^([^?]*)\??(.*)$/s.exec(text);
-    const each = operationsAt(verb, route).map((one) => problemsOf(one, query, body && checker.getTypeAtLocation(body), answer, name === "useRefetched"));
+    const each = operationsAt(verb, route).map((one) => problemsOf(one, query, body && checker.getTypeAtLocation(body), answer, name === "useRefetched" || name === "useWholeList"));
     if (each.length === 0 && route.endsWith(ANY)) continue; // the unknown end may be several segments
     checked += 1;
     const file = call.getSourceFile();

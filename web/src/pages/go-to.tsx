@@ -13,7 +13,7 @@ import { terms } from "../runs/filter";
 import { savedFilters } from "../runs/saved";
 import { useLive } from "../state/live";
 import { useDebounced } from "../state/params";
-import { useAnswer, useRefetched } from "../state/refetched";
+import { useAnswer, useWholeList } from "../state/refetched";
 import { useWorld } from "../state/store";
 import { useWhyNot } from "../ui/allowed";
 import { Dialog } from "../ui/dialog";
@@ -59,7 +59,7 @@ const NEW: readonly Target[] = [
 
 function useGroups(places: readonly Target[], text: string): readonly [groups: Group[], isSearched: boolean] {
   const workers = useWorld(useLive().store, (world) => world.workers);
-  const schedules = useRefetched<Scheduled>("/api/v1/schedules") ?? [];
+  const schedules = useWholeList<Scheduled>("/api/v1/schedules") ?? [];
   const pipelines = usePipelines() ?? [];
   const namespaces = useNamespaces().names.filter((name) => name !== NAMESPACE);
   const maySubmit = useWhyNot("submit") === "";

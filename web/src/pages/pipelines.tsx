@@ -8,7 +8,7 @@ import { usePipelines, type KnownPipeline } from "../pipelines/known";
 import { Labels } from "../runs/labels";
 import { timing } from "../schedules/words";
 import { useParam } from "../state/params";
-import { useRefetched } from "../state/refetched";
+import { useRefetched, useWholeList } from "../state/refetched";
 import { countOf } from "../ui/count";
 import { Empty, Marked, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
@@ -20,7 +20,7 @@ const hasFailed = ({ runs }: KnownPipeline) => runs.at(-1)?.state === "FAILED";
 
 export function Pipelines() {
   const pipelines = usePipelines();
-  const schedules = useRefetched<Scheduled>("/api/v1/schedules");
+  const schedules = useWholeList<Scheduled>("/api/v1/schedules");
   const paused = new Set(useRefetched<PauseView>("/api/v1/pauses")?.filter((one) => one.run === "").map((one) => one.pipeline));
   const [text, setText] = useParam("filter");
   const found = (pipelines ?? [])

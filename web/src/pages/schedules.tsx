@@ -13,6 +13,8 @@ import { RelativeTime } from "../ui/relative-time";
 import { isOver } from "../ui/states";
 import { TriggerTable } from "./triggers";
 
+const SHOWN_MAX = 200;
+
 export function Schedules() {
   const store = useFollowed("schedules=true");
   const schedules = useWorld(store, (world) => world.schedules);
@@ -27,7 +29,7 @@ export function Schedules() {
       <h1>Schedules</h1>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
         <input type="search" placeholder="schedule or pipeline" aria-label="Filter schedules" value={text} onChange={(event) => setText(event.target.value)} />
-        {isLoaded && <span>{shown.length} shown</span>}
+        {isLoaded && <span>{shown.length > SHOWN_MAX && `the first ${SHOWN_MAX} of `}{shown.length} shown</span>}
         <Allowed to="submit">
           <Link href="/schedules/new" className="button primary">
             New schedule
@@ -37,7 +39,7 @@ export function Schedules() {
       {shown.length === 0 ? (
         <Empty>{!isLoaded ? "Loading…" : schedules.size > 0 ? "No matching schedules." : "No schedules. Add one to run a saved pipeline on a cron schedule."}</Empty>
       ) : (
-        <ScheduleTable schedules={shown} />
+        <ScheduleTable schedules={shown.slice(0, SHOWN_MAX)} />
       )}
       {isLoaded && <Triggers store={store} wanted={wanted} />}
     </>
@@ -77,8 +79,9 @@ function Triggers({ store, wanted }: { readonly store: Store; readonly wanted: s
       {shown.length === 0 ? (
         <Empty>{triggers.size > 0 ? "No matching triggers." : "No triggers. Declare them in a pipeline file to start runs from webhooks and other events."}</Empty>
       ) : (
-        <TriggerTable triggers={shown} />
+        <TriggerTable triggers={shown.slice(0, SHOWN_MAX)} />
       )}
+      {shown.length > SHOWN_MAX && <p>The first {SHOWN_MAX} of {shown.length} triggers are shown. Use the filter to find the others.</p>}
     </>
   );
 }

@@ -2,14 +2,14 @@
 
 import type { PipelineSummary } from "../api/activity";
 import type { PipelineView } from "../api/types";
-import { useRefetched } from "../state/refetched";
+import { useRefetched, useWholeList } from "../state/refetched";
 
 export interface KnownPipeline extends PipelineSummary {
   readonly saved?: PipelineView;
 }
 
 export function usePipelines(): KnownPipeline[] | null {
-  const saved = useRefetched<PipelineView>("/api/v1/pipelines");
+  const saved = useWholeList<PipelineView>("/api/v1/pipelines");
   const ran = useRefetched<PipelineSummary>("/api/v1/activity/pipelines");
   if (saved === null || ran === null) return null;
   const known = new Map<string, KnownPipeline>(ran.map((each) => [each.name, each]));

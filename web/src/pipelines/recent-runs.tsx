@@ -4,7 +4,7 @@ import type { PipelineHistory } from "../api/activity";
 import type { PipelineView, Scheduled } from "../api/types";
 import { SCHEDULED_TIME } from "../runs/origin";
 import { setParams, useParams } from "../state/params";
-import { useRefetched } from "../state/refetched";
+import { useWholeList } from "../state/refetched";
 import { Empty, Panel } from "../ui/parts";
 import { RUN_DATE } from "./columns";
 import { Grid } from "./grid";
@@ -19,7 +19,7 @@ export function RecentRuns({ name, history, saved }: { readonly name: string; re
   const limit = lastOf(address.get("last"));
   const schedule = address.get("schedule") ?? "";
   const by = schedule === "" ? (address.get("by") ?? "") : "";
-  const schedules = (useRefetched<Scheduled>("/api/v1/schedules") ?? []).filter((each) => each.schedule.pipeline === name);
+  const schedules = (useWholeList<Scheduled>("/api/v1/schedules") ?? []).filter((each) => each.schedule.pipeline === name);
   const parameters = Object.keys({ ...saved?.inputs, ...history.parameters }).filter((each) => each !== SCHEDULED_TIME);
   function choose(key: string) {
     const [field = "", value = ""] = key.split(/=(.*)/s);

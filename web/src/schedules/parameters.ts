@@ -1,7 +1,7 @@
 // The parameters of schedules, some of which are computed from each run's date.
 
 import type { Scheduled } from "../api/types";
-import { useRefetched } from "../state/refetched";
+import { useWholeList } from "../state/refetched";
 import { dateParameter, type Inputs, type Values } from "../ui/input-field";
 
 /** Those of its file, and those that were set beside it. */
@@ -15,7 +15,7 @@ export interface DatedForm {
 
 /** The form of a run for a date. */
 export function useDatedForm(pipeline: string, inputs: Inputs): DatedForm | null {
-  const schedules = useRefetched<Scheduled>("/api/v1/schedules");
+  const schedules = useWholeList<Scheduled>("/api/v1/schedules");
   if (schedules === null) return null;
   const all = schedules.map((each) => each.schedule).filter((each) => each.pipeline === pipeline);
   const own = all.filter((each) => each.name === pipeline);

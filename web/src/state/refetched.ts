@@ -9,6 +9,7 @@ import { useLive } from "./live";
 import type { Store } from "./store";
 
 const REST_MS = 1000;
+const ROWS_PER_REST = 200; // a longer list is read less often
 const HIDDEN_REST_MS = 15_000; // enough for the title of a tab in the background
 
 export interface Answered<T> {
@@ -87,11 +88,11 @@ export function useAnswer<T>(path: string, follow?: Store, turn = 0): Answered<T
   return held.path === path ? held : NONE;
 }
 
-/** Up to `count` pages as one. `path` has a query. */
+/** Up to `count` pages as one. */
 export async function readPages<T>(get: (path: string) => Promise<Page<T>>, path: string, cursor: string, count: number): Promise<Page<T>> {
   let all = await get(path);
-  for (let read = 1; read < count && all.next !== null; read += 1) {
-    const page = await get(`${path}&${cursor}=${encodeURIComponent(all.next)}`);
+  for (let read = 1; read < count && typeof all.next === "string"; read += 1) {
+    const page = await get(`${path}${path.includes("?") ? "&" : "?"}${cursor}=${encodeURIComponent(all.next)}`);
     all = { ...page, items: [...all.items, ...page.items] };
   }
   return all;
@@ -107,6 +108,15 @@ export function usePages<T>(path: string, options: Omit<Options, "pages"> = {}):
   const pages = wanted.path === path ? wanted.pages : 1;
   const held = useLatest<Page<T>>(path, { ...options, pages });
   return { ...(held.path === path ? held : NONE), more: () => setWanted({ path, pages: pages + 1 }) };
+}
+
+/** The items of all pages of a list; null until the first answer. */
+export function useWholeList<T>(path: string): readonly T[] | null {
+  const [restMs, setRestMs] = useState(REST_MS);
+  const items = useLatest<Page<T>>(path, { pages: Infinity, restMs }).answer?.items ?? null;
+  const rests = Math.max(1, Math.floor((items?.length ?? 0) / ROWS_PER_REST));
+  useEffect(() => setRestMs(rests * REST_MS), [rests]);
+  return items;
 }
 
 /** The items of a list; null until the first answer. */
