@@ -52,6 +52,7 @@ async def test_a_date_gets_one_run_for_each_scheduled_time(shared, tmp_path):
         (column["run"] and column["run"]["state"], column["gaps"]) for column in grid["columns"]
     ]
     assert shown == [("FAILED", 0), (None, 3), ("COMPLETED", 0)]
+    assert grid["columns"][1]["parameters"] == {}
     assert grid["backfills"][0].split()[3:7] == ["thirds", "--dates", "2026-03-11", "--missing"]
 
 

@@ -21,7 +21,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Backfill, Schedule
 from titan.fsm.state.triggers import DatedRun, DateRecord, Trigger
 from titan.fsm.triggers import needs, windows
-from titan.fsm.triggers.timeline import Timeline, calendar_of
+from titan.fsm.triggers.timeline import Timeline, Timelines, calendar_of
 from titan.ids import RunId
 from titan.limits import DATE_RETRY_MS, DATE_RUNS_ACTIVE_MAX, DATES_SHOWN_MAX, DEADLINE_DAYS_MAX
 from titan.spec.cron import Calendar
@@ -100,14 +100,15 @@ def _is_backfilling(schedule: Schedule, day: str) -> bool:
     return bool(asked and at_ms and asked.has_time_left(at_ms, windows.last_time_on(schedule, day)))
 
 
-def missing(state: State, trigger: Trigger, day: str, own: DatedRun) -> list[Missing]:
+def missing(
+    state: State, trigger: Trigger, day: str, own: DatedRun, *, lines: Timelines | None = None
+) -> list[Missing]:
     """Return `needs.missing`, or else the upstream times of the interval or date that are not ready."""
     if found := needs.missing(state, trigger, day, own):
         return found
     if needs.window_of(state, trigger, own):
-        return windows.upstream_needs(state, trigger, own)[1] + _lacking_before(
-            state, trigger, day, own
-        )
+        _, found = windows.upstream_needs(state, trigger, own, lines=lines or Timelines(state))
+        return found + _lacking_before(state, trigger, day, own)
     for name in trigger.spec.upstream:
         key = needs.beside(trigger.pipeline, name)
         results = state.ledgers[key].dates[day].results
@@ -199,16 +200,17 @@ def steps_due(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[Advanc
     records = state.ledgers[trigger.pipeline].dates.values()
     room = DATE_RUNS_ACTIVE_MAX - sum(not one.is_held for each in records for one in each.active)
     mended_ms = max(now_ms - DATE_RETRY_MS, trigger.set_ms, saved.latest.saved_ms if saved else 0)
+    lines = Timelines(state)
     for day, record, own in _waiting(state, trigger):
         run = state.runs[own.run] if own.is_held else None
         if run is None:
             must_wait = room <= 0 or record.failed_ms > mended_ms
         else:
             must_wait = (room <= 0 and run.is_backfill) or bool(pause_over(state, run))
-        if not must_wait and not missing(state, trigger, day, own):
+        if not must_wait and not missing(state, trigger, day, own, lines=lines):
             room -= 1
             verdict = judge(trigger.spec, Event({"date": day}))
-            reads = windows.upstream_needs(state, trigger, own)[0]
+            reads = windows.upstream_needs(state, trigger, own, lines=lines)[0]
             yield AdvanceDate(
                 reads=reads,
                 checked_at=state.index if reads else 0,
@@ -223,8 +225,9 @@ def steps_due(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[Advanc
 
 def date_views(state: State, trigger: Trigger) -> tuple[DateView, ...]:
     """The oldest dates that wait, without those on which an upstream pipeline is not scheduled."""
+    lines = Timelines(state)
     found = (
-        _view(state, trigger, day, own)
+        _view(state, trigger, day, own, lines=lines)
         for day, _, own in _waiting(state, trigger)
         if own.run or not any(_skips(state, trigger, up, day) for up in trigger.spec.upstream)
     )
@@ -238,10 +241,16 @@ def _skips(state: State, trigger: Trigger, name: str, day: str) -> bool:
     return is_unknown and bool(schedules) and not any(_next(one, day) for one in schedules)
 
 
-def _view(state: State, trigger: Trigger, day: str, own: DatedRun) -> DateView:
+def _view(
+    state: State, trigger: Trigger, day: str, own: DatedRun, *, lines: Timelines | None = None
+) -> DateView:
     record = state.ledgers[trigger.pipeline].dates[day]
     is_replaced = own.state and any(needs.overlap(own, one) for one in record.active)
-    found = missing(state, trigger, day, own) if own.is_held or own not in record.active else []
+    found = (
+        missing(state, trigger, day, own, lines=lines)
+        if own.is_held or own not in record.active
+        else []
+    )
     found = [replace(reason, remedy=_remedy(state, trigger, reason)) for reason in found]
     if is_replaced:
         text = "another run is replacing it"

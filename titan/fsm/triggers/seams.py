@@ -16,7 +16,7 @@ from titan.fsm.triggers.results import timeline_of
 from titan.fsm.triggers.timeline import day_with_one_time
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval, ms_of
-from titan.spec.namespaces import qualified
+from titan.spec.namespaces import plain, qualified
 from titan.spec.timetable import date_at
 
 
@@ -45,6 +45,8 @@ def joined(
         )
         if not is_replacing and start_ms <= max(schedule.retimed_ms, ms_of(last.end)):
             return Interval(last.end, interval.end)
+        if is_exact:  # the time before it was missed, or fires in the same batch
+            return interval
     if not is_exact:
         return _joined_by_date(state, schedule, calendar, date, interval)
     if day_with_one_time(calendar, date) or day_with_one_time(
@@ -81,10 +83,13 @@ def _covered(state: State, schedule: Schedule, date: str) -> Interval | None:
     """The interval of the date's latest run, if the date has one run at a time."""
     record = needs.record_of(state, schedule.pipeline, date)
     results = needs.results_for(state, schedule, record.results) if record else []
+    name = plain(schedule.pipeline)
     kept = [
         run
         for run in read_only(state.runs).values()
-        if run.date == date and qualified(run.namespace, run.pipeline) == schedule.pipeline
+        if run.date == date
+        and run.pipeline == name
+        and qualified(run.namespace, run.pipeline) == schedule.pipeline
     ]
     runs = sorted((run for run in kept if counts_for(state, schedule, run)), key=recency)
     active = [run.interval for run in runs if not run.ended_ms]

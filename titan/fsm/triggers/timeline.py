@@ -41,6 +41,11 @@ def time_before(calendar: Calendar, at_ms: int) -> int:
     return calendar.last_before(at_ms) or 0
 
 
+@functools.lru_cache(maxsize=65_536)
+def _time_after(calendar: Calendar, at_ms: int) -> int | None:
+    return calendar.next_after(at_ms)
+
+
 @functools.lru_cache(maxsize=16_384)
 def day_with_one_time(calendar: Calendar, date: str) -> tuple[int, int] | None:
     """Return the start and end of the date if it has at most one scheduled time."""
@@ -141,8 +146,10 @@ class Timeline:
 
     def time_for(self, after_ms: int) -> int:
         """Return the scheduled time whose run would cover the moment right after `after_ms`."""
-        times = self.calendar.firings(time_before(self.calendar, after_ms + 1) - 1)
-        return next((at_ms for at_ms in times if self.edge(at_ms) > after_ms), after_ms)
+        at_ms = time_before(self.calendar, after_ms + 1)
+        while self.edge(at_ms) <= after_ms and (next_ms := _time_after(self.calendar, at_ms)):
+            at_ms = next_ms
+        return at_ms
 
     def needed(self, schedule: Schedule, after_ms: int, until_ms: int) -> tuple[int, int]:
         """Return the period of the runs that end within a window, or else of the latest earlier run.
@@ -150,20 +157,31 @@ class Timeline:
         This includes the runs that the schedule has missed or has yet to start, and those that an active
         run with another interval is replacing.
         """
-        results = [(date, run) for date, run, _ in self.runs if run.state]
-        lines = (
-            [self] if len(results) == len(self.runs) else [self, Timeline(self.calendar, results)]
-        )
+        lines = [self] if self._ended is None else [self, self._ended]
         periods = [line._ending_in(schedule, after_ms, until_ms) for line in lines]
         return min(start_ms for start_ms, _ in periods), max(end_ms for _, end_ms in periods)
+
+    @functools.cached_property
+    def _ended(self) -> Timeline | None:
+        """The timeline without its active runs, if it has any."""
+        results = [(date, run) for date, run, _ in self.runs if run.state]
+        return Timeline(self.calendar, results) if len(results) < len(self.runs) else None
+
+    @functools.cached_property
+    def _remnants(self) -> list[tuple[int, int]]:
+        """The start of each part that ends before its run does, with the end of that run."""
+        ends = (
+            (part, ms_of(self.runs[part.place][2].end))
+            for part in self.parts
+            if part.place is not None
+        )
+        return [(part.start_ms, end_ms) for part, end_ms in ends if part.end_ms < end_ms]
 
     def _ending_in(self, schedule: Schedule, after_ms: int, until_ms: int) -> tuple[int, int]:
         end_ms = self._last_end(schedule, until_ms)
         after_ms = min(after_ms, end_ms - 1)
-        starts = (  # a run that was partly redone can end later than what is left of it
-            part.start_ms
-            for part in self.parts
-            if part.place is not None and after_ms < ms_of(self.runs[part.place][2].end) <= until_ms
+        starts = (
+            start_ms for start_ms, last_ms in self._remnants if after_ms < last_ms <= until_ms
         )
         return min([self._last_end(schedule, after_ms), *starts]), end_ms
 
@@ -186,6 +204,27 @@ class Timeline:
         if seam_ms <= until_ms and max(seam_ms, at_ms) <= schedule.retimed_ms:
             return seam_ms  # the first run at the new times will begin there
         return self.edge(at_ms)
+
+
+class Timelines:
+    """Shares timelines among the runs that wait. It is valid only while the state does not change."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._built: dict[str, tuple[int, int, Timeline]] = {}
+
+    def covering(
+        self, schedule: Schedule, calendar: Calendar, *, after_ms: int, until_ms: int
+    ) -> Timeline:
+        """Return a timeline for the period. From the second request on, it includes all later ones."""
+        known = self._built.get(schedule.name)
+        if known is None or after_ms < known[0] or known[1] < until_ms:
+            until_ms = until_ms if known is None else coverage.LATEST_MS
+            line = Timeline.of_ledger(
+                self._state, schedule, calendar, after_ms=after_ms, until_ms=until_ms
+            )
+            known = self._built[schedule.name] = after_ms, until_ms, line
+        return known[2]
 
 
 def _precedence(run: DatedRun) -> tuple[bool, bool, int]:

@@ -16,7 +16,7 @@ from titan.fsm.state.model import State
 from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import DatedRun, Trigger
 from titan.fsm.triggers import needs
-from titan.fsm.triggers.timeline import Timeline, calendar_of, time_before
+from titan.fsm.triggers.timeline import Timeline, Timelines, calendar_of, time_before
 from titan.limits import LEDGER_RESULTS_MAX, UPSTREAM_DAYS_BACK_MAX
 from titan.spec.dates import Interval, Period, date_at_midnight, day_of, midnight_ms, ms_of, time_of
 from titan.spec.namespaces import plain
@@ -26,7 +26,7 @@ _DAY_MS: Final = 86_400_000
 
 
 def upstream_needs(
-    state: State, trigger: Trigger, own: DatedRun
+    state: State, trigger: Trigger, own: DatedRun, *, lines: Timelines
 ) -> tuple[tuple[Period, ...], list[Missing]]:
     """Return the periods that a run reads, and for each the first reason why it is not ready."""
     window = needs.window_of(state, trigger, own)
@@ -36,14 +36,14 @@ def upstream_needs(
     for name in trigger.spec.upstream:
         pipeline = needs.beside(trigger.pipeline, name)
         schedules = needs.schedules_of(state, pipeline).values()
-        found += [_of_schedule(state, schedule, window) for schedule in schedules]
+        found += [_of_schedule(lines, schedule, window) for schedule in schedules]
         if not schedules:
             found.append(_of_dates(state, pipeline, own.interval, offset_ms=trigger.spec.offset_ms))
     return tuple(period for period, _ in found), [reason for _, reason in found if reason]
 
 
 def _of_schedule(
-    state: State, schedule: Schedule, window: tuple[int, int]
+    lines: Timelines, schedule: Schedule, window: tuple[int, int]
 ) -> tuple[Period, Missing | None]:
     name, calendar = (
         plain(schedule.pipeline),
@@ -56,7 +56,7 @@ def _of_schedule(
     after_ms, loaded_ms = window[0], coverage.LATEST_MS
     while after_ms < loaded_ms:  # the runs of an earlier, coarser calendar can reach further back
         loaded_ms = time_before(calendar, after_ms + 1) or after_ms
-        line = Timeline.of_ledger(state, schedule, calendar, after_ms=after_ms, until_ms=window[1])
+        line = lines.covering(schedule, calendar, after_ms=after_ms, until_ms=window[1])
         after_ms, until_ms = line.needed(schedule, *window)
     first_ms = line.time_for(after_ms)
     period = Period(

@@ -140,13 +140,16 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
     for place, same in enumerate(matching):  # nor because a later hour succeeded
         candidates = filter(None, (telling[place], *(run for run in same if run.id in standing)))
         telling[place] = min(candidates, key=lambda run: urgency(run.state), default=None)
+    each_date = (Counter(due.date for due in own) for own in times.values())
+    # One run for such a date would stand for all of its times, so only `backfills` are offered.
+    fixed = axis.fixed | {day for counts in each_date for day in gaps if counts[day] > 1}
     usual = _usual(latest) if axis.kind == "dates" else []
     columns = [
         GridColumn(
             value=shortened(text),
             run=None if run is None else past_run(run),
             runs=len(same),
-            parameters={} if text in axis.fixed else _to_backfill(key, value, run, others),
+            parameters={} if text in fixed else _to_backfill(key, value, run, others),
             missing=[dict(choice) for choice in usual if choice not in last],
             starts=[dict(choice) for choice in _to_start(last, usual)],
             label=axis.labels.get(text, ""),
