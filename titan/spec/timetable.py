@@ -10,13 +10,10 @@ import shlex
 from collections.abc import Iterator
 from datetime import timedelta
 from itertools import islice, takewhile
-from typing import Final
 
 from titan.errors import Conflict
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval, day_of
-
-SEVERAL_TIMES: Final = "several_times"  # the reason of a `Conflict`
 
 
 def date_at(calendar: Calendar, at_ms: int) -> str:
@@ -52,7 +49,7 @@ def refuse_several_times(name: str, calendar: Calendar, day: str) -> None:
         raise Conflict(
             f"{name} has several scheduled times on {day}, and each needs its own run",
             hint=shlex.join(["titan", "schedules", "backfill", name, "--dates", day]),
-            reason=SEVERAL_TIMES,
+            reason="several_times",
         )
 
 

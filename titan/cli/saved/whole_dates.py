@@ -15,7 +15,7 @@ from titan.limits import DATE_RESULTS_MAX
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval
 from titan.spec.model import ScheduleSpec
-from titan.spec.timetable import SEVERAL_TIMES, has_several_times, interval_to, times_on
+from titan.spec.timetable import has_several_times, interval_to, times_on
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -37,7 +37,7 @@ def due_intervals(
 ) -> list[Interval]:
     """Return the intervals to run after the cluster has refused to merge them, or raise the refusal."""
     calendars = {(schedule.spec.cron, schedule.spec.timezone) for schedule in schedules}
-    if refusal.reason != SEVERAL_TIMES or not date or len(calendars) != 1:
+    if refusal.reason != "several_times" or not date or len(calendars) != 1:
         raise refusal
     calendar = Calendar(schedules[0].spec.cron, timezone=schedules[0].spec.timezone)
     times = list(islice(times_on(calendar, date, date), DATE_RESULTS_MAX + 1))
