@@ -60,7 +60,6 @@ Pipelines, schedules and triggers:
   backfill_running: The schedule has another backfill in progress.
   invalid_parameters: The parameters do not match their declarations.
   schedule_paused: The schedule is paused.
-  several_times: In edition 3, one run cannot stand for several scheduled times of a date. Backfill the date.
   stale_base: The pipeline or schedule changed since you read it.
   stale_event: The event is no longer pending.
   stale_schedule: The schedule was redefined before it fired.
