@@ -20,8 +20,8 @@ WRITE = (
 )
 # Failing tests are a result for the model to read, so the job itself completes.
 TEST = """
-timeout -k 5 600 sh -c "$1" > /tmp/said 2>&1; code=$?
-{ echo "exit code $code"; tail -c 4000 /tmp/said | iconv -c -t utf-8; } | tee "$TITAN_OUTPUT"
+code=0; timeout -k 5 600 sh -c "$1" > /tmp/said 2>&1 || code=$?
+{ echo "exit code $code"; tail -c 4000 /tmp/said | iconv -c -t utf-8 || true; } | tee "$TITAN_OUTPUT"
 """
 
 
