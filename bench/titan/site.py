@@ -16,6 +16,7 @@ import tempfile
 import time
 import urllib.request
 from collections.abc import AsyncIterator, Awaitable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from pathlib import Path
 from unittest.mock import patch
@@ -125,7 +126,10 @@ class Site:
             with opener.open(f"http://{self.master.config.http}{path}", timeout=120) as answer:
                 answer.read()
 
-        await asyncio.gather(*(asyncio.to_thread(fetch, path) for path in paths))
+        with ThreadPoolExecutor(20) as threads:  # the master needs the loop's own threads
+            await asyncio.gather(
+                *(asyncio.wrap_future(threads.submit(fetch, path)) for path in paths)
+            )
 
 
 def _pipeline(number: int, *, description: str = "") -> SavePipeline:

@@ -144,6 +144,9 @@ def validate_budgets(state: State, counted: Counted) -> None:
             runs.setdefault(budget.id, {})[run.id] = None
         if run.unpaid:
             assert debits.covering(state, run), f"run {run.id} waits for no budget"
+    dated = {(run.namespace, run.name, run.date, run.id) for run in state.runs.values() if run.date}
+    assert {(*key, run) for key, runs in state.dated_runs.items() for run in runs} == dated
+    assert all(state.dated_runs.values()), "an empty row is left in the index of dated runs"
     assert state.agents == agents, f"agent runs are {agents}, not {state.agents}"
     assert len(state.budgets) <= limits.BUDGETS_MAX, "too many budgets"
     for name, budget in state.budgets.items():

@@ -17,6 +17,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.runs import archive, retention
 from titan.fsm.runs.archived_rows import Record, Rows, dead_jobs, rows_of
+from titan.fsm.sharing import same_date
 from titan.fsm.snapshot.indexes import Shared, rebuild_run
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget
@@ -124,6 +125,7 @@ def _why_not(state: State, cmd: RestoreRun, family: list[Rows]) -> Rejected | No
 
 def _take(state: State, rows: Rows) -> None:
     run = state.runs[rows.run.id] = rows.run
+    same_date.remember(state, run)
     run.jobs = Shared().by_id(run.jobs.values())
     rebuild_run(run, is_settled=True)
     if rows.artifacts:
