@@ -179,3 +179,19 @@ def test_a_missed_time_and_its_deadline_need_attention_until_its_backfill():
     assert (len(world.advice("deadline")), len(world.advice("schedule"))) == (1, 1)
     world.fill("load", world.times("load", "2026-03-28")[-1:])
     assert not world.read(GetAttention()).items
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+def test_a_wait_for_a_paused_schedule_needs_attention_until_its_time_has_run(edition):
+    world = World()
+    world.declare("up", "0 13 * * *", edition=edition, paused=True)
+    world.declare("down", "0 15 * * *", edition=edition)
+    world.depend("down", upstream="up")
+    world.later(3 * HOUR_MS)
+    world.settle()
+    assert world.advice() == ["titan schedules resume up"]
+    world.do(PauseSchedule(name="up", is_paused=False))
+    world.later(1000)
+    assert world.advice() == ["titan schedules backfill up --dates 2026-03-28 --missing --failed"]
+    world.run_dates("up", "2026-03-28")
+    assert (world.states("down"), world.advice()) == (["COMPLETED"], [])

@@ -102,7 +102,8 @@ def no_run(schedule: Schedule, at_ms: int, *, last_ms: int = 0) -> Missing:
         schedule.backfill is not None and schedule.backfill.has_time_left(at_ms, at_ms)
     )
     if is_coming or at_ms > schedule.last_nominal_ms:
-        return Missing(plain(schedule.pipeline), date, why, at_ms=at_ms)
+        resume = ("schedules", "resume", name) if schedule.is_paused and not is_coming else ()
+        return Missing(plain(schedule.pipeline), date, why, at_ms=at_ms, remedy=resume)
     last = date_at(calendar, max(at_ms, last_ms))
     dates = date if last == date else f"{date}..{last}"
     remedy = ("schedules", "backfill", name, "--dates", dates, "--missing", "--failed")
