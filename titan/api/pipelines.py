@@ -106,3 +106,6 @@ class PipelineView(msgspec.Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}  # of each of its runs
     source: GitSource | None = None  # the commit that says the same, when it comes from git
     description: str = ""
+    budget: BudgetSpec | None = None
+    notify: NotifyRules = {}
+    concurrency: tuple[Concurrency, ...] = ()

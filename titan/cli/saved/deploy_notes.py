@@ -8,13 +8,17 @@ from contextlib import suppress
 from itertools import islice, pairwise, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
-from titan.errors import TitanError
+import msgspec
+
+from titan.api.schedules import ScheduleView
+from titan.errors import NotFound, TitanError
 from titan.limits import LEDGER_RESULTS_MAX
 from titan.pipeline_file.written_form import canonical_form, pipeline_form
 from titan.spec.cron import Calendar
 from titan.spec.edition_rules import Rule
 from titan.spec.model import PipelineSpec, ScheduleSpec
 from titan.spec.timetable import date_at, times_on
+from titan.spec.triggers import written
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -23,15 +27,41 @@ _TIMES_COMPARED: Final = 9  # so that a daily schedule meets every weekday
 
 
 async def settings_of(client: AsyncClient, name: str) -> dict[str, Any]:
-    """Return the saved pipeline as the fields of a file, or nothing if it cannot be read."""
+    """Return all that a deploy sets, as the fields of a file, or nothing if it cannot be read."""
     try:
-        saved = await client.get_saved_dag(name)
+        saved, triggers = await client.get_saved_dag(name), await client.list_triggers(name)
+        schedule: dict[str, Any] = {}
+        with suppress(NotFound):
+            schedule = _schedule_form(await client.get_schedule(name))
     except TitanError:
         return {}
     form = canonical_form(
-        pipeline_form(name, saved.jobs, parameters=saved.inputs, labels=saved.labels)
+        pipeline_form(
+            name,
+            saved.jobs,
+            parameters=saved.inputs,
+            labels=saved.labels,
+            budget=saved.budget,
+            notify=saved.notify,
+            concurrency=saved.concurrency,
+            description=saved.description,
+        )
     )
-    return form | {"jobs": {job["id"]: job for job in form["jobs"]}}
+    return form | {
+        "jobs": {job["id"]: job for job in form["jobs"]},
+        "schedule": schedule,
+        "triggers": written({view.name.rpartition(".")[2]: view.spec for view in triggers}),
+    }
+
+
+def _schedule_form(schedule: ScheduleView) -> dict[str, Any]:
+    """Return the options that differ from their defaults. A deploy never pauses or resumes."""
+    form = msgspec.to_builtins(schedule.spec)
+    form.pop("paused", None)
+    form["jitter"] = form.pop("jitter_ms", 0) / 1000
+    form["parameters"] = schedule.spec.parameters | schedule.parameters
+    form |= {"pipeline": schedule.pipeline, "version": schedule.version}
+    return {key: value for key, value in form.items() if value}
 
 
 def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

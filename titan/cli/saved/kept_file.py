@@ -124,8 +124,11 @@ async def remove_old_starts(
         return
     is_from_file = before.has_file_schedule(name) or any(one.from_file for one in triggers)
     if is_from_file and saved.source is None:
+        settings = await deploy_notes.settings_of(client, name)
         try:
             await _deploy(client, loaded, before, parameters={}, labels=labels)
+            if note := await deploy_notes.change_note(client, name, before=settings):
+                output.say(note, err=True)
         except AccessDenied as error:
             output.say(f"note: {name} keeps its schedule and triggers: {error}", err=True)
     else:

@@ -30,6 +30,9 @@ def pipeline_view(
         labels=version.labels,
         description=version.description,
         source=version.source,
+        budget=version.budget,
+        notify=version.notify,
+        concurrency=version.concurrency,
     )
 
 
