@@ -247,3 +247,29 @@ print(json.dumps([len(own), len({*task(lambda _: RNG.random()).map([1, 2]).resul
 """
     outcome = await run(shared, tmp_path, main)
     assert (*outcome[:2], outcome.stderr.split()[0]) == ([2, 1], ["copied_generator"], "own")
+
+
+@pytest.mark.parametrize(
+    ("ending", "state"),
+    [("", "COMPLETED"), ("sys.exit()", "FAILED"), ("parse.submit('y')", "FAILED")],
+)
+async def test_a_script_that_catches_every_error_and_returns_completes_its_run(
+    shared: Cluster, tmp_path: Path, ending: str, state: str
+) -> None:
+    main = """
+@task(retries=0)
+def parse(text):
+    return int(text)
+
+@task(retries=0)
+def outer(text):
+    return parse.submit(text).result()
+
+failed = parse.submit(outer.submit("x"))
+try:
+    failed.result()
+except ValueError:
+    print(json.dumps(failed.run_id))
+"""
+    outcome = await run(shared, tmp_path, main + ending)
+    assert await shared.client.wait(outcome.value, timeout=60) == state

@@ -90,3 +90,22 @@ def test_a_build_gets_the_variables_that_the_project_declares(tmp_path):
     write_files(tmp_path, files)
     names = ["FAST", "MENTIONED", "CFLAGS"]
     assert read_by_build(names, folders=[tmp_path]) == {"FAST", "CFLAGS"}
+
+
+OLD_REPORT = """
+edition: 3
+jobs:
+  - {id: idle, command: touch other, artifacts: {out: [other, report]}}
+  - {id: optional, command: "true", artifacts: {out: [report], optional: true}}
+  - {id: rewrites, command: printf old > report/a, artifacts: {out: [report]}}
+  - {id: removes, command: rm report/a, artifacts: {out: [report]}}
+"""
+
+
+@pytest.mark.cluster
+async def test_old_project_files_do_not_satisfy_a_required_artifact(shared, tmp_path):
+    write_files(tmp_path, {"p.yaml": OLD_REPORT, "report/a": "old", "report/b": "old"})
+    run = await shared.client.submit_yaml(tmp_path / "p.yaml")
+    assert await shared.client.wait(run, timeout=60) == "FAILED"
+    jobs = await shared.client.list_jobs(run)
+    assert [job.id for job in jobs if job.state != "COMPLETED"] == ["idle"]

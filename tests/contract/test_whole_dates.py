@@ -1,4 +1,4 @@
-"""`--date`, the grid and deploys of pipelines with several scheduled times a day."""
+"""`--date` and the grid of pipelines with several scheduled times a day."""
 
 from __future__ import annotations
 
@@ -61,15 +61,3 @@ async def test_a_merged_run_of_an_older_edition_names_the_backfill(shared, tmp_p
     code, out, err = await call(shared, "pipelines", "run", "thirds", "--date", DATE, "-d")
     assert (code, len(out.split())) == (0, 1)
     assert f"titan schedules backfill thirds --dates {DATE}" in err
-
-
-async def test_a_deploy_names_the_settings_that_it_drops(shared, tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    words = ("deploy", "--cron", "@yearly", "--name", "report")
-    await call(
-        shared, *words, "--retries", "2", "--env", "TARGET=hush", "--label", "team=a", "--", "true"
-    )
-    _, _, err = await call(shared, *words, "--", "true")
-    assert [name in err for name in (".retries", "env.TARGET", "labels.team", "hush")] == [
-        True
-    ] * 3 + [False]

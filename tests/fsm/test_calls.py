@@ -145,7 +145,8 @@ def test_random_logs_with_open_runs_and_streams_leave_a_sound_state(steps, monke
             command = EmitItems(batch=ItemBatch(b"item"))
         elif state.runs and dice.random() < 0.05:
             run = dice.choice(list(state.runs))
-            command = KeepRunOpen(run=run, open_ms=dice.choice([0, 3000]))
+            handled = tuple(state.runs[run].jobs)[::2]
+            command = KeepRunOpen(run=run, open_ms=dice.choice([0, 3000]), handled=handled)
         return replace(proposal, command=command)
 
     monkeypatch.setattr(logs, "_propose", with_calls)

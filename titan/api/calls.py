@@ -10,7 +10,7 @@ import msgspec
 from titan.api.base import ClientCommand, Query
 from titan.api.rules import ATTEMPT, RUN, Can, Growth, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.spec.versions import Since8
+from titan.spec.versions import Since8, Since10
 
 
 class KeepRunOpen(ClientCommand, frozen=True, kw_only=True, tag="run.keep_open"):
@@ -21,6 +21,7 @@ class KeepRunOpen(ClientCommand, frozen=True, kw_only=True, tag="run.keep_open")
     since: ClassVar[int] = 7
     run: RunId
     open_ms: int
+    handled: Since10[tuple[JobId, ...]] = ()  # calls whose errors the program has caught
 
 
 class ItemBatch(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):

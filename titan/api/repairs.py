@@ -143,6 +143,7 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     refused: str = ""
     why: str = ""
     newer_success: RunId = RunId("")  # for a later event of the same trigger
+    needs_confirmation: bool = False  # the command line asks first, because of that success
     superseded_by: RunId = RunId("")  # if that is why it is left out
 
 

@@ -25,7 +25,7 @@ from titan.errors import InvalidSpec
 from titan.limits import DESCRIPTION_CHARS_MAX
 from titan.spec.call_annotations import Unknown
 from titan.spec.inputs import read_value
-from titan.spec.model import Input, Scalar
+from titan.spec.model import JSON_TYPES, Input, Scalar
 
 _TYPES: Final = {str: "string", int: "int", float: "float", bool: "bool", date: "date"}
 _ALLOWED: Final = (
@@ -59,6 +59,18 @@ def inputs_of(function: Callable[..., Any]) -> dict[str, Input]:
         name: replace(one.declared, help=_help(text, name) or one.declared.help)
         for name, one in _parameters(function).items()
     }
+
+
+def with_json_types(function: Callable[..., Any], inputs: Mapping[str, Input]) -> dict[str, Input]:
+    """Declare the lists and dictionaries that the masters can check before a run starts."""
+    hints, typed = hints_of(function), dict(inputs)
+    for name, declared in inputs.items():
+        options = _options(hints.get(name))
+        for type_name, kind in JSON_TYPES.items():
+            stricter = replace(declared, type=type_name)
+            if kind in options and not read_value(stricter, declared.default)[1]:
+                typed[name] = stricter
+    return typed
 
 
 def summary_of(function: Callable[..., Any]) -> str:

@@ -15,7 +15,7 @@ from mcp.types import Tool, ToolAnnotations
 
 from titan.errors import TitanError
 from titan.mcp.service import Service
-from titan.spec.model import Input
+from titan.spec.model import JSON_TYPES, Input
 
 if TYPE_CHECKING:
     from titan.api.pipelines import PipelineView
@@ -105,8 +105,8 @@ def _tool(view: PipelineView) -> Tool:
 
 def _schema(name: str, one: Input) -> dict[str, Any]:
     found: dict[str, Any] = (
-        {"type": _TYPES[one.type]}
-        if one.type in _TYPES
+        {"type": _TYPES.get(one.type, "string")}
+        if one.type in (*_TYPES, *JSON_TYPES)
         else {"anyOf": [{"type": kind} for kind in ("string", "number", "boolean")]}
     )
     if one.type == "date":

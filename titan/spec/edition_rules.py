@@ -234,6 +234,27 @@ class Rule:
         now="Those of build tools, and those that `pyproject.toml` declares",
         before="In edition 2, also those that build scripts name",
     )
+    WRITTEN_ARTIFACTS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A required pattern of `artifacts.out` matches only untouched project files",
+        now="The job fails",
+        before="The job completes with the old files",
+    )
+    TYPED_COLLECTIONS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A saved task's parameter such as `list[int]` gets items of another type",
+        now="The request is refused",
+        before="A run starts and fails",
+    )
+    CONFIRMED_OLD_EVENTS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="`titan repair` or `titan rerun` repeats an event after a newer one has succeeded",
+        now="It asks first, or needs `--yes`",
+        before="It warns and continues",
+    )
 
     # Dates and schedules.
     INTERVALS: Final = EditionRule(
@@ -293,6 +314,13 @@ class Rule:
         case="A saved task takes a parameter's default from the clock",
         now="The default keeps the value that it had when the task was saved",
         before="Saving is refused",
+    )
+    CAUGHT_CALL_ERRORS: Final = EditionRule(
+        3,
+        "Calls",
+        case="A script outside a job catches the error of a call and runs to its end",
+        now="The failure is tolerated, and the run completes",
+        before="The run fails",
     )
 
     # Steps.

@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from datetime import date
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -18,7 +19,7 @@ import msgspec
 from titan.limits import INPUTS_MAX, NAME_CHARS_MAX
 from titan.spec import dates, portable
 from titan.spec.messages import msg
-from titan.spec.model import Input, Scalar
+from titan.spec.model import JSON_TYPES, Input, Scalar
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean
 from titan.spec.scalars import meaning, truth
@@ -98,7 +99,7 @@ def _from_mapping(given: Mapping[Any, Any]) -> tuple[Input | None, list[str]]:
         choices = ()
     if kind is None:
         kind = _type_of_all([one for one in (given.get("default"), *choices) if one is not None])
-    if kind not in TYPES:
+    if kind not in (*TYPES, *JSON_TYPES):
         wrong.append(f"type {kind!r} is not one of {', '.join(TYPES)}")
         return None, wrong
     required = given.get("required", False)
@@ -134,7 +135,7 @@ def _from_mapping(given: Mapping[Any, Any]) -> tuple[Input | None, list[str]]:
 
 def why_not_input(one: Input) -> str:
     """Why the state machine cannot take this declaration; "" when it can."""
-    if one.type not in TYPES:
+    if one.type not in _READ:
         return msg("unknown type '{}'", one.type[:100])
     for value in (*one.choices, one.default):
         read, problem = read_value(msgspec.structs.replace(one, choices=()), value)
@@ -370,6 +371,15 @@ def _float(value: str | float) -> float:
     return portable.to_float(value)
 
 
+def _json_text(kind: Any, value: str | float) -> str:
+    text = text_of(value)
+    try:
+        msgspec.json.decode(text, type=kind)
+    except msgspec.DecodeError:
+        raise ValueError(value) from None
+    return text
+
+
 _READ: Final[Mapping[str, Any]] = {
     "string": text_of,
     "int": _int,
@@ -377,6 +387,7 @@ _READ: Final[Mapping[str, Any]] = {
     "bool": _bool,
     "date": lambda value: dates.day_of(text_of(value).strip()).isoformat(),
     "any": lambda value: value,
+    **{name: partial(_json_text, kind) for name, kind in JSON_TYPES.items()},
 }
 _WORDS: Final[Mapping[str, str]] = {
     "string": "text",
@@ -385,6 +396,7 @@ _WORDS: Final[Mapping[str, str]] = {
     "bool": "true or false",
     "date": "a date such as 2026-12-01",
     "any": "a value",
+    **{name: f"a {name} in JSON" for name in JSON_TYPES},
 }
 
 

@@ -96,10 +96,23 @@ def _is_named_function(job: "JobSpec") -> bool:
     return job.call is None or not job.call.name.startswith(INVOKE_PREFIX)
 
 
+# Types of parameters whose value is JSON text, by name.
+JSON_TYPES: Final[dict[str, object]] = {
+    "list[str]": list[str],
+    "list[int]": list[int],
+    "list[float]": list[float],
+    "list[bool]": list[bool],
+    "dict[str, str]": dict[str, str],
+    "dict[str, int]": dict[str, int],
+    "dict[str, float]": dict[str, float],
+    "dict[str, bool]": dict[str, bool],
+}
+
+
 class Input(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """One thing to fill in. Without `default` and not `required` it may stay None."""
 
-    type: Annotated[str, newer_values({"date": 8})] = "string"
+    type: Annotated[str, newer_values({"date": 8} | dict.fromkeys(JSON_TYPES, 10))] = "string"
     default: Scalar = None
     required: bool = False
     choices: tuple[str | int | float | bool, ...] = ()

@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from titan.api.printed import as_answered
-from titan.api.repairs import ACTIONS, RepairView, repair_words, run_title, stop_words
+from titan.api.repairs import ACTIONS, RepairView, RunRepair, repair_words, run_title, stop_words
 from titan.cli import ask, output
+from titan.cli.confirmation import confirm, yes_option
 from titan.cli.display.pauses import say_if_paused
 from titan.cli.moments import moment
 from titan.cli.options import client_options, reason_option
@@ -47,9 +48,12 @@ _EXIT_REFUSED: Final = 2
 @click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
 @click.option("--wait", is_flag=True,
               help="Wait for the runs, and exit with 1 unless all of them complete.")  # fmt: skip
+@yes_option
 @reason_option()
 @client_options(json=True)
-def repair(*, runs: tuple[str, ...], since: str, until: str, wait: bool, **given: Any) -> int:
+def repair(
+    *, runs: tuple[str, ...], since: str, until: str, wait: bool, yes: bool, **given: Any
+) -> int:
     """Rerun, skip, mark as succeeded or cancel jobs in many runs.
 
     Name runs, or select them with filters. The action applies to their failed jobs, unless you
@@ -71,7 +75,11 @@ def repair(*, runs: tuple[str, ...], since: str, until: str, wait: bool, **given
     times = {"since": moment(since, option="since"), "until": moment(until, option="until")}
 
     async def work(client: AsyncClient) -> int:
-        found = await client._repair(runs or None, **times, **given)  # type: ignore[arg-type]
+        asked: dict[str, Any] = given | times
+        if not given["dry_run"] and given["action"] != "cancel":
+            plan = await client._repair(runs or None, **(asked | {"dry_run": True}))
+            confirm_old_events(plan.runs, yes=yes)
+        found = await client._repair(runs or None, **asked)
         code = await report(client, found, wait=wait, is_latest=given["latest"])
         is_default = found.action == "rerun" and not (runs or given["state"])
         if found.left_out and not output.wants_json():
@@ -85,6 +93,18 @@ def repair(*, runs: tuple[str, ...], since: str, until: str, wait: bool, **given
         return code
 
     return ask.run(work)
+
+
+def confirm_old_events(planned: list[RunRepair], *, yes: bool) -> None:
+    """Name the newer successes that a repair may overwrite, and ask if the edition requires it."""
+    for run in planned:
+        if run.newer_success:
+            output.say(
+                f"warning: run {run.newer_success} has succeeded for a newer event than {run_title(run)}",
+                err=True,
+            )
+    if any(run.needs_confirmation for run in planned):
+        confirm("may overwrite the results of a newer event", yes=yes)
 
 
 async def report(client: AsyncClient, found: RepairView, *, wait: bool, is_latest: bool) -> int:

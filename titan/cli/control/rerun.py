@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from titan.cli import ask, output
-from titan.cli.control.repair import report
+from titan.cli.confirmation import yes_option
+from titan.cli.control.repair import confirm_old_events, report
 from titan.cli.display.pauses import say_if_paused
 from titan.cli.options import client_options, reason_option
 from titan.cli.submit.local_files import note
@@ -44,6 +45,7 @@ _NAMES_SHOWN: Final = 3
 )
 @click.option("--out", multiple=True, metavar="PATTERN",
               help="Follow the run, and then download its matching artifacts.")  # fmt: skip
+@yes_option
 @reason_option()
 @client_options(json=True)
 def rerun(
@@ -54,6 +56,7 @@ def rerun(
     latest: bool,
     follow: bool,
     out: tuple[str, ...],
+    yes: bool,
     reason: str,
 ) -> int:
     """Rerun the failed jobs of a run.
@@ -93,6 +96,12 @@ def rerun(
     async def start(client: AsyncClient) -> int:
         from titan.sdk.mutations import started_again
 
+        try:
+            plan = await client._repair(run, jobs=job, latest=latest, dry_run=True)
+        except (AccessDenied, UserError):
+            pass  # an older cluster has no previews, and the rerun reports any other refusal
+        else:
+            confirm_old_events(plan.runs, yes=yes)
         if latest:
             found = await client._repair(run, jobs=job, latest=True, reason=reason)
             return await report(client, found, wait=follow, is_latest=True)

@@ -30,7 +30,7 @@ from titan.exec.files.call_folder import CallFolder, Written, copied, record_of
 from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.left_files import LeftFiles
-from titan.exec.files.unkept import ProjectChanges, among_artifacts, names_above
+from titan.exec.files.unkept import ProjectChanges, among_artifacts, names_above, why_unwritten
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import remove_tree
 from titan.exec.launch import secret_env
@@ -416,11 +416,20 @@ class AttemptFiles:
                 changes = changes._replace(
                     given=changes.given.with_appends(paths, job=order.spec.id)
                 )
+        unwritten = ""
+        # Another rank may write the files, and an attached `titan run --out` reports this itself.
+        is_exempt = order.is_rank or order.spec.tells_files or not changes.given.of_project
+        if Rule.WRITTEN_ARTIFACTS.applies(order.spec.edition) and not is_exempt:
+            unwritten = await asyncio.to_thread(why_unwritten, order.spec, declared, changes)
+        if unwritten:
+            put, is_fast = self._put, False  # as for any failed attempt
         given = sorted(unchanged) if order.is_rank else changes.given
         left = await self._store(
             order, found, put, is_fast=is_fast, unchanged=given, removed=changes.removed
         )
         left = msgspec.structs.replace(left, replaces=changes.listed)
+        if unwritten:
+            return Ending(left, MISSING, unwritten)
         return Ending(left, detail=_remark(astray))
 
     async def _store_left_behind(

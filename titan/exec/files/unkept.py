@@ -28,7 +28,7 @@ from titan.files.given_files import GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, GIVEN_INP
 from titan.limits import REPLACES_LISTED_MAX
 from titan.spec.file_names import named, to_name, to_text
 from titan.spec.globs import first_match, fixed_folder, matches
-from titan.spec.model import JobSpec
+from titan.spec.model import JobSpec, optional_artifacts
 
 Outputs = dict[str, int | None]  # modification times by name: 0 for a folder, None if it is gone
 
@@ -184,6 +184,20 @@ def among_artifacts(
     gone = (path for path in missing if not os.path.lexists(workspace.cwd / to_name(path)))
     first = tuple(islice(listed, REPLACES_LISTED_MAX))
     return ProjectChanges(sorted({*removed, *gone}), first, given_here)
+
+
+def why_unwritten(spec: JobSpec, found: Sequence[Found], changes: ProjectChanges) -> str:
+    """Name a required pattern that matches only untouched files of the project, or return ""."""
+    untouched, optional = changes.given.of_project, optional_artifacts(spec)
+    paths = [*(entry.path for entry in found if not entry.is_folder), *changes.removed]
+    for pattern in spec.artifacts_out if untouched else ():
+        matching = {path for path in paths if matches(pattern, path)}
+        if matching and matching <= untouched and pattern not in optional:
+            return (
+                f"the job wrote nothing that matches {pattern!r}, and the project already had "
+                f"{named(sorted(matching))}; if that is expected, make the pattern optional"
+            )
+    return ""
 
 
 def _given(

@@ -114,6 +114,19 @@ def tolerate_calls(
             turn.events.append(JobChanged(run.id, job.id, job.state))
 
 
+def tolerate_handled(turn: Turn, run: Run, names: Sequence[JobId]) -> None:
+    """Tolerate the failed calls that a program outside the cluster has handled, and their own calls.
+
+    The program has no job, so each call is recorded as its own caller.
+    """
+    named, callers = dict.fromkeys(names), dict[JobId, None]()
+    for job in read_only(run.jobs).values():  # a call comes after its caller
+        is_handled = job.added.by in callers if job.added else job.id in named
+        if is_handled and has_failed(run, job) and not job.unpaid and decode_spec(job).call:
+            callers[job.id], run.tolerated[job.id] = None, job.added.by if job.added else job.id
+            turn.events.append(JobChanged(run.id, job.id, job.state))
+
+
 def judge(turn: Turn, run: Run, spec: JobSpec, ended: Sequence[Job]) -> None:
     """All instances of a foreach job have ended: decide which of the failed ones are tolerated."""
     failed, is_own = (

@@ -29,6 +29,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers.results import unusual_parameters
 from titan.ids import JobId, RunId
 from titan.limits import REPAIR_RUNS_MAX
+from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import plain, qualified
 from titan.spec.problems import did_you_mean
 
@@ -75,7 +76,7 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
     found = [_plan(state, run, repair) for run in runs.values()]
     if repair.action != "cancel":
         later = newer_successes(list(runs.values()), among=state.runs.values())
-        found = [replace(plan, newer_success=later.get(plan.run, RunId(""))) for plan in found]
+        found = [_with_newer_success(state, plan, later.get(plan.run)) for plan in found]
     found += [
         RunRepair(run=name, refused="unknown_run", why=f"run {name[:200]} not found")
         for name in dict.fromkeys(repair.runs)
@@ -92,6 +93,15 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
         left_out=left_out[-REPAIR_RUNS_MAX:],
         backfills=list(stops(state, repair)),
     )
+
+
+def _with_newer_success(state: State, plan: RunRepair, newer: RunId | None) -> RunRepair:
+    if newer is None:
+        return plan
+    run = state.runs[plan.run]
+    saved = state.pipelines.get(qualified(run.namespace, run.pipeline))
+    asks = saved is not None and Rule.CONFIRMED_OLD_EVENTS.applies(saved.latest.edition)
+    return replace(plan, newer_success=newer, needs_confirmation=asks)
 
 
 def _left_out(state: State, run: Run, *, why: str) -> RunRepair:

@@ -7,7 +7,7 @@ once. Being open is a lease: the run of a client that died finishes by itself.
 from __future__ import annotations
 
 from titan.api.calls import KeepRunOpen
-from titan.fsm.jobs import lifecycle
+from titan.fsm.jobs import lifecycle, tolerance
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import RunChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -28,6 +28,9 @@ def keep_run_open(state: State, cmd: KeepRunOpen, at: Stamp) -> Outcome:
     if refusal is not None:
         return refusal
     turn = Turn(state, at)
+    if cmd.handled:
+        tolerance.tolerate_handled(turn, run, cmd.handled)
+        lifecycle.refresh_run(turn, run)
     if cmd.open_ms > 0:
         lease(turn, run, open_ms=cmd.open_ms)
     else:

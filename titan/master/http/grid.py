@@ -37,7 +37,7 @@ from titan.master.http.endpoint import Call, Endpoint
 from titan.spec.cron import Calendar
 from titan.spec.dates import ms_of
 from titan.spec.inputs import date_parameter
-from titan.spec.model import SCHEDULED_TIME, Input, Scalar
+from titan.spec.model import JSON_TYPES, SCHEDULED_TIME, Input, Scalar
 from titan.spec.shown_values import as_text, masked, shortened, shown
 from titan.spec.timetable import date_at, times_on
 
@@ -211,7 +211,7 @@ def _recurring(columns: Sequence[Sequence[Run]], inputs: Mapping[str, Input]) ->
     """Texts without declared choices that most dates have run with several values of, such as regions."""
     found, used = {}, [runs for runs in columns if runs]
     for name, one in inputs.items():
-        if one.type == "string" and not one.choices:
+        if one.type in ("string", *JSON_TYPES) and not one.choices:
             each = [{run.parameters.get(name) for run in runs} - {None} for runs in used]
             counts = Counter(value for values in each if len(values) > 1 for value in values)
             usual = sum(count > 1 and 2 * count >= len(used) for count in counts.values())

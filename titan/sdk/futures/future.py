@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, ove
 
 from titan.api.jobs import ResultView
 from titan.errors import TitanError
+from titan.ids import JobId
 from titan.sdk.call_failed import CallFailed
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
@@ -38,6 +39,7 @@ from titan.sdk.task.looks import AskedFuture
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.graph.task import Task
+    from titan.sdk.open_runs.sender import Sender
     from titan.sdk.sync_client import TitanClient
 
 R = TypeVar("R")
@@ -743,6 +745,8 @@ def _note_seen(calls: Iterable[CallFuture[Any]]) -> None:
         if isinstance(call, JobFuture):
             call._is_seen = True
             unseen_failures.pop(call, None)
+            if call._sender is not None:
+                cast("Sender", call._sender).seen.add(JobId(call.job_id))
         left += call._needed
         call._needed = ()
 

@@ -5,17 +5,19 @@ from __future__ import annotations
 import atexit
 import contextlib
 import functools
+import opcode
 import os
 import re
 import sys
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping, Sequence
 from pathlib import Path
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from titan.errors import LimitExceeded
 from titan.limits import CALL_RUNS_TRIED_MAX, CALLBACK_ROUNDS_MAX
+from titan.sdk.edition import current_edition
 from titan.sdk.futures import temporary_cluster, unread_maps
 from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen_failures
 from titan.sdk.futures.holders import Resolved
@@ -24,6 +26,7 @@ from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.context import attempt_id, current_step
+from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
 from titan.user_log import warn
 
@@ -43,6 +46,21 @@ class _ProcessRun(OpenRun):
     def __init__(self) -> None:
         super().__init__(_name(), keep_files=True)
         self.reader = _reader(_key())
+        if Rule.CAUGHT_CALL_ERRORS.applies(current_edition()) and not attempt_id(os.environ):
+            frame = sys._current_frames().get(threading.main_thread().ident or 0)
+            while frame is not None and frame.f_back is not None:
+                frame = frame.f_back
+            if frame is not None and threading.main_thread().is_alive():
+                self._sender.has_program_succeeded = functools.partial(_has_succeeded, frame)
+
+
+def _has_succeeded(outermost: FrameType) -> bool:
+    """Tell whether the program has run to its end, and has received every error.
+
+    Python does not show exit handlers the code of `sys.exit`, so only a return proves success.
+    """
+    instruction = opcode.opname[outermost.f_code.co_code[outermost.f_lasti]]
+    return instruction.startswith("RETURN_") and not (unseen_failures or hasattr(sys, "last_value"))
 
 
 _lock = threading.RLock()

@@ -9,7 +9,7 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import BrokenExecutor, Future
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -96,6 +96,8 @@ class Sender:
         self.has_begun = threading.Event()
         self.is_closing = False
         self.is_cancelled = False
+        self.seen: set[JobId] = set()  # calls whose error the program has received
+        self.has_program_succeeded: Callable[[], bool] = lambda: False
         self.run_ids: list[RunId] = []
         self._client = client
         self._name = name
@@ -329,7 +331,15 @@ class Sender:
         if current is not None and self._is_open:
             self._is_open = False
             with _logged("the run stays open until its lease ends"):
+                await self._report_handled(current.run)
                 await self._client._write(KeepRunOpen(run=current.run, open_ms=0))
+
+    async def _report_handled(self, run: RunId) -> None:
+        names = sorted(self.seen) if self.has_program_succeeded() else []
+        renewal = KeepRunOpen(run=run, open_ms=round(OPEN_RUN_LEASE_S * 1000))
+        for start in range(0, len(names), STAGE_JOBS_MAX):
+            part = tuple(names[start : start + STAGE_JOBS_MAX])
+            await self._client._write(replace(renewal, handled=part))
 
     async def _cancel(self) -> None:
         with _logged("calls may still be running"):

@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from titan.limits import DURATION_MS_MAX
 from titan.spec import inputs, unavailable, values
+from titan.spec.model import JSON_TYPES
 from titan.spec.spellings import hidden
 
 INT_MAX: Final = 2**31 - 1
@@ -24,7 +25,7 @@ PART_OF_CARD: Final[Mapping[str, Any]] = {
     "additionalProperties": False,
 }
 EXPRESSION: Final[Mapping[str, Any]] = {"type": "string", "pattern": r"\$\{\{.*\}\}"}
-TYPES: Final = [*inputs.TYPES, *(alias.lower() for alias in inputs.ALIASES)]
+TYPES: Final = [*inputs.TYPES, *JSON_TYPES, *(alias.lower() for alias in inputs.ALIASES)]
 INPUT: Final[Mapping[str, Any]] = {
     "type": "object",
     "properties": {
