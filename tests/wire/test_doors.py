@@ -64,3 +64,19 @@ def test_a_crowd_is_accepted_in_a_few_turns_of_the_loop():
         return turns
 
     assert uvloop.run(count_turns()) < 25
+
+
+async def test_a_plain_listener_binds_every_address_of_its_host(monkeypatch):
+    hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.1"]
+    found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, 0)) for host in hosts]
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
+        listener = await listen("localhost:0", None)
+    with contextlib.closing(listener), contextlib.ExitStack() as callers:
+        for host in hosts:
+            caller = socket.create_connection((host, split_address(listener.address)[1]))
+            callers.enter_context(caller).send(b"\0")
+        async with asyncio.timeout(30):
+            while len(listener.connections) < len(hosts):
+                await asyncio.sleep(0)
+    await listener.wait_closed()

@@ -9,6 +9,7 @@ once.
 from __future__ import annotations
 
 import asyncio
+import errno
 import itertools
 import logging
 import socket
@@ -330,18 +331,30 @@ class Door:
         self._has_room = has_room
         self._silent: set[socket.socket] = set()
         self._tls = tls
-        self._socket: socket.socket | None = None
+        self._sockets: list[socket.socket] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
     def open(self, host: str, port: int, *, backlog: int) -> int:
-        """Bind; answers the port. Raises `OSError`."""
+        """Bind the addresses of the host, and return their common port. Raises `OSError`."""
         infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        info = next((info for info in infos if info[0] == socket.AF_INET), infos[0])
-        self._socket = socket.create_server(info[4][:2], family=info[0], backlog=backlog)
-        self._socket.setblocking(False)
-        self._spawn(self._serve(self._socket), name="door")
-        found: int = self._socket.getsockname()[1]
-        return found
+        if self._tls is not None:  # A secure port has one address, of IPv4 if possible.
+            infos = [next((info for info in infos if info[0] == socket.AF_INET), infos[0])]
+        addresses = list(dict.fromkeys((info[0], info[4]) for info in infos))
+        for count, (family, address) in enumerate(addresses, 1):
+            try:
+                place = (address[0], port, *address[2:])
+                self._sockets.append(socket.create_server(place, family=family, backlog=backlog))
+                port = self._sockets[0].getsockname()[1]
+            except OSError as error:
+                # A name such as localhost may have an IPv6 address on a machine without IPv6.
+                is_absent = error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+                if not is_absent or (count == len(addresses) and not self._sockets):
+                    self.close()
+                    raise
+        for listening in self._sockets:
+            listening.setblocking(False)
+            self._spawn(self._serve(listening), name="door")
+        return port
 
     async def _serve(self, listening: socket.socket) -> None:
         for count in itertools.count(1):
@@ -387,11 +400,11 @@ class Door:
         """Nobody comes in any more."""
         for task in tuple(self._tasks):
             task.cancel()
-        if self._socket is not None:
-            for one in (self._socket, *self._silent):
+        if self._sockets:
+            for one in (*self._sockets, *self._silent):
                 asyncio.get_running_loop().remove_reader(one.fileno())
                 one.close()
-            self._socket = None
+            self._sockets = []
 
 
 async def _readable(one: socket.socket) -> None:
