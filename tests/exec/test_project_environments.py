@@ -466,14 +466,21 @@ async def test_a_setup_that_cannot_be_repeated_keeps_its_tool(project, tmp_path)
     assert (await project.fail(setup=setup)).cause == "start_failed"
 
 
+@pytest.mark.parametrize(
+    ("once", "cause"),
+    [
+        ("git init -q a; git clone -q a ~/tool; rm -rf a", "not_prepared"),
+        ("mkdir ~/tool", "start_failed"),
+        ("mkdir ~/tool/ 2> /dev/null && ls ~/tool", "start_failed"),
+    ],
+)
 async def test_a_setup_that_succeeds_only_once_serves_later_jobs_of_older_editions(
-    project, tmp_path
+    project, tmp_path, once, cause
 ):
-    once = "git init -q a; git clone -q a ~/tool; rm -rf a"
     how = {"setup": SetupSpec(run=once), "env": {"HOME": str(tmp_path)}}
     logs = [await project.run("echo found; ls -d ~/tool; cat a/x || true", **how) for _ in range(3)]
     assert len({log.rpartition("found")[2] for log in logs}) == 1
-    assert (await project.fail(**how, edition=3)).cause == "not_prepared"
+    assert (await project.fail(**how, edition=3)).cause == cause
 
 
 async def test_an_untraced_setup_that_loses_the_network_is_not_taken_for_done(project, tmp_path):

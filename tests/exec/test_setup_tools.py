@@ -72,7 +72,7 @@ async def test_setups_share_caches_and_logs_without_waiting(project, tmp_path):
     assert [(await result(project.master, one)).exit_code for one in both] == [0, 0]
 
 
-@pytest.mark.parametrize("first", [": sudo ", "mkdir -p ~/tool"])
+@pytest.mark.parametrize("first", [": sudo ", "mkdir -p ~/tool", "mkdir ~/tool || true"])
 async def test_an_earlier_success_does_not_hide_a_failure(project, tmp_path, first):
     with (tmp_path / "server").open("w") as server:  # /proc is not traced, as a server is not
         check = f"test -s /proc/{os.getpid()}/fd/{server.fileno()} || ! echo it already exists"

@@ -181,7 +181,8 @@ class Rule:
     REPEATABLE_SETUP: Final = EditionRule(
         3,
         "Pipelines",
-        case="A `setup` that only installs files outside the job's folder fails when Titan repeats it",
+        case="A `setup` that only installs files or runs `mkdir` outside the job's folder, without `sudo`, "
+        "fails when Titan repeats it",
         now="The job fails",
         before="The first installation counts if all its files are unchanged, except with `--no-cache`",
     )

@@ -33,9 +33,11 @@ MOVED: Final = b"m"  # the target of a rename, with all that is in it
 BLIND: Final = b"?"  # followed by the reason why the report is incomplete
 STOPPED: Final = b"!"  # followed by what the command cannot do while it is traced
 LEFT: Final = b"&"  # followed by the name of a program that outlived the command
+EXISTING: Final = b"e"  # followed by the folder at which a failing `mkdir` ended the command
 
 _OPEN, _OPEN_HOW, _EXEC, _CONNECT, _MOUNT, _TRACE = b"o", b"h", b"x", b"c", b"n", b"t"
 _ADJUST: Final = b"a"  # writes, but replaces no content
+_MKDIR: Final = b"d"
 _CWD: Final = -1
 _Path = tuple[bytes, int, int]  # the use, and which arguments are the directory and the path
 _IN_CWD: Final = ((WRITTEN, _CWD, 0),)
@@ -52,8 +54,10 @@ _CALLS: Final[tuple[tuple[tuple[int, ...], tuple[int, ...], tuple[_Path, ...]], 
     ((322,), (281,), ((_EXEC, 0, 1),)),
     ((76, 84, 85, 87, 133), (45,), _IN_CWD),  # truncate, rmdir, creat, unlink, mknod
     ((259, 263), (33, 35), _AT),  # mknodat, unlinkat
-    ((83, 90), (), ((_ADJUST, _CWD, 0),)),  # mkdir, chmod
-    ((258, 268, 452), (34, 53, 452), ((_ADJUST, 0, 1),)),  # their *at forms
+    ((83,), (), ((_MKDIR, _CWD, 0),)),
+    ((258,), (34,), ((_MKDIR, 0, 1),)),
+    ((90,), (), ((_ADJUST, _CWD, 0),)),  # chmod
+    ((268, 452), (53, 452), ((_ADJUST, 0, 1),)),  # its *at forms
     ((82,), (), (*_IN_CWD, (MOVED, _CWD, 1))),
     ((264, 316), (38, 276), (*_AT, (MOVED, 2, 3))),
     ((86,), (), ((READ, _CWD, 0), (WRITTEN, _CWD, 1))),  # link
@@ -196,6 +200,8 @@ class _Tracer:
         self.found: set[bytes] = set()
         self._claims = claims
         self._alive: set[int] = set()
+        self._existing: dict[int, bytes] = {}  # the folder that each `mkdir` process found in place
+        self._failed_at = b""  # that of a failed `mkdir`, until the command does anything else
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._libc.ptrace.argtypes = (ctypes.c_long, ctypes.c_long, *[ctypes.c_void_p] * 2)
         self._libc.prctl.argtypes = (ctypes.c_int, *[ctypes.c_ulong] * 4)
@@ -240,6 +246,8 @@ class _Tracer:
     def follow(self, main: int) -> int:
         """Until the command ends; its exit code. Raises `_Stop`."""
         code = os.waitstatus_to_exitcode(self._until_end_of(main))
+        if code == 1 and self._failed_at:
+            self.found.add(EXISTING + self._failed_at)
         signal.signal(signal.SIGALRM, signal.default_int_handler)
         with contextlib.suppress(KeyboardInterrupt):
             signal.setitimer(signal.ITIMER_REAL, _GRACE_S)
@@ -257,12 +265,17 @@ class _Tracer:
             pid, status = os.waitpid(-1, _WAIT_ALL)
             if not os.WIFSTOPPED(status):
                 self._alive.discard(pid)
+                if (folder := self._existing.pop(pid, b"")) and status:
+                    self._failed_at = folder
+                elif pid != awaited:
+                    self._failed_at = b""
                 if pid == awaited:
                     return status
                 continue
             self._alive.add(pid)
             event, signum = status >> 16, os.WSTOPSIG(status)
             if event == _EVENT_SECCOMP:
+                self._failed_at = b""
                 self._note_call(pid)
             is_suspended = event == _EVENT_STOP and signum != signal.SIGTRAP
             self._libc.ptrace(_LISTEN if is_suspended else _CONT, pid, None, 0 if event else signum)
@@ -309,6 +322,11 @@ class _Tracer:
             replaces = use == WRITTEN and bool(flags & _REPLACES)
         elif use == _ADJUST:
             use = WRITTEN
+        elif use == _MKDIR:
+            use = WRITTEN
+            # Any other program may accept the folder, and then fail for another reason.
+            is_in_the_way = os.access(path, os.F_OK) and _program(pid) == b"mkdir"
+            self._existing[pid] = path if is_in_the_way else b""
         elif use == _EXEC:
             use = READ
             if _gains_privileges(path):
@@ -332,6 +350,11 @@ def _memory(pid: int, address: int, size: int) -> bytes:
         return os.pread(fd, size, address)
     finally:
         os.close(fd)
+
+
+def _program(pid: int) -> bytes:
+    with open(b"/proc/%d/comm" % pid, "rb") as file:
+        return file.read().rstrip()
 
 
 def _gains_privileges(program: bytes) -> bool:

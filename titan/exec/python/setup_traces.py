@@ -19,7 +19,16 @@ import msgspec
 
 from titan.exec.host.trees import below
 from titan.exec.python import path_tracer
-from titan.exec.python.path_tracer import BLIND, LEFT, LISTED, MOVED, STOPPED, UNCLAIMED, WRITTEN
+from titan.exec.python.path_tracer import (
+    BLIND,
+    EXISTING,
+    LEFT,
+    LISTED,
+    MOVED,
+    STOPPED,
+    UNCLAIMED,
+    WRITTEN,
+)
 from titan.limits import SETUP_PATHS_MAX, SETUP_REPORT_BYTES_MAX
 from titan.spec.file_names import readable
 
@@ -119,9 +128,7 @@ def take_report(
 ) -> Trace:
     """Read and delete the report, and note how its paths are now. `reads` does so for the project's."""
     try:
-        with open(os.open(report, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            data = file.read(SETUP_REPORT_BYTES_MAX)
-        report.unlink()
+        data = _take(report)
     except OSError:
         return Trace(unknown="its trace was lost")
     uses = [(one[:1], one[1:]) for one in data.split(b"\0")[:-1]]
@@ -129,6 +136,23 @@ def take_report(
     trace = _trace_of([one for one in uses if one[0] != LEFT], len(data), workspace, layer)
     read = reads(uses) if reads is not None and not trace.unknown else {}
     return msgspec.structs.replace(trace, left=left, read=read)
+
+
+def take_existing_folder(report: Path, *, workspace: Path) -> bytes:
+    """Return the folder outside the workspace at which `mkdir` ended a failed command, or b""."""
+    try:
+        entries = _take(report).split(b"\0")[:-1]
+    except OSError:
+        return b""
+    uses = [(WRITTEN, entry[1:]) for entry in entries if entry[:1] == EXISTING]
+    return next((path for _, path in _outside(uses, workspace)), b"")
+
+
+def _take(report: Path) -> bytes:
+    with open(os.open(report, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
+        data = file.read(SETUP_REPORT_BYTES_MAX)
+    report.unlink()
+    return data
 
 
 def _trace_of(

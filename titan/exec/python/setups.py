@@ -101,16 +101,17 @@ class _Saved:
         is_wanted = not order.renews_setup or self.trace.run == order.run
         return is_wanted and bool(self.found.contents.paths) and not self.trace.unknown
 
-    def stands_in(self, order: RunAttempt, error: Exception) -> bool:
+    def stands_in(self, order: RunAttempt, error: Exception, *, existing: bytes) -> bool:
         """Tell whether this result counts although a repetition of the command has failed.
 
         Older editions promise that for an installation outside the job's folder, which Titan cannot clean.
+        `existing` is the folder at which `mkdir` ended the repetition, if it did.
         """
         if order.renews_setup and self.trace.run != order.run:
             return False  # The user has asked for the repetition.
         if Rule.REPEATABLE_SETUP.applies(order.spec.edition):
             return False
-        if self.trace.has_installed:
+        if self.trace.has_installed or existing in self.trace.written:
             return True
         return self.trace.is_of_earlier_release and isinstance(error, BuildFailed)
 
@@ -231,8 +232,14 @@ class Setups:
             )
             use = await self._use(target, trace, digest=digest)
         except (BuildFailed, HelperFailed) as error:
-            if earlier is None or not earlier.stands_in(target.order, error):
-                if earlier is not None and earlier.trace.written:
+            if earlier is None:
+                raise
+            workspace = target.workspace
+            refuse_link(workspace.tmp)
+            take = partial(setup_traces.take_existing_folder, workspace=workspace.root)
+            existing = await target.looking(partial(take, workspace.tmp / _REPORT))
+            if not earlier.stands_in(target.order, error, existing=existing):
+                if earlier.trace.written:
                     target.log.say(
                         "this setup has run here before, and what it created outside the job's "
                         "folder is still there"
