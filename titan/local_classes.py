@@ -16,6 +16,7 @@ from weakref import WeakSet
 
 from cloudpickle import cloudpickle
 
+from titan.lazy_annotations import cloud_dumps, cloud_pickler, read_annotations
 from titan.user_log import warn
 
 _PLAIN: Final = (str, bytes, int, float, bool, type(None))
@@ -26,12 +27,12 @@ _recorded: WeakSet[type] = WeakSet()
 _copies: WeakSet[type] = WeakSet()
 
 
-class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+class Pickler(cloud_pickler()):  # type: ignore[misc]
     """For records that only later attempts of the same job read."""
 
     def reducer_override(self, value: Any) -> Any:
         """See `reduced`."""
-        return reduced(value, cloudpickle.dumps, pickle.loads) or super().reducer_override(value)
+        return reduced(value, cloud_dumps, pickle.loads) or super().reducer_override(value)
 
 
 def reduced(kind: Any, dumps: Callable[[type], bytes], loads: Callable[[bytes], Any]) -> Any:
@@ -84,7 +85,7 @@ def _shape(kind: type) -> str:
     own = {name: one for name, one in vars(kind).items() if name[:1] != "_"}
     values = [*own.values(), *_captured(kind)]
     values += [one.value for one in kind] if issubclass(kind, Enum) else []
-    fields = vars(kind).get("__annotations__", {})
+    fields = read_annotations(kind)
     parts = (
         kind.__module__,
         sorted(own),

@@ -7,7 +7,6 @@ never be resolved, so a name that cannot be sent or loaded is left out.
 from __future__ import annotations
 
 import contextlib
-import inspect
 import pickle
 import re
 import sys
@@ -17,6 +16,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from titan.calls import script_classes
+from titan.lazy_annotations import cloud_dumps, read_annotations
 
 _NAME: Final = re.compile(r"(?<![\w.])[^\W\d]\w*")
 _QUOTED: Final = re.compile(r"'([^']*)'")
@@ -29,7 +29,7 @@ def to_send(kind: type) -> dict[str, Any]:
     if kind.__module__ != "__main__":
         return {}
     scope, found = vars(sys.modules["__main__"]), {}
-    for annotation in inspect.get_annotations(kind).values():
+    for annotation in read_annotations(kind).values():
         if isinstance(annotation, type) and not hasattr(annotation, "__origin__"):
             continue
         texts = [annotation] if type(annotation) is str else _QUOTED.findall(repr(annotation))
@@ -51,12 +51,10 @@ def _sent_for(value: object) -> type | str | bytes | None:
 
 
 def _can_send(kind: type) -> bool:
-    import cloudpickle
-
     if kind not in _is_sendable:
         _is_sendable[kind] = False
         with contextlib.suppress(Exception):
-            _is_sendable[kind] = bool(cloudpickle.dumps(kind))
+            _is_sendable[kind] = bool(cloud_dumps(kind))
     return _is_sendable[kind]
 
 

@@ -22,6 +22,7 @@ import msgspec
 
 from titan.calls import annotation_names
 from titan.calls.object_copies import Calling
+from titan.lazy_annotations import read_annotations
 
 _MEMBERS: Final = "members"  # in the part of a class's state that cloudpickle passes over
 _VALUES: Final = "values"  # there too: further values, each with the name of its member
@@ -89,7 +90,7 @@ def _of_struct(kind: Any, given: tuple[Any, ...]) -> tuple[Any, ...]:
     options = {one: getattr(config, one) for one in dir(config) if not one.startswith("_")}
     defaults = dict(zip(reversed(names), reversed(kind.__struct_defaults__), strict=False))
     keys = dict(zip(names, kind.__struct_encode_fields__, strict=True))
-    own = [one for one in inspect.get_annotations(kind) if one in names]
+    own = [one for one in read_annotations(kind) if one in names]
     body = {**given[3], "__annotations__": dict.fromkeys(own, Any)}
     for name in own:
         default = defaults.get(name, msgspec.NODEFAULT)

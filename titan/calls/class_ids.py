@@ -14,7 +14,9 @@ import sys
 from pathlib import PurePath
 from typing import Final
 
-_ADDED_ON_USE: Final = frozenset(("__slotnames__", "__annotations__"))
+from titan.lazy_annotations import CLASS_ATTRIBUTES
+
+_ADDED_ON_USE: Final = frozenset(("__slotnames__", *CLASS_ATTRIBUTES))
 
 
 def id_of(kind: type) -> str:

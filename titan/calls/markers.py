@@ -15,11 +15,12 @@ from typing import Any, Final
 
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.calls.libraries import is_in_package
+from titan.lazy_annotations import CLASS_ATTRIBUTES
 from titan.project.edition import follows_contract
 
 _OF_A_MARKER: Final = frozenset((
     "__module__", "__doc__", "__dict__", "__weakref__", "__slots__", "__slotnames__", "__qualname__",
-    "__annotations__", "__firstlineno__", "__static_attributes__", "__repr__", "__str__", "__bool__",
+    *CLASS_ATTRIBUTES, "__firstlineno__", "__static_attributes__", "__repr__", "__str__", "__bool__",
 ))  # fmt: skip
 _reconstructor: Final = vars(copyreg)["_reconstructor"]
 

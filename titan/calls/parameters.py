@@ -14,6 +14,7 @@ from titan.calls.conversion import check_arrival
 from titan.calls.notes import Survey, classes_of
 from titan.calls.subclasses import SCRIPTS
 from titan.calls.values import decode_argument, types_of
+from titan.lazy_annotations import read_annotations, read_signature
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Buffers, Readable, Serialized
 from titan.user_log import warn
@@ -41,7 +42,7 @@ class Parameters:
         self._rest: Any = None  # of *args
         self._rest_name = "args"
         self._others: Any = None  # of **kwargs
-        for one in inspect.signature(function).parameters.values():
+        for one in read_signature(function).parameters.values():
             hint = hints.get(one.name)
             if one.kind in _FIXED:
                 self._positional.append((one.name, hint))
@@ -131,7 +132,7 @@ def hints_of(function: Callable[..., Any]) -> dict[str, Any]:
     plain = inspect.unwrap(function)
     names = getattr(plain, "__globals__", {})
     hints: dict[str, Any] = {}
-    for name, said in getattr(plain, "__annotations__", {}).items():
+    for name, said in read_annotations(plain).items():
         alone = types.SimpleNamespace(__annotations__={name: said})
         try:
             hints[name] = typing.get_type_hints(alone, names)[name]

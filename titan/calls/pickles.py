@@ -46,6 +46,7 @@ from titan.calls.by_value import further_globals
 from titan.calls.contents import Contents
 from titan.calls.object_copies import Calling
 from titan.calls.values import MARK, PICKLED
+from titan.lazy_annotations import cloud_pickler
 from titan.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
@@ -261,7 +262,7 @@ def _code_pickler() -> type[_Pickler]:
     from titan.calls.library_objects import by_name, of_dispatcher
     from titan.user_log import warn
 
-    class CodePickler(_Pickler, cloudpickle.Pickler):  # type: ignore[misc]
+    class CodePickler(_Pickler, cloud_pickler()):  # type: ignore[misc]
         @functools.cached_property
         def _cells(self) -> dict[int, Any]:
             return {}

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 
 from titan.calls.parameters import hints_of
 from titan.errors import InvalidSpec
+from titan.lazy_annotations import read_signature
 from titan.limits import DESCRIPTION_CHARS_MAX
 from titan.spec.call_annotations import Unknown
 from titan.spec.inputs import read_value
@@ -121,7 +122,7 @@ def _about(function: Callable[..., Any], name: str, why: str) -> str:
 
 def _parameters(function: Callable[..., Any]) -> dict[str, _Parameter]:
     hints, found, wrong = hints_of(function), {}, []
-    for name, written in inspect.signature(function).parameters.items():
+    for name, written in read_signature(function).parameters.items():
         try:
             found[name] = _parameter(written, hints.get(name, _EMPTY))
         except ValueError as why:

@@ -15,7 +15,7 @@ from collections.abc import Collection
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-import cloudpickle
+from titan.lazy_annotations import cloud_pickler
 
 _UNCHANGING: Final = (
     *(str, bytes, int, float, tuple, frozenset, type(None), enum.Enum),
@@ -53,7 +53,7 @@ def _is_titans(value: Any) -> bool:
 
 def _pickled(value: object) -> dict[int, Any] | None:
     """The objects in its pickle, by `id`."""
-    pickler = cloudpickle.Pickler(SimpleNamespace(write=lambda _: None), protocol=5)
+    pickler = cloud_pickler()(SimpleNamespace(write=lambda _: None), protocol=5)
     with contextlib.suppress(Exception):  # each class refuses in its own way
         pickler.dump(value)
         return {key: one for key, (_, one) in pickler.memo.copy().items()}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import dis
 import functools
-import inspect
 import io
 import logging.handlers
 import queue
@@ -22,6 +21,7 @@ from typing import Any, Final
 
 from titan.compat.agents.hidden_state import Digest
 from titan.compat.agents.object_changes import States, is_library
+from titan.lazy_annotations import read_annotations, read_signature
 from titan.limits import OUTSIDE_OBJECTS_MAX
 
 _CACHED: Final[type] = type(functools.cache(id))
@@ -55,9 +55,9 @@ def _of_cache(cached: Any) -> States:
     if type(function) is not FunctionType or is_library(str(function.__module__)):
         return []
     reached = {"function": function}
-    if cached.cache_info().currsize and not inspect.signature(function).parameters:
+    if cached.cache_info().currsize and not read_signature(function).parameters:
         return [("reached", reached | {"value": cached()})]
-    result = function.__annotations__.get("return")
+    result = read_annotations(function).get("return")
     is_unchanging = getattr(result, "__name__", result) in _UNCHANGING
     return [("reached", reached), *([] if is_unchanging else [_UNCOMPARED])]
 

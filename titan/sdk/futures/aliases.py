@@ -7,12 +7,12 @@ its import. A call has an alias only if none of that makes a difference.
 from __future__ import annotations
 
 import contextlib
-import inspect
 import operator
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args, get_origin
 
 from titan.calls.portable import is_portable, plain_form
+from titan.lazy_annotations import read_signature
 from titan.project.edition import follows_contract
 from titan.sdk.futures.cache_key import as_one_call, key_of
 from titan.sdk.graph.node import Node
@@ -34,7 +34,7 @@ def alias_of(
         return ()
     with contextlib.suppress(TypeError, ValueError):  # no signature, or the call fails for it
         known = _imported_defaults(function) if is_by_name else None
-        args, kwargs = as_one_call(function, inspect.signature(function), args, kwargs, known=known)
+        args, kwargs = as_one_call(function, read_signature(function), args, kwargs, known=known)
     if not task.is_pickled and not _arrive_unchanged(task, args, kwargs):
         return ()
     return key_of(function, args, kwargs, place=place, setup=task.setup, is_by_name=is_by_name)

@@ -12,7 +12,7 @@ import inspect
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, Final
+from typing import Any, Final, ForwardRef
 
 from titan.calls import maps, markers
 from titan.calls.by_value import SCRIPT_MODULE, globals_named_by, variables_of
@@ -20,6 +20,7 @@ from titan.calls.class_ids import id_of
 from titan.calls.library_objects import name_of_marker
 from titan.calls.pickles import has_identity
 from titan.calls.portable import plain_form
+from titan.lazy_annotations import CLASS_ATTRIBUTES, read_annotations
 from titan.limits import CALL_KEY_ARGUMENTS_MAX
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, parts_of
@@ -38,7 +39,13 @@ _OF_CODE: Final = (
     "code", "consts", "names", "varnames", "freevars", "cellvars", "exceptiontable", "flags",
     "argcount", "posonlyargcount", "kwonlyargcount", "qualname",
 )  # fmt: skip
-_NOT_OF_A_CLASS: Final = ("__dict__", "__weakref__", "__slotnames__", "_abc_impl")
+_NOT_OF_A_CLASS: Final = (
+    "__dict__",
+    "__weakref__",
+    "__slotnames__",
+    "_abc_impl",
+    *CLASS_ATTRIBUTES,
+)
 _HEAP_TYPE: Final = 1 << 9
 
 
@@ -203,14 +210,19 @@ class _SentWalk(Walk):
         if isinstance(value, Task):
             return [value.__wrapped__, value.task_options]
         if kind is FunctionType:
-            notes = value.__name__, value.__doc__, value.__annotations__, vars(value)
+            notes = value.__name__, value.__doc__, read_annotations(value), vars(value)
             used = sorted(_variables(value))
             return [value.__code__, value.__defaults__, value.__kwdefaults__, *notes, *used]
         if isinstance(value, type):
-            own = sorted(one for one in vars(value).items() if one[0] not in _NOT_OF_A_CLASS)
+            own = [one for one in vars(value).items() if one[0] not in _NOT_OF_A_CLASS]
+            if hints := read_annotations(value):
+                own.append(("__annotations__", hints))
+            own.sort()
             return (
                 [kind, id_of(value), value.__bases__, *own] if value.__flags__ & _HEAP_TYPE else []
             )
+        if kind is ForwardRef:
+            return [value.__forward_arg__, value.__forward_module__]
         if kind is property:
             return [value.fget, value.fset, value.fdel]
         if kind in (staticmethod, classmethod):

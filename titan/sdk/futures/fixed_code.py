@@ -13,6 +13,7 @@ from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
 from titan.calls.by_value import dump_function, load_fixed, load_function, variables_of
+from titan.lazy_annotations import read_annotations
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import is_importable
 from titan.sdk.task.context import attempt_id
@@ -71,7 +72,7 @@ class FixedCode:
             is_fixed = (
                 all(map(_is_constant, used))
                 and _may_reuse(function.__code__)
-                and all(map(_is_named, function.__annotations__.values()))
+                and all(map(_is_named, read_annotations(function).values()))
             )
             pickled = _Pickled(function) if is_fixed else None
             sent = pickled if pickled and len(pickled.data) <= _BYTES_MAX else function

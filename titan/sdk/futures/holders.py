@@ -20,6 +20,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from typing import Any, Final, cast
 
+from titan.lazy_annotations import cloud_pickler
 from titan.sdk.futures.future import TaskFuture, live_futures
 
 # What these refer to is not their content.
@@ -97,12 +98,10 @@ class Resolved:
             self._copy(objects, _leading_to(futures, objects), read)
 
     def _copy(self, objects: dict[int, Any], holders: set[int], read: Callable[[Any], Any]) -> None:
-        import cloudpickle
-
         kept: list[Any] = []
         iterators: list[Any] = []
 
-        class Pickler(cloudpickle.Pickler):  # type: ignore[misc]
+        class Pickler(cloud_pickler()):  # type: ignore[misc]
             def persistent_id(self, one: Any) -> int | None:
                 if id(one) in holders and _is_iterator(one):  # a copy would not advance it
                     one = (Resolved(item, read).value for item in one)

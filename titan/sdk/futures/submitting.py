@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple, cast
 from msgspec.structs import replace
 
 from titan.calls import maps
+from titan.lazy_annotations import read_signature
 from titan.project.edition import follows_contract
 from titan.sdk.futures import session
 from titan.sdk.futures.cache_key import as_one_call, key_of
@@ -278,7 +279,7 @@ def _check(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any])
 def _is_for_decorator(function: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
     """A decorator with `functools.wraps` shows the inner signature, but may supply arguments itself."""
     try:
-        inspect.signature(function, follow_wrapped=False).bind(*args, **kwargs)
+        read_signature(function, follow_wrapped=False).bind(*args, **kwargs)
     except (TypeError, ValueError):
         return False
     return hasattr(function, "__wrapped__")

@@ -8,6 +8,8 @@ import operator
 from collections.abc import Callable
 from typing import Any
 
+from titan.lazy_annotations import read_signature
+
 
 class Nameless:
     """Stands for a partial or a callable object, and pickles as it. No import leads to either."""
@@ -42,8 +44,8 @@ def with_name(given: Callable[..., Any]) -> Callable[..., Any]:
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
     """Some built-in functions do not tell theirs, so any arguments pass."""
     try:
-        return inspect.signature(function)
+        return read_signature(function)
     except ValueError:
         if isinstance(function, functools.partial) and inspect.isfunction(function.func):
             raise  # its own arguments do not match
-        return inspect.signature(lambda *args, **kwargs: None)  # noqa: ARG005
+        return read_signature(lambda *args, **kwargs: None)  # noqa: ARG005

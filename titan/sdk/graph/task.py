@@ -31,6 +31,7 @@ from typing import (
 
 from titan.calls.setup import run_once
 from titan.errors import UserError
+from titan.lazy_annotations import read_signature
 from titan.limits import (
     CALL_BLOB_BYTES_MAX,
     CALL_BLOBS_BYTES_MAX,
@@ -451,7 +452,7 @@ class Task(Submits[P, R]):
         names = _names(bound)
         if self.__wrapped__ is operator.call:  # those of the function that it calls
             with contextlib.suppress(TypeError, ValueError):
-                names[1:] = _names(inspect.signature(bound.args[0]).bind_partial(*bound.args[1:]))
+                names[1:] = _names(read_signature(bound.args[0]).bind_partial(*bound.args[1:]))
         for name, value in (*zip(names, bound.args, strict=False), *bound.kwargs.items()):
             text = f"argument {name!r} of {self.__qualname__}"
             if name == "obj" and self.__wrapped__ is operator.call:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import enum
 import functools
-import inspect
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
+
+from titan.lazy_annotations import read_signature
 
 
 class _Missing(enum.Enum):
@@ -50,7 +51,7 @@ def split_key(
 def _accepts_key(work: Callable[..., Any]) -> bool:
     """A decorator's wrapper counts, since it may take arguments that its function does not."""
     try:
-        parameters = inspect.signature(work, follow_wrapped=False).parameters.values()
+        parameters = read_signature(work, follow_wrapped=False).parameters.values()
     except (TypeError, ValueError):  # built-in functions such as `max`
         return True
     return any(

@@ -53,6 +53,7 @@ from titan.calls.parameters import hints_of
 from titan.calls.values import PICKLED, decode_result, encode_result
 from titan.errors import Conflict, LimitExceeded, UserError
 from titan.ids import AttemptId, Digest, JobId, RunId
+from titan.lazy_annotations import read_signature
 from titan.limits import (
     OUTPUT_BLOB_BYTES_MAX,
     OUTPUT_BYTES_MAX,
@@ -681,7 +682,7 @@ def _by_key() -> None:
 
 def _parameters(work: Callable[..., Any]) -> list[str]:
     try:
-        return list(inspect.signature(work).parameters)
+        return list(read_signature(work).parameters)
     except (TypeError, ValueError):
         return []
 
