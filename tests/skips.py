@@ -19,6 +19,8 @@ ALLOWED: Final = {
     # CI chooses the folder of the checkout, which may be closed to other users.
     "other users cannot enter": ("test_run_as.py", "test_sandbox_user.py", "test_teams.py"),
     "needs root, and a uv and a Python that other users can run": ("test_project_environments.py",),
+    # Pickled functions load only on the Python version that wrote them.
+    "the records hold code of Python 3.11": ("test_released_records.py",),
     # The machine decides which control groups a process may create.
     "no control group for": ("test_container.py", "test_limits.py"),
 }

@@ -273,6 +273,7 @@ def _settle(env: dict[str, str], cwd: str) -> None:
         old = getattr(sys, name)
         is_unbuffered = isinstance(old.buffer, io.FileIO)
         file = os.fdopen(old.fileno(), old.buffer.mode, 0 if is_unbuffered else -1, closefd=False)
+        getattr(file, "raw", file).name = old.name
         new = io.TextIOWrapper(file, old.encoding, old.errors, "\n")
         new.reconfigure(line_buffering=old.line_buffering, write_through=old.write_through)
         setattr(sys, name, new)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from pathlib import Path
 
@@ -98,7 +99,8 @@ async def test_a_rerun_with_new_code_names_a_default_that_it_does_not_use(
     await shared.wait_over(run, timeout_s=60)
     file.write_text(text % 2)
     await shared.client.rerun(run, code=file)
-    assert [one.args for one in caplog.records if one.name == "titan.sdk.code"] == [("rate", 1, 2)]
+    warnings = [text for text in caplog.messages if text.endswith("[old_code]")]
+    assert [re.findall(r"'\w+'|\d+", text) for text in warnings] == [["'rate'", "1", "2"]]
 
 
 async def test_a_setup_whose_process_is_killed_gives_no_cached_result_and_fails_in_edition_2(

@@ -15,6 +15,7 @@ from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import is_alive, order, until
 from titan.calls.values import decode_result, encode_argument, encode_call
 from titan.exec.functions import host
+from titan.exec.isolation import launcher
 from titan.exec.launch.command_line import PACKAGE_ROOT
 from titan.exec.lifecycle import function_pool, idle_processes
 from titan.spec.model import Call
@@ -362,10 +363,8 @@ def test_a_traceback_without_frames_of_ours_stays_whole() -> None:
 async def test_a_python_that_cannot_use_what_is_lent_says_what_it_lacks(
     master: FakeMaster, start: StartWorker, do: Caller, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(function_pool, "LIBRARY", "/nowhere")
-    monkeypatch.setattr(
-        function_pool, "PACKAGE_ROOT", PACKAGE_ROOT + "/."
-    )  # not where this one has it
+    monkeypatch.setattr(launcher, "LIBRARY", "/nowhere")
+    monkeypatch.setattr(launcher, "PACKAGE_ROOT", PACKAGE_ROOT + "/.")  # not where this one has it
     running = await start(slots=1)
     bare = do.give("add", 1, spec={"python": sys.base_prefix + "/bin/python3", "retries": 0})
     assert (await result(master, bare)).exit_code == 1

@@ -73,8 +73,7 @@ class Site:
                 "worker", "--masters", self.master, "--name", "worker-1", "--slots", "4",
                 "--service-ports", _service_ports(), *NO_ENGINE, token=self._token("worker"),
             )  # fmt: skip
-            first_job = "titan run --namespace check -- id -un"
-            admin.check(first_job, f"…\n{STAND_INS['titan-job']}\n…", where="the first job")
+            admin.check("titan status", "…\n1 worker, …\n…", where="waiting for the worker")
             yield self
 
     def reader(self, name, **variables):

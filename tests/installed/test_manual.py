@@ -6,19 +6,21 @@ from tests.examples.manual import GUIDES, blocks, followed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
-# These guides need more than this site has, so only tests/integrations follows them.
+# These guides need more than this site has, so only other tiers follow them.
 NEEDS = {
     "operate/monitoring.md": "a cluster without TLS",
     "operate/notifications.md": "a webhook receiver",
     "recipes/database-load.md": "PostgreSQL",
     "recipes/dbt.md": "dbt",
     "recipes/training.md": "a large environment",
+    "run/approvals.md": "a cluster without authentication",
     "security/users.md": "a shell as the master's user",
     "workflows/dagster.md": "Dagster",
     "workflows/multi-node.md": "two workers",
     "workflows/project-environments.md": "npm",
 }
-CHANGES_THE_CLUSTER = ("operate/", "security/", "recipes/ci.md")
+# These change the whole cluster, or show all of it.
+OWN_CLUSTER = ("operate/", "security/", "recipes/ci.md", "run/attention.md")
 PAGES = [page for page in GUIDES if followed(page) and page not in NEEDS]
 END_ALL_WORK = """
 from contextlib import suppress
@@ -36,6 +38,10 @@ with TitanClient() as client:
 """
 
 
+def test_jobs_run_as_the_job_user(shared_site):
+    assert shared_site.reader("user").run("titan run -- id -un") == (0, "nobody\n")
+
+
 def test_the_examples_of_the_readme_work(shared_site):
     reader = shared_site.reader("readme")
     examples = {block.language: block for block in blocks("../README.md")}
@@ -46,7 +52,7 @@ def test_the_examples_of_the_readme_work(shared_site):
     reader.check("python squares.py", "[0, 1, 4, 9, 16]", where="README.md")
 
 
-@pytest.mark.parametrize("page", [p for p in PAGES if not p.startswith(CHANGES_THE_CLUSTER)])
+@pytest.mark.parametrize("page", [p for p in PAGES if not p.startswith(OWN_CLUSTER)])
 def test_a_guide_for_users_works(page, shared_site):
     namespace = f"test-{PAGES.index(page)}"
     reader = shared_site.reader(namespace, TITAN_NAMESPACE=namespace)
@@ -56,6 +62,6 @@ def test_a_guide_for_users_works(page, shared_site):
         reader.check(f"python -c '{END_ALL_WORK}'", None, where="cleaning up")
 
 
-@pytest.mark.parametrize("page", [p for p in PAGES if p.startswith(CHANGES_THE_CLUSTER)])
+@pytest.mark.parametrize("page", [p for p in PAGES if p.startswith(OWN_CLUSTER)])
 def test_a_guide_for_operators_works(page, own_site):
     own_site.reader("operator").follow(page)

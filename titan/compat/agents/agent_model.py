@@ -257,9 +257,10 @@ def record_compactions() -> None:
             request = replace(request, conversation_request=replace(asked, model=model))
         return await usual(*before, request, mode, **kwargs)
 
+    attribute = usual.__name__
     for name, module in list(sys.modules.items()):
-        if name.startswith("pydantic_ai.") and vars(module).get(usual.__name__) is usual:
-            setattr(module, usual.__name__, compact)
+        if name.startswith("pydantic_ai.") and vars(module).get(attribute) is usual:
+            setattr(module, attribute, compact)
 
 
 def _charged(response: ModelResponse) -> ModelResponse:

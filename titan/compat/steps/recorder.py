@@ -63,7 +63,7 @@ class Call:
     words: set[str] = dataclasses.field(default_factory=set)  # of the commands that it has started
     has_moved: bool = False  # to another working directory
     read_chars: int = 0  # of standard input, and not yet among its changes
-    has_executed: bool = False  # see `executed.py`
+    has_executed: bool = False  # unused, but records of release 0.4.0 have it
     has_too_many: bool = False  # see `TOO_MANY`
     opened: set[str] = dataclasses.field(default_factory=set)
 
