@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import operator
 import os
 import re
@@ -16,6 +17,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 from titan.errors import LimitExceeded
 from titan.integrations.initializer import Initializer, call_initialized
 from titan.sdk import OpenRun, Task, TitanClient
+from titan.sdk.edition import follows_contract
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,7 +30,8 @@ class TitanExecutor(Executor):
     - `initializer`, `initargs`: called once in each process, before its first call.
     - `client`, `name`, `project`, `labels`: as in `OpenRun`.
     - `options`: those of `@task`, for every call. `retries` defaults to 0; a call whose worker is lost
-      runs again regardless. A function that is a task itself keeps its own options.
+      runs again regardless. A function that is a task itself keeps its own options. With
+      `serializer="pickle"`, workers import the functions and the initializer, also from a script.
     """
 
     def __init__(
@@ -46,16 +49,30 @@ class TitanExecutor(Executor):
         if max_workers is not None and max_workers <= 0:
             raise ValueError("max_workers must be greater than 0")
         self._limit, self._client = max_workers, client
+        self._may_import = options.get("serializer") == "pickle"
+        # Older editions have ignored that option, so they import only what cannot be copied.
+        self._always_imports = self._may_import and follows_contract()
+        self._setup, self._initargs = (
+            initializer,
+            tuple(initargs) if initializer is not None else (),
+        )
         options = {"retries": 0, **options, "serializer": "cloudpickle"}
         if callable(options.get("setup")):
             raise TypeError("an executor takes initializer= instead of a setup function")
         call = Task[..., Any](operator.call, {}).options(**options)
         self._initializer = None
-        if initializer is not None:
-            if "setup" in options:
-                raise TypeError("initializer cannot be combined with a setup command")
-            self._initializer = Initializer(initializer, initargs, task=call)
-            call = call.options(setup=self._initializer.setup)
+        self._options = options
+        if initializer is not None and not callable(initializer):
+            raise TypeError("initializer must be a callable")
+        if initializer is not None and "setup" in options:
+            raise TypeError("initializer cannot be combined with a setup command")
+        if initializer is not None and not self._always_imports:
+            try:
+                self._initializer = Initializer(initializer, self._initargs, task=call)
+                call = call.options(setup=self._initializer.setup)
+            except TypeError as error:
+                self._check_import(initializer, error)
+                self._always_imports = True
         self._task_named = functools.lru_cache(maxsize=256)(functools.partial(_named, call))
         self._run = OpenRun(
             name,
@@ -80,15 +97,47 @@ class TitanExecutor(Executor):
         """Serializes the call now and returns its future. Raises `RuntimeError` after `shutdown`."""
         try:
             if _is_task(fn):
-                if self._initializer is not None:
+                if self._setup is not None:
                     raise TypeError("a task would not get the initializer; use @task(setup=...)")
                 return self._submit_task(fn, args, kwargs)
-            call: tuple[Any, ...] = (fn,)
-            if self._initializer is not None:
-                call = (call_initialized, fn, *self._initializer.anchors)
-            return self._run.submit(self._task_named(_name_of(fn)), *call, *args, **kwargs)
+            if not self._always_imports:
+                call: tuple[Any, ...] = (fn,)
+                if self._initializer is not None:
+                    call = (call_initialized, fn, *self._initializer.anchors)
+                try:
+                    return self._run.submit(self._task_named(_name_of(fn)), *call, *args, **kwargs)
+                except TypeError as error:
+                    self._check_import(fn, error)
+            return self._submit_by_name(functools.partial(fn, *args, **kwargs))
         except (TypeError, LimitExceeded) as error:  # where a process pool reports them
             return self._run._unsent(_name_of(fn), error)
+
+    def _check_import(self, fn: object, error: TypeError) -> None:
+        """Raise the error, unless a global has caused it and workers may make their own."""
+        variable = Task._unsendable_variable(fn)
+        if variable and self._may_import:
+            return
+        if variable:
+            error.add_note(
+                f"hint: {_name_of(fn)} uses {variable!r}; with TitanExecutor(serializer='pickle'),"
+                " workers import the script and make their own globals"
+            )
+        raise error
+
+    def _submit_by_name(self, call: functools.partial[T]) -> Future[T]:
+        """Submit it as a task that workers import, with the initializer as its setup function."""
+        while isinstance(inner := call.func, functools.partial):
+            call = functools.partial(
+                inner.func, *inner.args, *call.args, **(inner.keywords | call.keywords)
+            )
+        if self._initargs or not inspect.isfunction(call.func) or "<" in call.func.__qualname__:
+            raise TypeError(
+                "an executor with serializer='pickle' takes only top-level functions, and no initargs"
+            )
+        options: Any = self._options | {"serializer": "pickle"}
+        if self._setup is not None:
+            options["setup"] = self._setup
+        return self._run.submit(Task(call.func, options), *call.args, **call.keywords)
 
     def _submit_task(self, fn: Any, args: Any, kwargs: Any) -> Future[Any]:
         """What a task without a serializer cannot carry is pickled, as for any other function."""
@@ -113,7 +162,8 @@ class TitanExecutor(Executor):
         """As `Executor.map`. Each job makes `chunksize` calls."""
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
-        if chunksize == 1 or _is_task(fn):
+        is_by_name = self._always_imports or (self._may_import and Task._unsendable_variable(fn))
+        if chunksize == 1 or is_by_name or _is_task(fn):
             with self._run._mapping(fn, iterables):
                 return super().map(fn, *iterables, timeout=timeout, **options)
 

@@ -35,8 +35,6 @@ class Initializer:
     def __init__(
         self, function: Callable[..., object], args: Iterable[Any], *, task: Task[..., Any]
     ) -> None:
-        if not callable(function):
-            raise TypeError("initializer must be a callable")
         modules = {id(one): one for one in (vars(sys.modules["__main__"]), _globals_of(function))}
         self.anchors = tuple(FunctionType(_anchor.__code__, one) for one in modules.values())
         for anchor in self.anchors:  # as an argument, it brings the initializer's project along

@@ -444,9 +444,17 @@ class Task(Submits[P, R]):
             entry.warn_of_initializer(self, function, made.contents)
         return functools.partial(loads, bytes(made.data))
 
+    @staticmethod
+    def _unsendable_variable(function: object) -> str:
+        """Return the name of a variable that the function uses and that cannot be pickled, or ""."""
+        from titan.calls.by_value import unsendable_variable
+
+        while isinstance(function, functools.partial):
+            function = function.func
+        return unsendable_variable(function)
+
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
         """Raises `CannotTravel` for the first argument that cannot be pickled."""
-        from titan.calls.by_value import unsendable_variable
         from titan.calls.pickles import serialize
 
         names = _names(bound)
@@ -464,7 +472,7 @@ class Task(Submits[P, R]):
             except CannotTravel as error:
                 if not self.is_by_value:
                     error.advise("lambdas and local classes need serializer='cloudpickle'")
-                elif variable := unsendable_variable(value):
+                elif variable := self._unsendable_variable(value):
                     error.add_note(
                         f"hint: it is {variable!r}; create that inside the function, or in a module"
                         " that you import. Calls share no memory or lock, so return what they write"
