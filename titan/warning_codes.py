@@ -49,7 +49,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "unshared_memory": "Arrays that shared memory arrive as separate copies.",
     },
     "Steps and agents": {
-        "step_inputs": "A retry could not match a step's inputs with a record, or compared them in part.",
+        "step_inputs": "A retry could not match a step's inputs with a record, or the record has none.",
         "repeated_step": "A retry runs a step again that an earlier attempt had finished or given up.",
         "repeated_call": "A retried task makes calls again.",
         "kept_outcome": "A retried task keeps a call's earlier failure or outdated result.",

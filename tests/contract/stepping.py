@@ -162,6 +162,42 @@ def skipped_refund():
     step("mail", fail_once, "mail")
 
 
+def concurrent(how):
+    """One task fails to ship, and then another undoes a reservation."""
+    has_shipped = asyncio.Event()
+
+    async def ship():
+        if how not in ("shared", "earlier"):
+            step("reserve", str, "shipped")
+        try:
+            step("ship", fail_once, "ship")
+        except ConnectionError as error:
+            return error
+        finally:
+            has_shipped.set()
+
+    async def cancel():
+        if how == "earlier":
+            await has_shipped.wait()
+        step("reserve", str, "declined")
+        error = await asyncio.create_task(ship()) if how == "child" else None
+        await has_shipped.wait()
+        if how == "unprompted":
+            return step("release", undoes="reserve")(effect, "release")
+        try:
+            step("pay", decline)
+        except KeyError:
+            step("release", undoes="reserve")(effect, "release")
+        return error
+
+    async def main():
+        for error in await asyncio.gather(cancel(), *([] if how == "child" else [ship()])):
+            if error:
+                raise error
+
+    asyncio.run(main())
+
+
 def fallback():
     try:
         step("card", fail_once, "card")

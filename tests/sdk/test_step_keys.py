@@ -54,11 +54,13 @@ async def test_an_object_that_a_step_changed_and_returned_keeps_later_keys(kind)
     assert named(replayed.charge).key != named(order.charge).key
 
 
-def test_attributes_besides_the_fields_of_a_data_class_are_reported():
-    order = DataOrder("A")
-    assert not named(reserve, [order]).inputs.opaque
-    order.account = 7
-    assert named(reserve, [order]).inputs.opaque == [f"{__name__}.DataOrder"]
+def test_a_walk_inspects_a_class_once_for_all_its_objects(monkeypatch):
+    classes, inspect = [], step_inputs._descriptors
+    monkeypatch.setattr(
+        step_inputs, "_descriptors", lambda kind: classes.append(kind) or inspect(kind)
+    )
+    named(len, [Order(number) for number in range(20)])
+    assert classes == [Order]
 
 
 @pytest.mark.parametrize("view", [dict.keys, dict.values, dict.items])

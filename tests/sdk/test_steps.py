@@ -309,7 +309,7 @@ async def test_changes_by_steps_do_not_repeat_later_steps_and_other_changes_coun
             me = lose(cluster, me) if me.number == 1 else me
 
 
-async def test_a_result_that_is_reused_without_a_full_comparison_warns(make_cluster, caplog):
+async def test_only_a_result_of_an_older_sdk_is_reused_with_a_warning(make_cluster, caplog):
     cluster = await make_cluster()
     async with AsyncClient(cluster.addresses) as client:
         _, first = await begin(cluster, client)
@@ -320,5 +320,5 @@ async def test_a_result_that_is_reused_without_a_full_comparison_warns(make_clus
         second = lose(cluster, first)
         await second.step("sum", sum, (n for n in [1]))
         assert await second.step("charge", Order("A").charge) == "before the upgrade"
-    assert "without fully comparing builtins.generator" in caplog.text
+    assert "'sum'" not in caplog.text
     assert "older SDK" in caplog.text

@@ -8,6 +8,7 @@ A *compensation* is a step that declares that it undoes others. Those never run 
 past the error would rely on effects that no longer exist. Once a compensation has begun, every error before
 it is therefore kept, and a replay must reach it before it does anything new. The steps around a
 compensation count as compensations too, because a replay may not get inside them.
+Only the errors of unrelated asyncio tasks are still retried: see `_unrelated_mishaps`.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from titan.sdk.task.turns import CANCELLED
 from titan.user_log import warn
 
 if TYPE_CHECKING:
+    from titan.sdk.task.branches import Branch
     from titan.sdk.task.steps import Doing
 
 _COMPENSATION: Final = "u "  # before the key of its step
@@ -39,6 +41,8 @@ class _Mishap(NamedTuple):
     entry: str
     error: BaseException
     steps_before: int
+    begun: int  # the same count, with nested steps
+    branch: Branch | None
 
 
 class ContractHistory(History):
@@ -48,7 +52,8 @@ class ContractHistory(History):
         super().__init__()
         self._owed: dict[str, _Compensation] = {}  # begun by earlier attempts, and not yet reached
         self._optional: dict[str, str] = {}  # recorded steps that this attempt may leave out
-        self._mishaps: list[_Mishap] = []  # since the last compensation
+        self._mishaps: list[_Mishap] = []  # that no compensation keeps
+        self._begun = 0  # how many steps this attempt has reached
         self._scopes = {""}  # those that this attempt has entered
         self._steps: list[str] = []  # the entries of those that this attempt has reached
         self._standing: dict[str, set[str]] = {}  # by name, the keys of those that have not failed
@@ -75,7 +80,7 @@ class ContractHistory(History):
             self._scopes.add(doing.scope)
             was_owed = self._owed.pop(doing.key, None) is not None
             if was_owed or self._is_compensation(doing.undoes):
-                self._mishaps.clear()
+                self._mishaps = self._unrelated_mishaps(doing)
                 for step in () if was_owed or is_known else doing.lineage():
                     begun = _Compensation(name, step.scope, step.is_sequential)
                     self.observe(_COMPENSATION + step.key, msgspec.msgpack.encode(begun))
@@ -85,12 +90,16 @@ class ContractHistory(History):
                         self._note_mishap(entry, doing.handled)
             if doing.place:
                 self._steps.append(STEP_ENTRY + doing.key)
+            self._begun += 1
+            if doing.branch is not None:
+                doing.branch.began.setdefault(doing.name, self._begun)
+                doing.branch.keys.add(doing.key)
             standing = self._standing.setdefault(doing.name, set())
             try:
                 super().note_step(doing, name, is_known=is_known)
             except Exception as error:
                 if self.recorded.get(_ERROR + doing.key):
-                    self._note_mishap(_ERROR + doing.key, error)
+                    self._note_mishap(_ERROR + doing.key, error, doing.branch)
                 raise
             standing.add(doing.key)
             if self._owed and not is_known and doing.is_sequential and not self._was_left(doing):
@@ -99,6 +108,31 @@ class ContractHistory(History):
     def _is_compensation(self, undoes: Collection[str]) -> bool:
         """A step that has only failed needs no undoing. An unknown name counts, as it may be mistyped."""
         return any(self._standing.get(name, True) for name in undoes)
+
+    def _unrelated_mishaps(self, doing: Doing) -> list[_Mishap]:
+        """Return the errors that neither led to this compensation nor rely on what it undoes.
+
+        That is known only if an asyncio task handles its own error by undoing its own steps.
+        """
+        own, names = doing.branch, doing.undoes
+        if own is None or own.error is None or own.error is not doing.handled or not names:
+            return []
+        if doing.is_sequential or any(
+            own.keys.isdisjoint(self._standing.get(name, ())) for name in names
+        ):
+            return []
+        of_tasks = [
+            (mishap, mishap.branch)
+            for mishap in self._mishaps
+            if mishap.branch is not None and not mishap.branch.is_within(own)
+        ]
+        unrelated = {
+            id(mishap.error)
+            for mishap, branch in of_tasks
+            if all(name in branch.began or mishap.begun < own.began[name] for name in names)
+        } - set(map(id, error_chain(own.error, with_context=True)))
+        # The same error may also have failed the enclosing steps.
+        return [mishap for mishap, _ in of_tasks if id(mishap.error) in unrelated]
 
     def _was_left(self, doing: Doing) -> bool:
         """Tell whether an earlier attempt went on from this step without a result or an error."""
@@ -118,10 +152,12 @@ class ContractHistory(History):
         """Remember which step has raised the error."""
         with self._lock:
             self._standing.get(doing.name, set()).discard(doing.key)
-            self._note_mishap(_ERROR + doing.key, error)
+            self._note_mishap(_ERROR + doing.key, error, doing.branch)
 
-    def _note_mishap(self, entry: str, error: BaseException) -> None:
-        self._mishaps.append(_Mishap(entry, error, len(self._steps)))
+    def _note_mishap(self, entry: str, error: BaseException, branch: Branch | None = None) -> None:
+        self._mishaps.append(_Mishap(entry, error, len(self._steps), self._begun, branch))
+        if branch is not None:
+            branch.error = error
 
     def note_unhandled(self, causes: list[BaseException]) -> None:
         """Let the next attempt retry what has led to the error that ends this one."""

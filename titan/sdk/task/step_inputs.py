@@ -25,12 +25,13 @@ from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
 from titan.calls.values import encode_argument
 from titan.limits import STEP_INPUT_DIGESTS_MAX
-from titan.sdk.fingerprint import digest, is_importable, name_of, of_content, of_whole_content
+from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, of_whole_content
 from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.files.places import Move, to_labels
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
+_CONTAINERS: Final = (list, tuple, dict)
 _STATELESS: Final = (type, logging.Logger, type(threading.Lock()), type(threading.RLock()))
 _DICT_VIEWS: Final[tuple[type[Any], ...]] = (type({}.keys()), type({}.values()), type({}.items()))
 _OWN_CLIENTS: Final = ("TitanClient", "AsyncClient", "TaskContext", "AsyncTaskContext")
@@ -40,6 +41,7 @@ _TABLE_ITEMS_MIN: Final = 32  # a smaller container is walked each time
 _CYCLE: Final = b"cycle"
 _ABSENT: Final = b""
 
+_Descriptors = list[tuple[str, Any]]
 _Digests = dict[str, bytes]  # by attribute or variable
 _Notes = list[tuple[object, dict[str, tuple[bytes, bytes]]]]  # owners with their `_Changes`
 
@@ -91,8 +93,7 @@ def _restore_changes(value: object, notes: _Notes) -> object:
 
 
 class StepInputs:
-    """`digest` is empty for a top-level function with plain arguments. `opaque` names the classes of
-    objects that could be compared only in part."""
+    """`digest` is empty for a top-level function with plain arguments."""
 
     def __init__(
         self, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any], *, job: str
@@ -104,13 +105,12 @@ class StepInputs:
         for one in given:
             if not _is_plain(one):
                 self._roots.append(one)
-            elif classes := list(_data_classes(one, walk.opaque)):
+            elif classes := list(_data_classes(one)):
                 self._roots.append(classes)
         if not _is_plain_function(work):
             self._roots.append(work)
         parts = [walk.value(one) for one in self._roots]
         self.digest = digest(*parts) if parts else b""
-        self.opaque = list(walk.opaque)
         self._before, self._tables = walk.owners, walk.tables
 
     def note_changes(self) -> None:
@@ -142,26 +142,19 @@ def _is_plain(value: object) -> bool:
     return True
 
 
-def _data_classes(value: Any, opaque: dict[str, None]) -> Iterator[str]:
-    """Plain data is encoded without its classes, so `Charge(1)` would equal `Refund(1)`.
-
-    Adds to `opaque` the classes of objects with attributes that the encoding omits.
-    """
+def _data_classes(value: Any) -> Iterator[str]:
+    """Plain data is encoded without its classes, so `Charge(1)` would equal `Refund(1)`."""
     if type(value) in _SCALARS:
         return
     inside: Iterable[Any] = ()
-    fields: list[tuple[str, str]] | None
     if isinstance(value, list | tuple | dict):
-        fields = []
         inside = value.values() if isinstance(value, dict) else value
     elif (fields := fields_of(type(value))) is not None:
         inside = [getattr(value, name) for name, _ in fields]
     if not is_library(type(value).__module__):
         yield name_of(type(value))
-        if fields is not None and set(getattr(value, "__dict__", ())) - dict(fields).keys():
-            opaque[name_of(type(value))] = None
     for one in inside:
-        yield from _data_classes(one, opaque)
+        yield from _data_classes(one)
 
 
 def _is_plain_function(work: Any) -> bool:
@@ -182,16 +175,25 @@ def _has_equality(kind: Any) -> bool:
     return kind.__eq__ is not object.__eq__
 
 
-def _attributes(value: Any) -> dict[str, Any]:
-    kind = type(value)
+def _descriptors(kind: type) -> _Descriptors:
+    """Return the cached properties and the slots of a class."""
+    return [
+        (name, member)
+        for base in kind.__mro__
+        for name, member in vars(base).items()
+        if isinstance(member, functools.cached_property)
+        or (isinstance(member, types.MemberDescriptorType) and not name.startswith("__"))
+    ]
+
+
+def _attributes(descriptors: _Descriptors, value: Any) -> dict[str, Any]:
     found = dict(getattr(value, "__dict__", ()))
-    for base in kind.__mro__:
-        for name, member in vars(base).items():
-            if isinstance(member, functools.cached_property):
-                found.pop(name, None)
-            elif isinstance(member, types.MemberDescriptorType) and not name.startswith("__"):
-                with contextlib.suppress(AttributeError):
-                    found[name] = member.__get__(value, kind)
+    for name, member in descriptors:
+        if isinstance(member, functools.cached_property):
+            found.pop(name, None)
+        else:
+            with contextlib.suppress(AttributeError):
+                found[name] = member.__get__(value, type(value))
     return found
 
 
@@ -257,9 +259,9 @@ def _state_reader(value: Any) -> Callable[[Any], object]:
         return repr
     is_own = not is_library(kind.__module__)
     if fields_of(kind) is not None or (is_own and kind.__new__ is object.__new__):
-        members = (item for base in kind.__mro__ for item in vars(base).items())
-        slots = (name for name, item in members if isinstance(item, types.MemberDescriptorType))
-        return _attributes if any(not name.startswith("__") for name in slots) else vars
+        descriptors = _descriptors(kind)
+        has_slots = any(isinstance(item, types.MemberDescriptorType) for _, item in descriptors)
+        return functools.partial(_attributes, descriptors) if has_slots else vars
     if callable(value) or not _has_equality(kind):
         raise TypeError
     return pickle.dumps
@@ -280,10 +282,11 @@ class _Walk:
         self, before: Mapping[int, tuple[object, _Digests]], *, tables: Iterable[bytes] = ()
     ) -> None:
         self.tables = set(tables)  # the fingerprints of those that the pass before the step has met
-        self._is_in_table = self._has_cycle = False
+        self._is_in_table = self._has_cycle = self._has_opaque = False
         self.owners: dict[int, tuple[object, _Digests]] = {}
-        self.opaque: dict[str, None] = {}
         self._before = before
+        self._scalar = Walk().content
+        self._records: dict[int, _Descriptors] = {}  # by the ID of a class that has only attributes
         self._seen: dict[int, tuple[object, bytes]] = {}
         # Per owner, so that the digest of a variable does not depend on where a cycle was entered.
         self._containers: dict[int, tuple[object, bytes]] = {}
@@ -295,8 +298,8 @@ class _Walk:
 
     def value(self, value: Any) -> bytes:
         if type(value) in _SCALARS:
-            return of_content(self._labelled(value))
-        seen = self._containers if isinstance(value, list | tuple | dict) else self._seen
+            return self._scalar(self._labelled(value))
+        seen = self._containers if isinstance(value, _CONTAINERS) else self._seen
         if known := self._seen.get(id(value)) or seen.get(id(value)):
             self._repeats += 1
             self._has_cycle |= known[1] is _CYCLE
@@ -330,23 +333,27 @@ class _Walk:
         walk = _Walk({})
         walk._is_in_table, walk._depth = True, self._depth
         found = walk.value(value)
-        if walk._has_cycle or walk.opaque:
+        if walk._has_cycle or walk._has_opaque:
             return _Table(b"", {})
         return _Table(found, {key: digests for key, (_, digests) in walk.owners.items()})
 
     def _guarded_parts(self, value: Any) -> list[bytes]:
         self._depth += 1
         try:
-            return self._parts(value) if self._depth < _DEPTH_MAX else self._unknown(value)
+            return self._parts(value) if self._depth < _DEPTH_MAX else self._unknown()
         except Exception:  # proxies and lazy objects raise anything when they are inspected
             if hasattr(type(value), "__titan_key__"):
                 raise
-            return self._unknown(value)
+            return self._unknown()
         finally:
             self._depth -= 1
 
     def _parts(self, value: Any) -> list[bytes]:
         kind = type(value)
+        if kind in _CONTAINERS:
+            return self._elements(value)
+        if (descriptors := self._records.get(id(kind))) is not None:
+            return [self.variables(value, _attributes(descriptors, value), is_all=True)]
         if hasattr(kind, "__titan_key__"):
             return [self.value(value.__titan_key__())]
         if isinstance(value, list | tuple | set | frozenset | dict):
@@ -406,9 +413,12 @@ class _Walk:
 
     def _object(self, value: Any) -> list[bytes]:
         kind: Any = type(value)
-        is_own, found = not is_library(kind.__module__), _attributes(value)
+        descriptors = _descriptors(kind)
+        is_own, found = not is_library(kind.__module__), _attributes(descriptors, value)
         is_pure = kind.__new__ is object.__new__  # else it has state that no attribute shows
         if fields_of(kind) is not None or (is_own and is_pure):
+            if not callable(value) and value.__class__ is kind:  # else `_parts` asks each object
+                self._records[id(kind)] = descriptors
             return [self.variables(value, found, is_all=True)]
         if _is_plain(value):
             return [bytes(encode_argument(self._labelled(value), ""))]
@@ -417,8 +427,8 @@ class _Walk:
         if _has_equality(kind) and (content := of_whole_content(value)):
             return [self.variables(value, {"": content})]
         if is_own:
-            return [*self._unknown(value), self.variables(value, found, is_all=True)]
-        return [*self._unknown(value), self._public_state(value, found)]
+            return [*self._unknown(), self.variables(value, found, is_all=True)]
+        return [*self._unknown(), self._public_state(value, found)]
 
     def _public_state(self, value: Any, found: dict[str, Any]) -> bytes:
         """A library's private attributes and helper objects are connections and caches, as a rule."""
@@ -436,8 +446,8 @@ class _Walk:
         self._library_depth -= 1
         return state
 
-    def _unknown(self, value: object) -> list[bytes]:
-        self.opaque[name_of(type(value))] = None
+    def _unknown(self) -> list[bytes]:
+        self._has_opaque = True
         return []
 
     def variables(self, owner: object, values: Mapping[str, Any], *, is_all: bool = False) -> bytes:

@@ -63,6 +63,7 @@ from titan.limits import (
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.graph.projects import is_installed
+from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
 from titan.sdk.task.context import current_step, part_here, shared_by
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
@@ -124,6 +125,7 @@ class Doing:
         self.files: set[str] = set()  # that it declares, relative to the job's folder
         self.inner_files: set[str] = set()  # that the steps inside it declare
         self.undoes: tuple[str, ...] = ()
+        self.branch: Branch | None = None
         self.path = ""  # where an older adapter's step is in its conversation
         self.steps: Steps | None = None  # from its recall on
         self.was_cancelled = False  # by an earlier attempt, which has gone on from that
@@ -310,6 +312,7 @@ class Steps:
     ) -> Doing:
         """The step with its key. Equal calls are numbered in the order in which they come here."""
         doing = self._named(name, work, args, kwargs)
+        doing.branch = current_branch()
         if isinstance(work, Keyed):
             doing.files, doing.undoes = declared_paths(work.files), work.undoes
         return doing
@@ -400,13 +403,6 @@ class Steps:
         self._unclaimed[known.key[:_KEY_CHARS]].pop(known.key, None)
         if known.key != doing.key:
             self._warn(doing, "reuses a result of an older SDK, which did not compare objects")
-        elif doing.inputs.opaque:
-            self._warn(
-                doing,
-                f"reuses its result without fully comparing {', '.join(doing.inputs.opaque)};"
-                " if such an object distinguishes calls, put its id into "
-                + _advice(doing, "the step's name", for_adapter="deps or the prompt"),
-            )
         doing.is_known = True
         self._has_reused |= known.work != WAIT_WORK
         doing.value, beside = await self._loaded(doing, known.value, known.blob)
