@@ -131,15 +131,16 @@ def test_a_wait_for_a_skipped_time_needs_attention_until_its_backfill(edition):
     world = World()
     world.declare("load", "0 * * * *", edition=edition, overlap="skip")
     world.depend("load", previous_date=True)
-    world.later(HOUR_MS)
-    world.later(HOUR_MS)
+    for _ in range(3):
+        world.later(HOUR_MS)
     world.settle()
     assert world.advice() == []
     world.later(HOUR_MS)
     world.settle()
-    assert world.advice() == ["titan schedules backfill load --dates 2026-03-28 --missing --failed"]
-    world.fill("load", world.times("load", "2026-03-28", is_open=True))
-    assert (set(world.states("load")), world.advice()) == ({"COMPLETED"}, [])
+    world.later(HOUR_MS)  # this time is skipped because of the run that waits
+    [command] = world.advice()
+    world.follow(command)
+    assert (world.states("load"), world.advice()) == (["COMPLETED"] * 5, [])
 
 
 @pytest.mark.parametrize("edition", [2, 3])
@@ -177,7 +178,8 @@ def test_a_missed_time_and_its_deadline_need_attention_until_its_backfill():
     world.depend("load", deadline="1h")
     world.later(8 * HOUR_MS)
     assert (len(world.advice("deadline")), len(world.advice("schedule"))) == (1, 1)
-    world.fill("load", world.times("load", "2026-03-28")[-1:])
+    world.follow(*world.advice("schedule"))
+    assert world.states("load") == ["COMPLETED"]
     assert not world.read(GetAttention()).items
 
 
@@ -195,3 +197,68 @@ def test_a_wait_for_a_paused_schedule_needs_attention_until_its_time_has_run(edi
     assert world.advice() == ["titan schedules backfill up --dates 2026-03-28 --missing --failed"]
     world.run_dates("up", "2026-03-28")
     assert (world.states("down"), world.advice()) == (["COMPLETED"], [])
+
+
+@pytest.mark.parametrize("cron", ["0 0 * * *", "30 2 * * *"])
+@pytest.mark.parametrize(
+    ("offset", "date", "needed"),
+    [
+        ("-1d", "03-30", "03-29"),
+        ("-1d", "03-31", "03-30"),
+        ("-1w", "04-02", "03-26"),
+        ("1d", "10-25", "10-26"),
+    ],
+)
+def test_the_days_of_an_offset_are_calendar_days(cron, offset, date, needed):
+    world = World()
+    world.later(300 * DAY_MS)
+    for name in ("up", "down"):
+        world.declare(name, cron, timezone="Europe/Berlin", paused=True)
+    world.depend("down", upstream="up", offset=offset)
+    times = world.times("up", "2026-03-25..2026-03-31,2026-10-24..2026-10-27")
+    others = [time for time in times if time.date != f"2026-{needed}"]
+    world.fill("up", others)
+    world.run_dates("down", f"2026-{date}")
+    assert world.states("down") == ["PENDING"]
+    for count in (1, 2):
+        world.run_dates("up", f"2026-{needed}")
+        world.fill("up", others)
+        assert world.states("down") == ["COMPLETED"] * count
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+@pytest.mark.parametrize("has_failed", [False, True])
+@pytest.mark.parametrize("has_ledger", [False, True])
+def test_a_coarser_schedule_hides_no_gap(edition, has_failed, has_ledger):
+    world = World()
+    world.declare("up", "0 */6 * * *", edition=edition)
+    if has_ledger:
+        world.depend("up", deadline="1h")
+    world.failing = ("2026-03-10T12",)
+    times = world.times("up", "2026-03-10..2026-03-12")
+    world.fill("up", times if has_failed else times[:2] + times[3:])
+    world.declare("up", "0 0 * * *", edition=edition)
+    found = world.times("up", "2026-03-11..2026-03-12", is_open=True)
+    assert [(time.date, bool(time.run)) for time in found] == [("2026-03-11", has_failed)]
+    world.fill("up", found)
+    assert not world.times("up", "2026-03-11..2026-03-12", is_open=True)
+
+
+@pytest.mark.parametrize("edition", [2, 3])
+@pytest.mark.parametrize("failing", [(), ("2026-03-28T13",)])
+def test_a_deadline_ignores_the_time_before_it_was_set(edition, failing):
+    world = World()
+    world.failing = failing
+    world.declare("up", "0 * * * *", edition=edition)
+    world.depend("up", deadline="10m")
+    for _ in range(3):
+        world.later(HOUR_MS)
+        world.settle()
+    world.declare("up", "0 2,14 * * *", edition=edition)
+    assert len(world.advice("deadline")) == len(failing)
+
+
+def test_no_run_is_recommended_for_a_date_that_the_upstream_schedule_lacks():
+    world = pair("0 0 * * 1", "0 3 * * *", editions=(3, 2))
+    world.run_dates("down", "2026-03-10")
+    assert [command.split()[1:3] for command in world.advice()] == [["triggers", "get"]]

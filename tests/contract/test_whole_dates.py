@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from tests.cluster.cluster import titan
 from tests.cluster.pipelines import write_pipeline
 from titan.errors import Conflict
+from titan.spec.dates import ms_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
 DATE = "2026-03-10"
@@ -61,3 +63,30 @@ async def test_a_merged_run_of_an_older_edition_names_the_backfill(shared, tmp_p
     code, out, err = await call(shared, "pipelines", "run", "thirds", "--date", DATE, "-d")
     assert (code, len(out.split())) == (0, 1)
     assert f"titan schedules backfill thirds --dates {DATE}" in err
+
+
+async def test_the_grid_recommends_no_time_before_the_first_run(shared, tmp_path):
+    await deploy(shared, tmp_path, edition=3)
+    hour = ("--since", f"{DATE}T08:00", "--until", f"{DATE}T09:00")
+    await call(shared, "schedules", "backfill", "thirds", *hour)
+    url = f"http://{shared.masters[0].http}/api/v1/pipelines/thirds/grid?by=date"
+    async with shared.session() as session, asyncio.timeout(60):
+        while not (grid := await (await session.get(url)).json())["columns"]:
+            await asyncio.sleep(0.1)
+    _, out, _ = await call(shared, *grid["backfills"][0].split()[1:], "--dry-run", "--json")
+    assert json.loads(out)["times_ms"] == [ms_of(f"{DATE}T16:00:00Z")]
+
+
+@pytest.mark.parametrize(("edition", "count"), [(2, 1), (3, 0)])
+async def test_a_new_upstream_calendar_warns_of_a_mismatch(shared, tmp_path, edition, count):
+    async def warnings(name: str, cron: str, **fields) -> int:
+        path, schedule = tmp_path / f"{name}.yaml", {"cron": cron, "paused": True}
+        jobs = [{"id": "work", "command": "true"}]
+        write_pipeline(path, jobs, schedule=schedule, edition=edition, **fields)
+        code, _, err = await call(shared, "deploy", str(path))
+        assert code == 0
+        return err.count("warning: trigger down.dates")
+
+    assert await warnings("up", "0 1 * * *") == 0
+    assert await warnings("down", "0 3 * * *", triggers={"dates": {"upstream": ["up"]}}) == 0
+    assert [await warnings("up", "0 * * * *") for _ in range(2)] == [count, 0]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 from collections import Counter
+from datetime import timedelta
 from itertools import pairwise
 
 from tests.fsm.driver import job
@@ -69,6 +70,13 @@ class Intervals(Dated):
             self.fire()
             self.settle()
 
+    def follow(self, command: str) -> None:
+        """Run a backfill that Titan has recommended."""
+        _, _, _, name, _, dates, *options = command.split()
+        since_ms = ms_of(options[1]) if options[0] == "--since" else 0
+        times = self.times(name, dates, is_open=True)
+        self.fill(name, [time for time in times if time.at_ms >= since_ms])
+
     def settle(self) -> None:
         """Run all that may run."""
         while True:
@@ -88,7 +96,7 @@ class Intervals(Dated):
 class IntervalScenario(Intervals):
     """One seeded sequence of firings, missed times, schedule changes, failures, repairs and failovers."""
 
-    def __init__(self, seed: int, *, is_calm: bool = False) -> None:
+    def __init__(self, seed: int, *, is_calm: bool = False, zone: str = "") -> None:
         rng = self.rng = random.Random(seed)
         super().__init__(namespace=rng.choice(["default", "team"]))
         self.crons, self.step_ms = FAMILIES[seed % len(FAMILIES)]
@@ -98,11 +106,15 @@ class IntervalScenario(Intervals):
         self.table: dict[int, tuple[int, int]] = {}  # a row's file, and when it was written
         self.copies: dict[tuple[int, int], dict[int, tuple[int, int]]] = {}
         self.offset_ms = rng.choice([0, 0, HOUR_MS, -self.step_ms])
+        self.zone = zone  # if given, both pipelines stay in it, and the offset is one day
+        self.offset_ms = -DAY_MS if zone else self.offset_ms
         self.retime("load")
         self.retime("total")
         offset = {"offset": self.offset_ms // 1000} if self.offset_ms else {}
         self.depend("total", upstream="load", previous_date=seed % 2 == 1, **offset)
-        first_ms = self.calendars["total"].last_before(self.machine.now_ms) - self.step_ms
+        first_ms = self.calendars["total"].last_before(self.machine.now_ms) - max(
+            self.step_ms, -self.offset_ms
+        )
         self.first_ms = self.calendars["load"].last_before(first_ms)
         self.fill("load", self.times("load", self.dates()))
 
@@ -112,7 +124,9 @@ class IntervalScenario(Intervals):
         return f"{date_at(calendar, self.first_ms)}..{date_at(calendar, last_ms)}"
 
     def retime(self, name: str = "load") -> None:
-        cron, zone = self.rng.choice(self.crons), self.rng.choice(ZONES)
+        cron, zone = self.rng.choice(self.crons), self.zone or self.rng.choice(ZONES)
+        if name == "total" and name in self.calendars and self.offset_ms <= -DAY_MS:
+            zone = str(self.calendars[name].moment(0).tzinfo)  # it defines the offset's days
         is_reliable = self.is_calm or name == "total" or self.rng.random() < 0.6
         self.declare(name, cron, timezone=zone, catchup="all" if is_reliable else "last")
         self.calendars[name] = Calendar(cron, timezone=zone)
@@ -145,23 +159,32 @@ class IntervalScenario(Intervals):
         """A coarser calendar can need a run from before the first date."""
         for item in self.read(GetAttention()).items:
             if item.kind == "trigger":
-                _, _, _, name, _, dates, *_ = item.command.split()
-                self.fill(name, self.times(name, dates, is_open=True))
+                self.follow(item.command)
+
+    def moved(self, at_ms: int) -> int:
+        """Apply the offset. For days, search for when the clocks first showed the same time."""
+        if self.offset_ms > -DAY_MS:
+            return at_ms + self.offset_ms
+        moment = self.calendars["total"].moment
+        wanted = moment(at_ms) + timedelta(milliseconds=self.offset_ms)
+        near_ms = at_ms + self.offset_ms
+        rows = rows_in(near_ms - 2 * HOUR_MS, near_ms + 2 * HOUR_MS)
+        return next(row for row in rows if moment(row) >= wanted)
 
     def check(self, spans: list[tuple[int, int]]) -> None:
         """After the backfill of what Titan has reported, every row is counted exactly once."""
         counted = Counter[int]()
         for span in spans:
             assert self.copies[span] == self.read_rows(span)
-            after_ms = span[0] + self.offset_ms
+            after_ms = self.moved(span[0])
             counted.update(row for row, (file, _) in self.copies[span].items() if file > after_ms)
         if counted:
             assert set(counted.values()) == {1}
-            rows = rows_in(spans[0][0] + self.offset_ms, spans[-1][1] + self.offset_ms)
+            rows = rows_in(self.moved(spans[0][0]), self.moved(spans[-1][1]))
             assert all(row in counted or self.table[row][0] > rows[-1] for row in rows)
 
     def read_rows(self, span: tuple[int, int]) -> dict[int, tuple[int, int]]:
-        after_ms, until_ms = (edge + self.offset_ms for edge in span)
+        after_ms, until_ms = map(self.moved, span)
         latest_ms = max((file for file, _ in self.table.values() if file <= until_ms), default=0)
         after_ms = min(after_ms, latest_ms - 1)
         return {row: kept for row, kept in self.table.items() if after_ms < kept[0] <= until_ms}

@@ -35,3 +35,8 @@ def test_each_row_is_counted_once_whatever_the_calendars(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(60 if LONG else 4))
 def test_schedule_changes_leave_neither_gaps_nor_overlaps(seed: int) -> None:
     IntervalScenario(seed, is_calm=True).play()
+
+
+@pytest.mark.parametrize("seed", range(24) if LONG else (9, 12))
+def test_an_offset_of_a_day_follows_the_clocks(seed: int) -> None:
+    IntervalScenario(seed, zone="Europe/Berlin").play()

@@ -48,6 +48,7 @@ class Period(msgspec.Struct, frozen=True):
     last_date: str
     after_ms: int = 0
     until_ms: int = 0
+    window_ms: tuple[int, int] | None = None  # the reader's interval, moved by the offset
 
     def includes(self, day: str, span_ms: tuple[int, int] | None) -> bool:
         """Tell whether a run for this date and span of time writes some of the period."""

@@ -10,10 +10,13 @@ import shlex
 from collections.abc import Iterator
 from datetime import timedelta
 from itertools import islice, takewhile
+from typing import Final
 
 from titan.errors import Conflict
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval, day_of
+
+_DAY_MS: Final = 86_400_000
 
 
 def date_at(calendar: Calendar, at_ms: int) -> str:
@@ -58,6 +61,30 @@ def interval_on(calendar: Calendar, day: str) -> Interval | None:
     first_ms = next(times_on(calendar, day, day), None)
     last_ms = None if first_ms is None else calendar.last_before(_end_ms(calendar, day))
     return None if last_ms is None else interval_to(calendar, last_ms, first_ms=first_ms)
+
+
+def backfill_options(calendar: Calendar, *, first_ms: int, last_ms: int) -> tuple[str, ...]:
+    """Return the options that select the missing times from `first_ms` through the date of `last_ms`."""
+    first, last = date_at(calendar, first_ms), date_at(calendar, max(first_ms, last_ms))
+    has_earlier = next(times_on(calendar, first, first), first_ms) < first_ms
+    since = ("--since", calendar.moment(first_ms).isoformat()) if has_earlier else ()
+    return "--dates", first if first == last else f"{first}..{last}", *since, "--missing"
+
+
+def moved(calendar: Calendar, at_ms: int, *, offset_ms: int) -> int:
+    """Add an offset whose whole days are calendar days.
+
+    A time that a clock change repeats or skips counts as the change, so that moments keep their order.
+    """
+    days = int(offset_ms / _DAY_MS)
+    if not days:
+        return at_ms + offset_ms
+    while (moment := calendar.moment(at_ms)).fold:
+        at_ms -= (moment.second + 1) * 1000
+    moment += timedelta(days)
+    while calendar.moment(at_ms := round(moment.timestamp()) * 1000) != moment:
+        moment += timedelta(seconds=60 - moment.second)
+    return at_ms + offset_ms - days * _DAY_MS
 
 
 def _end_ms(calendar: Calendar, day: str) -> int:

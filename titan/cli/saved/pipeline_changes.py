@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -23,7 +24,7 @@ from titan.api.schedules import DeleteSchedule, ScheduleView, SetSchedule
 from titan.api.submission import COMMAND_BYTES_MAX
 from titan.api.triggers import SetTriggers, TriggerView
 from titan.cli.saved import deploy_notes
-from titan.errors import UserError
+from titan.errors import TitanError, UserError
 from titan.sdk.caller import owner
 from titan.spec.model import PipelineSpec, Scalar, ScheduleSpec
 
@@ -67,16 +68,31 @@ class Deployed(NamedTuple):
             f"note: schedule {spec.name} was set separately and stays; see `titan schedules delete`"
         )
 
-    def warnings_for(self, specs: Sequence[PipelineSpec]) -> Iterator[str]:
-        """Warn of the dependencies of these pipelines, as they will be once all are deployed."""
+    async def warnings_for(self, client: AsyncClient, specs: Sequence[PipelineSpec]) -> list[str]:
+        """Warn of the dependencies of and on these pipelines, as they will be once all are deployed."""
         times: dict[str, list[ScheduleSpec]] = {
             name: [] for name in (*self.pipelines, *(spec.name for spec in specs))
         }
         for schedule in self.schedules.values():
             times.get(schedule.pipeline, []).append(schedule.spec)
-        times |= {spec.name: [spec.schedule] for spec in specs if spec.schedule}
-        for spec in specs:
-            yield from deploy_notes.dependency_warnings(spec, times)
+        old = {(name, when.cron, when.timezone) for name in times for when in times[name]}
+        new = {spec.name: [spec.schedule] for spec in specs if spec.schedule}
+        retimed = {
+            name for name, [when] in new.items() if (name, when.cron, when.timezone) not in old
+        }
+        affected = list(specs)
+        for name in sorted(self.triggers.keys() - {spec.name for spec in specs}):
+            triggers = {
+                view.name.rpartition(".")[2]: view.spec
+                for view in self.triggers[name]
+                if retimed.intersection(view.spec.upstream)
+            }
+            if triggers:
+                with suppress(TitanError):  # a warning must not fail the deploy
+                    jobs = (await client.get_saved_dag(name)).jobs
+                    affected.append(PipelineSpec(name=name, jobs=jobs, triggers=triggers))
+        times |= new
+        return [text for spec in affected for text in deploy_notes.dependency_warnings(spec, times)]
 
     def steps_to_save(
         self, save: SavePipeline, spec: PipelineSpec, parameters: Mapping[str, Scalar]

@@ -522,7 +522,8 @@ def backfill(
     Starts a few runs at a time, oldest first. To stop it, cancel its dates:
     titan repair --pipeline NAME --dates DATES --action cancel
 
-    With --dates, NAME may also be a pipeline that only an `upstream` trigger starts.
+    With --dates, --since leaves out earlier times, and NAME may also be a pipeline
+    that only an `upstream` trigger starts.
 
     \b
     Examples:
@@ -530,15 +531,21 @@ def backfill(
       titan schedules backfill etl --dates 2026-01-01..2026-01-31 --missing --failed
       titan schedules backfill etl --since 2026-01-01T06:00 --until 2026-01-01T12:00
     """
-    if dates is not None and not (since or until):
+    if dates is not None and not until:
         by_date = partial(
-            _backfill_dates, name=name, dates=dates, missing=missing, failed=failed, dry_run=dry_run
+            _backfill_dates,
+            name=name,
+            dates=dates,
+            since=since,
+            missing=missing,
+            failed=failed,
+            dry_run=dry_run,
         )
         ask.run(among(name, _all, by_date))
         return
     if not since or dates is not None or missing or failed:
         raise click.UsageError(
-            "specify either --dates, optionally with --missing or --failed, or --since"
+            "specify either --dates, optionally with --missing, --failed or --since, or --since and --until"
         )
 
     async def work(client: AsyncClient) -> None:
@@ -575,9 +582,19 @@ def _dates_in(spec: ScheduleSpec, from_ms: int, until_ms: int) -> str:
 
 
 async def _backfill_dates(
-    client: AsyncClient, *, name: str, dates: str, missing: bool, failed: bool, dry_run: bool
+    client: AsyncClient,
+    *,
+    name: str,
+    dates: str,
+    since: str,
+    missing: bool,
+    failed: bool,
+    dry_run: bool,
 ) -> None:
     one, found, times = await client._plan_backfill(name, dates, missing=missing, failed=failed)
+    if since:
+        start = timestamp_of(since, "--since", zone=ZoneInfo(one.spec.timezone if one else "UTC"))
+        times = [due for due in times if due.at_ms >= start * 1000]
     if times and not output.wants_json():
         local = _calendar(one.spec).local if one else None
         output.print_table(
@@ -604,7 +621,8 @@ async def _backfill_dates(
         wanted = " or ".join(
             word for word, is_on in (("missing", missing), ("failed", failed)) if is_on
         )
-        text = f"nothing to backfill: {name} has no {wanted} run on these dates"
+        text = f"nothing to backfill: {name} has no {wanted or 'scheduled'} run on these dates"
+        text += f" since {since}" if since else ""
     elif dry_run:
         text = f"would start {runs}"
     elif one is None:

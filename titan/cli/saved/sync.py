@@ -135,7 +135,8 @@ def _plan(repository: Repository, source: GitSource) -> list[Row]:
                 err=True,
             )
     notes = [f"note: skipped {path}: {why}" for path, why in repository.skipped.items()]
-    notes += deployed.warnings_for([file.loaded.spec for file in files.values()])
+    specs = [file.loaded.spec for file in files.values()]
+    notes += ask.run(lambda client: deployed.warnings_for(client, specs))
     for note in filter(
         None, [*notes, *(deployed.note_on(one.loaded.spec) for one in files.values())]
     ):

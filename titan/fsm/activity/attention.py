@@ -37,6 +37,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, OPEN, Service
 from titan.fsm.triggers import calendars
 from titan.fsm.triggers import views as triggers
+from titan.fsm.triggers.timeline import calendar_of
 from titan.fsm.volumes import views as volumes
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.limits import (
@@ -48,8 +49,10 @@ from titan.limits import (
     SERVICE_STABLE_MS,
     SUMMARY_JOBS_READ_MAX,
 )
+from titan.spec.dates import day_of
 from titan.spec.durations import in_words
 from titan.spec.namespaces import MARK, in_address, namespace_of, plain, plain_text, qualified
+from titan.spec.timetable import backfill_options
 
 EVERY_NAMESPACE: Final = ""  # of a problem that concerns everybody; listed in the caller's first
 _NEWEST_FIRST: Final = (AttentionKind.FAILURE,)
@@ -446,9 +449,13 @@ def _schedules(state: State) -> Iterator[Finding]:
             and last.outcome == "missed"
             and last.date
             and last.nominal_ms > schedule.changed_ms
+            and (calendar := calendar_of(schedule.spec.cron, schedule.spec.timezone))
         ):
             name, cause = plain(key), f"has missed its latest scheduled time, on {last.date}"
-            command = ("schedules", "backfill", name, "--dates", last.date, "--missing")
+            after_ms = max(schedule.changed_ms, calendar.start_ms(day_of(last.date)) - 1)
+            first_ms = calendar.next_after(after_ms) or last.nominal_ms
+            options = backfill_options(calendar, first_ms=first_ms, last_ms=last.nominal_ms)
+            command = ("schedules", "backfill", name, *options)
             details = Details(name, cause, command, _path("schedules", name))
             yield _known(AttentionKind.SCHEDULE, _namespace(state, key), last.at_ms, details)
 

@@ -73,7 +73,7 @@ def _unfinished(
             line = line or Timeline.of_ledger(
                 state, schedule, calendar, after_ms=first_ms, until_ms=last_ms
             )
-            yield from line.unfinished(first_ms, last_ms)
+            yield from line.unfinished(first_ms, last_ms, since_ms=after_ms)
         return
     own = needs.results_for(state, schedule, runs)
     is_daily = not _next(schedule, day, _next(schedule, day))
@@ -138,21 +138,21 @@ def _lacking(
     return [windows.no_run(schedule, at_ms) for at_ms, _ in times[:1]]
 
 
+def _gap_before(state: State, trigger: Trigger, own: DatedRun) -> list[Missing]:
+    schedule = state.schedules.get(needs.beside(trigger.pipeline, own.schedule))
+    if schedule is None or schedule.pipeline != trigger.pipeline or own.interval is None:
+        return []
+    return windows.gap_before(state, schedule, ms_of(own.interval.start))
+
+
 def _lacking_before(state: State, trigger: Trigger, day: str, own: DatedRun) -> list[Missing]:
     """Of the previous date or time: what is left of partly replaced failures, and a gap in the run's
     own schedule, which the runs of other schedules do not fill."""
     runs = needs.runs_before(state, trigger, day, own) if trigger.spec.previous_date else None
     if runs is None:
         return []
-    schedule = state.schedules.get(needs.beside(trigger.pipeline, own.schedule))
     is_exact = needs.has_interval_rule(state, trigger.pipeline)
-    if (
-        is_exact
-        and schedule
-        and schedule.pipeline == trigger.pipeline
-        and own.interval
-        and (gap := windows.gap_before(state, schedule, ms_of(own.interval.start)))
-    ):
+    if is_exact and (gap := _gap_before(state, trigger, own)):
         return gap
     dates = state.ledgers[trigger.pipeline].dates
     names = {one.schedule for one in runs if needs.is_partial_failure(one)}
@@ -251,7 +251,7 @@ def _view(
         if own.is_held or own not in record.active
         else []
     )
-    found = [replace(reason, remedy=_remedy(state, trigger, reason)) for reason in found]
+    found = [_explained(state, trigger, own, reason) for reason in found]
     if is_replaced:
         text = "another run is replacing it"
     elif found:
@@ -271,7 +271,19 @@ def _view(
     )
 
 
-def _remedy(state: State, trigger: Trigger, reason: Missing) -> tuple[str, ...]:
+def _explained(state: State, trigger: Trigger, own: DatedRun, reason: Missing) -> Missing:
+    """Add the remedy to a reason, and name an upstream calendar that lacks the date."""
+    if reason.why == needs.NO_RUN and reason.pipeline in trigger.spec.upstream:
+        for source in needs.sources_of(state, needs.beside(trigger.pipeline, reason.pipeline)):
+            if _skips(state, trigger, name := plain(source[0].pipeline), reason.date):
+                why = f"{reason.why}, because {name} is not scheduled on that date"
+                if own.schedule and not needs.has_interval_rule(state, trigger.pipeline):
+                    why += "; with `edition: 3`, a run waits for the latest earlier one"
+                return replace(reason, why=why, remedy=("triggers", "get", plain(trigger.name)))
+    return replace(reason, remedy=_remedy(state, trigger, own, reason))
+
+
+def _remedy(state: State, trigger: Trigger, own: DatedRun, reason: Missing) -> tuple[str, ...]:
     """Return the command that ends a wait, if no schedule, backfill or trigger is going to."""
     pipeline, day = needs.beside(trigger.pipeline, reason.pipeline), reason.date
     record = needs.record_of(state, pipeline, day) or DateRecord()
@@ -283,6 +295,8 @@ def _remedy(state: State, trigger: Trigger, reason: Missing) -> tuple[str, ...]:
         return ("rerun", reason.run) if is_final else ()
     if reason.at_ms or not reason.why.startswith(needs.NO_RUN):
         return reason.remedy
+    if pipeline == trigger.pipeline and (gap := _gap_before(state, trigger, own)):
+        return gap[0].remedy
     sources = needs.sources_of(state, pipeline)
     for source in sources:
         is_unknown = needs.record_of(state, source[0].pipeline, day) is None

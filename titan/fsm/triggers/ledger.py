@@ -557,9 +557,8 @@ def _readers(
     def has_read(date: str, own: DatedRun) -> bool:
         window = needs.window_of(state, trigger, own)
         periods = [period for period in own.reads if period.pipeline == plain(upstream)]
-        if (
-            window is not None
-        ):  # a new run may have ended in it, or have become the latest earlier one
+        if window:  # a new run may have ended in it, or have become the latest earlier one
+            window = next((period.window_ms for period in own.reads if period.window_ms), window)
             after_ms = min([window[0], *(period.until_ms for period in periods if period.until_ms)])
             if bisect_right(ends_ms, after_ms) < bisect_right(ends_ms, window[1]):
                 return True

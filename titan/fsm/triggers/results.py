@@ -20,6 +20,7 @@ from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
 from titan.fsm.triggers.timeline import Timeline, begins_by, calendar_of, dates_around
 from titan.spec.cron import Calendar
+from titan.spec.dates import ms_of
 from titan.spec.inputs import date_parameter, fill, with_truths
 from titan.spec.model import SCHEDULED_TIME, Scalar
 from titan.spec.namespaces import plain, qualified
@@ -38,15 +39,23 @@ def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
         times[date].append(at_ms)
     found: dict[int, DatedRun | None] = {}
     calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone)
-    if times and calendar is not None and needs.has_timeline(state, schedule.pipeline):
+    line = None
+    if times and calendar is not None:
         first_ms, last_ms = min(query.times)[0], max(query.times)[0]
         line = timeline_of(state, schedule, calendar, after_ms=first_ms, until_ms=last_ms)
+    if line and needs.has_timeline(state, schedule.pipeline):
         for times_ms in times.values():
             found.update(zip(times_ms, map(line.run_of, line.standing(times_ms)), strict=True))
     else:
         kept = _kept(state, schedule)
         for date, times_ms in times.items():
-            found.update(_standing(date, times_ms, _counted(state, schedule, date, kept[date])))
+            runs = _counted(state, schedule, date, kept[date])
+            found.update(_standing(date, times_ms, runs))
+            if line and (first := found[times_ms[0]]) and first.state == needs.COMPLETED:
+                # Under a finer calendar, earlier dates had the start of this date's first interval.
+                start_ms = min(ms_of(run.interval.start) if run.interval else 0 for run in runs)
+                if part := line.open_before(times_ms[0], until_ms=start_ms):
+                    found[times_ms[0]] = line.run_of(part)
     return [_scheduled_run(state, at_ms, date, found[at_ms]) for at_ms, date in query.times]
 
 

@@ -133,12 +133,28 @@ class Timeline:
             start_ms = end_ms
         return found
 
-    def unfinished(self, first_ms: int, last_ms: int) -> Iterator[tuple[int, DatedRun | None]]:
-        """Yield a scheduled time of the range for each part that has not succeeded, with its run."""
+    def unfinished(
+        self, first_ms: int, last_ms: int, *, since_ms: int
+    ) -> Iterator[tuple[int, DatedRun | None]]:
+        """Yield a scheduled time of the range for each part that has not succeeded, with its run.
+
+        Parts that have ended by `since_ms` are left out.
+        """
         after_ms = self.edge(time_before(self.calendar, first_ms))
         for part in coverage.between(self.parts, after_ms, self.edge(last_ms)):
-            if part.verdict != coverage.SUCCEEDED:
+            if part.verdict != coverage.SUCCEEDED and part.end_ms > since_ms:
                 yield self.time_for(max(part.start_ms, after_ms)), self.run_of(part)
+
+    def open_before(self, at_ms: int, *, until_ms: int) -> coverage.Part | None:
+        """Return a failure, or a gap between runs, in a scheduled time's interval up to `until_ms`."""
+        after_ms = self.edge(time_before(self.calendar, at_ms))
+        parts = coverage.between(self.parts, after_ms, until_ms) if after_ms < until_ms else []
+        found = [
+            part
+            for part in parts
+            if part.verdict != coverage.SUCCEEDED and part.start_ms > coverage.EARLIEST_MS
+        ]
+        return coverage.deciding(found) if found else None
 
     def run_of(self, part: coverage.Part) -> DatedRun | None:
         """Return the run that stands for a part, or None in a gap."""

@@ -10,6 +10,8 @@ from collections.abc import Iterator
 from datetime import UTC, timedelta
 from typing import Final
 
+from msgspec.structs import replace
+
 from titan.api.triggers import Missing
 from titan.fsm.schedules import coverage
 from titan.fsm.state.model import State
@@ -20,7 +22,7 @@ from titan.fsm.triggers.timeline import Timeline, Timelines, calendar_of, time_b
 from titan.limits import LEDGER_RESULTS_MAX, UPSTREAM_DAYS_BACK_MAX
 from titan.spec.dates import Interval, Period, date_at_midnight, day_of, midnight_ms, ms_of, time_of
 from titan.spec.namespaces import plain
-from titan.spec.timetable import date_at
+from titan.spec.timetable import backfill_options, date_at, moved
 
 _DAY_MS: Final = 86_400_000
 
@@ -32,14 +34,22 @@ def upstream_needs(
     window = needs.window_of(state, trigger, own)
     if window is None or own.interval is None:
         return (), []
+    offset_ms, mine = trigger.spec.offset_ms, needs.schedules_of(state, trigger.pipeline)
+    clock = mine.get(own.schedule) or next(iter(mine.values()), None)
+    if clock and (calendar := calendar_of(clock.spec.cron, clock.spec.timezone)):
+        window = (
+            moved(calendar, ms_of(own.interval.start), offset_ms=offset_ms),
+            moved(calendar, ms_of(own.interval.end), offset_ms=offset_ms),
+        )
     found = []
     for name in trigger.spec.upstream:
         pipeline = needs.beside(trigger.pipeline, name)
         schedules = needs.schedules_of(state, pipeline).values()
         found += [_of_schedule(lines, schedule, window) for schedule in schedules]
         if not schedules:
-            found.append(_of_dates(state, pipeline, own.interval, offset_ms=trigger.spec.offset_ms))
-    return tuple(period for period, _ in found), [reason for _, reason in found if reason]
+            found.append(_of_dates(state, pipeline, own.interval, window, offset_ms=offset_ms))
+    periods = tuple(replace(period, window_ms=window) for period, _ in found)
+    return periods, [reason for _, reason in found if reason]
 
 
 def _of_schedule(
@@ -81,7 +91,7 @@ def _unready(line: Timeline, schedule: Schedule, after_ms: int, until_ms: int) -
 
 
 def gap_before(state: State, schedule: Schedule, start_ms: int) -> list[Missing]:
-    """Return the scheduled time before an interval if no run has covered its end."""
+    """Return the first scheduled time of the gap between an interval and the runs before it."""
     calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone)
     if calendar is None:
         return []
@@ -89,7 +99,9 @@ def gap_before(state: State, schedule: Schedule, start_ms: int) -> list[Missing]
     [part] = coverage.between(line.parts, start_ms - 1, start_ms)
     at_ms = line.time_for(start_ms - 1)
     is_gap = part.place is None and part.start_ms > coverage.EARLIEST_MS
-    return [no_run(schedule, at_ms)] if is_gap and line.edge(at_ms) == start_ms else []
+    if not is_gap or line.edge(at_ms) != start_ms:
+        return []
+    return [no_run(schedule, line.time_for(part.start_ms), last_ms=at_ms)]
 
 
 def no_run(schedule: Schedule, at_ms: int, *, last_ms: int = 0) -> Missing:
@@ -104,24 +116,24 @@ def no_run(schedule: Schedule, at_ms: int, *, last_ms: int = 0) -> Missing:
     if is_coming or at_ms > schedule.last_nominal_ms:
         resume = ("schedules", "resume", name) if schedule.is_paused and not is_coming else ()
         return Missing(plain(schedule.pipeline), date, why, at_ms=at_ms, remedy=resume)
-    last = date_at(calendar, max(at_ms, last_ms))
-    dates = date if last == date else f"{date}..{last}"
-    remedy = ("schedules", "backfill", name, "--dates", dates, "--missing", "--failed")
+    options = backfill_options(calendar, first_ms=at_ms, last_ms=last_ms)
+    remedy = ("schedules", "backfill", name, *options, "--failed")
     return Missing(plain(schedule.pipeline), date, why, at_ms=at_ms, remedy=remedy)
 
 
 def _of_dates(
-    state: State, pipeline: str, interval: Interval, *, offset_ms: int
+    state: State, pipeline: str, interval: Interval, window: tuple[int, int], *, offset_ms: int
 ) -> tuple[Period, Missing | None]:
     """Find the dates of a pipeline without a schedule.
 
     If no schedule is above it either, a date counts at its midnight on the waiting run's clock.
     """
     sources, dates = needs.sources_of(state, pipeline), list[str]()
-    after_ms, until_ms = (
-        round((moment if sources else moment.replace(tzinfo=UTC)).timestamp()) * 1000 + offset_ms
-        for moment in map(time_of, (interval.start, interval.end))
+    on_clock = (
+        round(time_of(edge).replace(tzinfo=UTC).timestamp()) * 1000 + offset_ms
+        for edge in (interval.start, interval.end)
     )
+    after_ms, until_ms = window if sources else on_clock
     days = range(until_ms // _DAY_MS + 1, after_ms // _DAY_MS - UPSTREAM_DAYS_BACK_MAX, -1)
     for date in filter(
         None, (date_at_midnight(day * _DAY_MS) for day in days[:LEDGER_RESULTS_MAX])

@@ -39,7 +39,7 @@ from titan.spec.dates import ms_of
 from titan.spec.inputs import date_parameter
 from titan.spec.model import JSON_TYPES, SCHEDULED_TIME, Input, Scalar
 from titan.spec.shown_values import as_text, masked, shortened, shown
-from titan.spec.timetable import date_at, times_on
+from titan.spec.timetable import backfill_options, date_at, times_on
 
 _DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}(-[0-9]{2})?")
 _MONTH_CHARS: Final = len("2026-01")
@@ -135,6 +135,11 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
     ]
     is_dated = key == _RUN_DATE and axis.kind == "dates" and not wanted
     times = await _scheduled_times(api, name, list(axis.values)) if is_dated else {}
+    if times and (first := next(iter(axis.values))) == min(known, default=""):
+        # The times before a pipeline's first run are not gaps.
+        since_ms = min(ms_of(run.interval.end) if run.interval else 0 for run in known[first])
+        for own in times.values():
+            own[:] = [due for due in own if due.run or due.at_ms >= since_ms]
     standing = {due.run for own in times.values() for due in own}
     gaps = Counter(due.date for own in times.values() for due in own if not due.run)
     for place, same in enumerate(matching):  # nor because a later hour succeeded
@@ -171,7 +176,7 @@ async def get_grid(api: Api, call: Call) -> ParameterGrid:
         omitted=omitted,
         jobs=jobs,
         is_cut=is_cut,
-        backfills=list(_backfills(times, namespace=api.state.namespace)),
+        backfills=list(_backfills(api.state, times)),
     )
 
 
@@ -197,14 +202,14 @@ def _past_times(calendar: Calendar, dates: list[str]) -> tuple[tuple[int, str], 
     return tuple(islice(times, GRID_TIMES_MAX))
 
 
-def _backfills(times: Mapping[str, list[ScheduledRun]], *, namespace: str) -> Iterator[str]:
-    where = () if namespace == DEFAULT_NAMESPACE else ("--namespace", namespace)
+def _backfills(state: State, times: Mapping[str, list[ScheduledRun]]) -> Iterator[str]:
+    where = () if state.namespace == DEFAULT_NAMESPACE else ("--namespace", state.namespace)
     for name, own in times.items():
-        if dates := sorted({scheduled.date for scheduled in own if not scheduled.run}):
-            period = "..".join(dict.fromkeys((dates[0], dates[-1])))
-            yield shlex.join(
-                ["titan", "schedules", "backfill", name, "--dates", period, "--missing", *where]
-            )
+        gaps, schedule = [due.at_ms for due in own if not due.run], state.schedules.get(name)
+        calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone) if schedule else None
+        if gaps and calendar:
+            options = backfill_options(calendar, first_ms=min(gaps), last_ms=max(gaps))
+            yield shlex.join(["titan", "schedules", "backfill", name, *options, *where])
 
 
 def _recurring(columns: Sequence[Sequence[Run]], inputs: Mapping[str, Input]) -> dict[str, Input]:

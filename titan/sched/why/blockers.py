@@ -8,7 +8,7 @@ from titan.api.attempts import begun
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.pauses import PauseView, how_to_end, pause_words
 from titan.api.states import JobState
-from titan.api.triggers import DateView
+from titan.api.triggers import DateView, Missing
 from titan.fsm.blockers.deadlocks import deadlock_of
 from titan.fsm.blockers.find import EXIT, unfinished_parents
 from titan.fsm.budgets import debits
@@ -100,13 +100,16 @@ def _binding(state: State, run: Run, job: Job, blocker: Blocker, *, now_ms: int)
             return Binding(blocker.kind.value, f"it is {words()}")
 
 
+def _date_step(reason: Missing) -> str:
+    if reason.remedy[:2] == ("triggers", "get"):
+        return f"a change to trigger {reason.remedy[2]} or to its pipelines"
+    if reason.remedy:
+        return shlex.join(("titan", *reason.remedy))
+    return f"success of {reason.pipeline} for {reason.date}"
+
+
 def _date(view: DateView) -> Binding:
-    steps = (
-        shlex.join(("titan", *one.remedy))
-        if one.remedy
-        else f"success of {one.pipeline} for {one.date}"
-        for one in view.missing
-    )
+    steps = map(_date_step, view.missing)
     change = Remedy(kind="parents", text=", and ".join(steps)) if view.missing else NOTHING
     return Binding("date", f"its run for {view.date} is {view.text}", change)
 
