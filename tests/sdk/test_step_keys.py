@@ -9,6 +9,7 @@ import pytest
 
 from titan.sdk.task import step_inputs
 from titan.sdk.task.context import Identity
+from titan.sdk.task.files.places import Move
 from titan.sdk.task.steps import Steps, _encoded
 
 
@@ -120,3 +121,53 @@ def test_remembered_tables_give_the_keys_of_a_full_walk(seed, monkeypatch):
     expected = list(keys_of_random_changes(seed))
     monkeypatch.setattr(step_inputs, "_TABLE_ITEMS_MIN", 3)
     assert list(keys_of_random_changes(seed)) == expected
+
+
+@dataclass(slots=True)
+class Slotted:
+    name: object
+
+
+def random_data(chance, depth):
+    scalars = [None, 0, False, 0.0, -0.0, 1j, 2**70, "", "0", b"0", "é\ud800", "/job/a", "/jobs"]
+    if not depth or chance.random() < 0.2:
+        return chance.choice(scalars)
+    items = [random_data(chance, depth - 1) for _ in range(chance.randrange(4))]
+    record = chance.choice([Order, DataOrder])(0)
+    vars(record).clear()
+    vars(record).update(zip(chance.sample("abc", 3), items, strict=False))
+    mapping = {chance.choice(scalars): item for item in items}
+    return chance.choice([items * 2, (*items, 1), mapping, record, Slotted(items)])
+
+
+def digests_of(table):
+    walk = step_inputs._Walk({})
+    return walk.value(table), {key: found for key, (_, found) in walk.owners.items()}
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_columns_give_the_digests_of_a_walk_without_one(seed, monkeypatch):
+    monkeypatch.setattr(step_inputs, "to_labels", lambda: Move({"/job": "<folder>"}))
+    chance = random.Random(seed)
+    table = [random_data(chance, 4) for _ in range(40)]
+    with monkeypatch.context() as patch:
+        patch.delattr(step_inputs._Walk, "_guarded_parts")
+        found = digests_of(table)
+    monkeypatch.setattr(step_inputs, "_TABLE_ITEMS_MIN", 1000)
+    assert found == digests_of(table)
+
+
+@pytest.mark.parametrize("depth", range(37, 42))
+def test_columns_keep_the_depth_limit(depth, monkeypatch):
+    row = 1
+    for _ in range(depth):
+        row = [row]
+    found = digests_of([row] * 40)
+    monkeypatch.setattr(step_inputs, "_TABLE_ITEMS_MIN", 1000)
+    assert found == digests_of([row] * 40)
+
+
+def test_a_table_keeps_its_key_if_a_step_has_changed_a_row():
+    first, replayed = ([Order(number) for number in range(40)] for _ in range(2))
+    run(reserve, first[3])
+    assert named(len, first).key == named(len, replayed).key

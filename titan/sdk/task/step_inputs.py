@@ -28,9 +28,9 @@ from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, of_whole_content
 from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.files.places import Move, to_labels
+from titan.sdk.task.step_columns import SCALARS, Columns
 from titan.spec.call_values import CannotTravel
 
-_SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
 _CONTAINERS: Final = (list, tuple, dict)
 _STATELESS: Final = (type, logging.Logger, type(threading.Lock()), type(threading.RLock()))
 _DICT_VIEWS: Final[tuple[type[Any], ...]] = (type({}.keys()), type({}.values()), type({}.items()))
@@ -144,7 +144,7 @@ def _is_plain(value: object) -> bool:
 
 def _data_classes(value: Any) -> Iterator[str]:
     """Plain data is encoded without its classes, so `Charge(1)` would equal `Refund(1)`."""
-    if type(value) in _SCALARS:
+    if type(value) in SCALARS:
         return
     inside: Iterable[Any] = ()
     if isinstance(value, list | tuple | dict):
@@ -195,6 +195,25 @@ def _attributes(descriptors: _Descriptors, value: Any) -> dict[str, Any]:
             with contextlib.suppress(AttributeError):
                 found[name] = member.__get__(value, type(value))
     return found
+
+
+def _plain_records(values: Sequence[Any]) -> list[dict[str, Any]]:
+    """Return the attributes of objects of one class. Raises `TypeError` if more than those count."""
+    first = values[0]
+    kind: Any = type(first)
+    if (
+        kind.__new__ is not object.__new__
+        or (fields_of(kind) is None and is_library(kind.__module__))
+        or hasattr(kind, "__titan_key__")
+        or kind.__name__ in _OWN_CLIENTS
+        or first.__class__ is not kind
+        or isinstance(first, _STATELESS)
+        or callable(first)
+        or not _changes().by_owner.keys().isdisjoint(map(id, values))
+    ):
+        raise TypeError
+    descriptors = _descriptors(kind)
+    return [_attributes(descriptors, value) if descriptors else vars(value) for value in values]
 
 
 def _is_table(value: Any) -> bool:
@@ -297,7 +316,7 @@ class _Walk:
         return to_labels()
 
     def value(self, value: Any) -> bytes:
-        if type(value) in _SCALARS:
+        if type(value) in SCALARS:
             return self._scalar(self._labelled(value))
         seen = self._containers if isinstance(value, _CONTAINERS) else self._seen
         if known := self._seen.get(id(value)) or seen.get(id(value)):
@@ -332,6 +351,11 @@ class _Walk:
         """With a cycle or an opaque object, the digest depends on the way by which a walk arrives."""
         walk = _Walk({})
         walk._is_in_table, walk._depth = True, self._depth
+        columns = Columns(
+            labelled=self._labelled, attributes=_plain_records, elements=walk._elements
+        )
+        with contextlib.suppress(Exception):  # the walk handles what is not plain data
+            return _Table(columns.digests([value], _DEPTH_MAX - self._depth)[0], columns.owners)
         found = walk.value(value)
         if walk._has_cycle or walk._has_opaque:
             return _Table(b"", {})
@@ -372,7 +396,7 @@ class _Walk:
             return sorted(map(self.value, tuple(value)))
         if isinstance(value, dict):
             return sorted(digest(*map(self.value, pair)) for pair in list(value.items()))
-        if all(type(one) in _SCALARS for one in value) and _is_plain(value):
+        if all(type(one) in SCALARS for one in value) and _is_plain(value):
             return [bytes(encode_argument(self._labelled(value), ""))]
         return [self.value(one) for one in tuple(value)]
 
