@@ -10,6 +10,7 @@ from tests.contract.programs import write_files
 from tests.exec.support import order
 from titan.exec.files import ranks
 from titan.exec.files.inputs import Placed
+from titan.master.leader.rank_files import Union
 from titan.project.build_variables import read_by_build
 from titan.spec.manifest import FileEntry
 
@@ -109,3 +110,23 @@ async def test_old_project_files_do_not_satisfy_a_required_artifact(shared, tmp_
     assert await shared.client.wait(run, timeout=60) == "FAILED"
     jobs = await shared.client.list_jobs(run)
     assert [job.id for job in jobs if job.state != "COMPLETED"] == ["idle"]
+
+
+@pytest.mark.parametrize(("edition", "refused"), [(1, ()), (2, ("a.pt",)), (3, ("a.log", "a.pt"))])
+def test_a_name_does_not_excuse_a_conflict_between_ranks(edition, refused):
+    assert Union({}, ["a.log", "a.pt"], edition, set(), ()).clashes == refused
+
+
+@pytest.mark.cluster
+async def test_a_command_does_not_excuse_a_missing_file_of_the_build(shared, tmp_path):
+    pipeline = """
+edition: 3
+jobs:
+  - id: build
+    requirements: [six]
+    env: {PIP_CONSTRAINT: pins.txt, PIP_NO_INDEX: "1"}
+    command: echo pins.txt
+"""
+    code, out, err = await run_file(shared, tmp_path, {"p.yaml": pipeline})
+    assert code == 1
+    assert "PIP_CONSTRAINT" in out + err

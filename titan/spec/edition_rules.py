@@ -235,6 +235,20 @@ class Rule:
         now="Those of build tools, and those that `pyproject.toml` declares",
         before="In edition 2, also those that build scripts name",
     )
+    DECLARED_INSTALLER_VARIABLES: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A job has `PIP_…` or `UV_…` variables in `env`, and its command installs packages too",
+        now="They apply to the build; export those that are only for the command in the command",
+        before="The build skips some if the command mentions `pip`, `uv`, the variable or its file",
+    )
+    RANK_LOG_CONFLICTS: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="Ranks wrote different artifacts to one path such as `*.log`, `log.txt` or `logs/*`",
+        now="A job that takes it fails, as for any other name; it can take `rank-N/PATH`",
+        before="It gets the lowest rank's version",
+    )
     WRITTEN_ARTIFACTS: Final = EditionRule(
         3,
         "Pipelines",

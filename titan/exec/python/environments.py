@@ -412,11 +412,12 @@ async def _recipe_for(
                 raise CannotStart(str(error), hint=error.hint) from None
             chosen = job_variables.with_selection(chosen, env, declaration=declaration)
         commands = (spec.shell, *spec.argv, os.fsencode(spec.setup.run if spec.setup else ""))
+        is_declared = Rule.DECLARED_INSTALLER_VARIABLES.applies(spec.edition)
         settings = job_variables.JobVariables(
             env,
             root=cwd,
             declaration=declaration,
-            commands=b" ".join(commands).decode(errors="replace"),
+            commands=None if is_declared else b" ".join(commands).decode(errors="replace"),
             user=user,
             is_sandboxed=is_sandboxed,
         ).settings(

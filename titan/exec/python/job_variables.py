@@ -248,7 +248,10 @@ def python_request(
 
 
 class JobVariables:
-    """`env` are the variables of a job in the folder `root`, and `commands` is the text of what it runs."""
+    """`env` are the variables of a job in the folder `root`, and `commands` is the text of what it runs.
+
+    Without `commands`, no variable is taken to be only for the job's own installs.
+    """
 
     def __init__(
         self,
@@ -256,7 +259,7 @@ class JobVariables:
         *,
         root: Path,
         declaration: Declaration | None,
-        commands: str,
+        commands: str | None,
         user: JobUser | None,
         is_sandboxed: bool,
     ) -> None:
@@ -281,14 +284,18 @@ class JobVariables:
         declaration, env = self._declaration, self._env
         for_uv = sorted(one for one in own if one.startswith("UV_") and self._applies(one, "uv"))
         # Variables of uv are for the build unless the job runs uv itself.
-        is_own_use = re.search(r"\buvx?\b", " ".join((self._commands, *lines)))
+        is_own_use = self._commands is not None and re.search(
+            r"\buvx?\b", " ".join((self._commands, *lines))
+        )
         has_pip = any(one.startswith("PIP_") and self._applies(one, "pip") for one in own)
         is_for_pip = may_use_pip and bool(not for_uv or is_own_use or has_pip)
         kind = "pip" if is_for_pip else declaration.kind if declaration else "requirements"
         if "PIP_" in _PREFIXES.get(kind, ("PIP_",)) and (path := env.get("PIP_CONFIG_FILE")):
             found = self._find(path)
             env = self._env = {**(pip_variables([found[1]]) if found else {}), **env}
-        if re.search(r"\b(?:pip3?|uv)\b", self._commands):  # a check, which changes no package
+        if re.search(
+            r"\b(?:pip3?|uv)\b", self._commands or ""
+        ):  # a check, which changes no package
             env.pop("PIP_REQUIRE_HASHES", None)
             env.pop("UV_REQUIRE_HASHES", None)
         self._refuse(kind)
@@ -373,7 +380,7 @@ class JobVariables:
         """None for a file that the job makes itself, for its own installs."""
         if (found := self._find(path)) is not None or path == os.devnull:
             return found
-        if name in self._commands or Path(path).name in self._commands:
+        if self._commands and (name in self._commands or Path(path).name in self._commands):
             return None
         raise CannotStart(
             f"{name} names {path}, which is not in the uploaded project",

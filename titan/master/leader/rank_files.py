@@ -2,7 +2,7 @@
 
 The leader does it, because listings are blobs, which the state machine cannot read. Consumers, clients and
 the cache then see an ordinary result. Where ranks disagree about a path, every version is kept under
-`rank-N/`. The path itself has that of the lowest rank. In edition 2 a job that takes it fails
+`rank-N/`. The path itself has that of the lowest rank. From edition 2, a job that takes it fails
 (`dispatch.py`), as it does among `foreach` instances.
 """
 
@@ -25,6 +25,7 @@ from titan.limits import (
     REPLACES_LISTED_MAX,
 )
 from titan.master.blobs.keeper import BlobKeeper
+from titan.spec.edition_rules import Rule
 from titan.spec.globs import LOGS, first_match
 from titan.spec.manifest import (
     FileEntry,
@@ -49,27 +50,29 @@ class Union(NamedTuple):
 
     files: dict[str, _File]
     differing: list[str]
-    is_strict: bool
+    edition: int
     removed: set[str]  # of the project, by any rank
     replaces: tuple[str, ...]
 
     @property
     def clashes(self) -> tuple[str, ...]:
         """The paths that no job may take."""
-        refused = self.differing if self.is_strict else ()
+        if Rule.RANK_LOG_CONFLICTS.applies(self.edition):
+            return tuple(self.differing)
+        refused = self.differing if Rule.RANK_CONFLICTS.applies(self.edition) else ()
         return tuple(path for path in refused if first_match(LOGS, path) is None)
 
 
-async def union_of(blobs: BlobKeeper, parts: Mapping[int, Manifest], *, is_strict: bool) -> Union:
+async def union_of(blobs: BlobKeeper, parts: Mapping[int, Manifest], *, edition: int) -> Union:
     """Raises `ValueError` if the files cannot share a folder, and `TitanError`."""
     listings = {rank: await blobs.listing(one) for rank, one in sorted(parts.items())}
-    return await asyncio.to_thread(_union, parts, listings, is_strict)
+    return await asyncio.to_thread(_union, parts, listings, edition)
 
 
 def _union(
     parts: Mapping[int, Manifest],
     listings: Mapping[int, Listing],
-    is_strict: bool,
+    edition: int,
 ) -> Union:
     versions: dict[str, list[_File]] = {}
     for rank, (entries, times, links, _) in listings.items():
@@ -79,7 +82,7 @@ def _union(
             versions.setdefault(path, []).append(one)
     removed = {path for one in listings.values() for path in one.removed}
     replaces = sorted({path for one in parts.values() for path in one.replaces})
-    union = Union({}, [], is_strict, removed, tuple(replaces[:REPLACES_LISTED_MAX]))
+    union = Union({}, [], edition, removed, tuple(replaces[:REPLACES_LISTED_MAX]))
     for path, found in versions.items():
         if len(found) > 1 and not found[0].rank and listings[0].given.is_untouched(path):
             del found[0]

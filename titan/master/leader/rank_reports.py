@@ -28,6 +28,7 @@ from titan.fsm.state.model import Attempt
 from titan.ids import AttemptId, Digest
 from titan.limits import OUTPUTS_TIMEOUT_S, RANK_REPORT_HOLD_S, RANK_STOP_WAIT_S
 from titan.master.leader import rank_files
+from titan.spec import editions
 from titan.spec.edition_rules import Rule
 from titan.spec.globs import matches
 from titan.spec.manifest import Manifest
@@ -201,7 +202,7 @@ class RankReports:
         assert report.artifacts is not None
         parts = {0: zero.artifacts or Manifest(), attempt.rank: report.artifacts}
         try:
-            union = await rank_files.union_of(self.blobs, parts, is_strict=False)
+            union = await rank_files.union_of(self.blobs, parts, edition=editions.FIRST)
         except (TitanError, OSError, ValueError) as error:
             return _failed(report, cause=_NOT_STORED, detail=str(error))
         versions = {f"rank-{attempt.rank}/{path}" for path in union.differing}
@@ -230,11 +231,10 @@ class RankReports:
                 spec = filled_spec(state, run, spec)
         if not parts and not spec.artifacts_out:
             return report
-        is_strict = Rule.RANK_CONFLICTS.applies(spec.edition)
         began_s, retries = time.monotonic(), 0
         while True:
             try:
-                union = await rank_files.union_of(self.blobs, parts, is_strict=is_strict)
+                union = await rank_files.union_of(self.blobs, parts, edition=spec.edition)
                 report = await self._with_files(report, union, parts=parts)
                 break
             except (TitanError, OSError, ValueError) as error:
@@ -272,7 +272,8 @@ class RankReports:
         if _is_success(report) and union.differing:
             more = f" and {len(union.differing) - 1} more" * (len(union.differing) > 1)
             remark = f"ranks differ in {union.differing[0]}{more}; each version is in rank-N/"
-            remark += "" if union.is_strict else ", and the path has the lowest rank's"
+            if not Rule.RANK_CONFLICTS.applies(union.edition):
+                remark += ", and the path has the lowest rank's"
             report = replace(report, detail="; ".join(filter(None, (report.detail, remark))))
         return replace(report, artifacts=left)
 
