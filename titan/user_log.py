@@ -11,6 +11,7 @@ import functools
 import logging
 import os
 import sys
+import warnings
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -41,6 +42,12 @@ def warn(code: str, text: str, *, once: bool = True) -> None:
     if not is_silenced(code):
         emit = warn_once if once else warn_once.__wrapped__
         emit(f"{text} [{code}]")
+
+
+def warn_caller(code: str, text: str, *, stacklevel: int = 2) -> None:
+    """Like `warn`, but as a `UserWarning`, for the warnings that released programs catch or filter."""
+    if not is_silenced(code):
+        warnings.warn(f"{text} [{code}]", stacklevel=stacklevel + 1)
 
 
 def is_silenced(code: str) -> bool:

@@ -12,6 +12,8 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
     "Projects and files": {
         "ignored_paths": "An ignore file kept paths out of the uploaded project.",
         "unsent_files": "An argument of `titan run` is a local file that is not uploaded.",
+        "unreadable_git": "Git could not report the project's tracked files or its version.",
+        "volume_snapshot": "A volume's snapshot was taken with a warning.",
         "home_upload": "The uploaded project is the whole home directory.",
         "file_attributes": "An upload does not preserve a link, special file, mode or time.",
         "local_files": "A download has replaced, removed or kept local files that differ from the job's.",
@@ -19,7 +21,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "discarded_files": "A call wrote files that are not declared as artifacts.",
     },
     "Calls": {
-        "unsent_variables": "The program has set environment variables that a call does not get.",
+        "unsent_variables": "Variables that are set here are not sent. Imports may set them again.",
         "cached_path": "A cached call got an absolute path, whose content is not in the cache key.",
         "copied_generator": "Each call gets a copy of the same random generator.",
         "unsent_global": "A changed global variable cannot be sent with a call.",
@@ -73,6 +75,13 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
     },
     "Clients": {
         "failed_deploy_job": "A deploy in edition 1 succeeded, although an unrelated job failed.",
+        "unfinished_deploy_job": "A deploy in edition 1 succeeded before all of its jobs had ended.",
+        "deploy_plan": "The plan of a deploy has a warning.",
+        "custom_quota": "A quota counts a custom resource, and not the built-in one of a similar name.",
+        "replaced_run": "A new run has replaced the run that was to be repeated.",
+        "not_replayed": "A replay left out a dead letter.",
+        "run_hint": "The cluster has advice about a finished run.",
+        "skipped_master": "The client uses another master than the one at a configured address.",
         "pipeline_note": "A pipeline file has a valid setting with an effect that is easy to miss.",
         "unused_setting": "A setting has no effect, or another one limits it.",
         "old_code": "Part of a run keeps its code or parameters after a rerun with new code.",

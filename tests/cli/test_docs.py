@@ -167,6 +167,6 @@ def test_the_quickstart_gives_every_file_that_its_pipeline_needs(tmp_path: Path)
 
 def test_the_table_of_warnings_has_every_code_that_is_used() -> None:
     sources = "".join(path.read_text() for path in ROOT.glob("titan/**/*.py"))
-    used = set(re.findall(r'(?:\bwarn|_silenced)\(\s*"(\w+)"', sources))
+    used = set(re.findall(r'(?:\bwarn|\bwarn_caller|_silenced)\(\s*"(\w+)"', sources))
     assert "ignored_paths" in used
     assert used - {code for codes in WARNING_CODES.values() for code in codes} == set()

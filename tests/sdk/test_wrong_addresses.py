@@ -30,6 +30,7 @@ async def test_a_member_that_founded_an_empty_cluster_is_skipped(caplog):
             one.close()
             await one.wait_closed()
     assert f"{wiped.address} has lost its data" in caplog.text
+    assert "[skipped_master]" in caplog.text
 
 
 def test_a_wrong_address_is_final_only_if_no_other_master_may_return():

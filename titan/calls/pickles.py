@@ -50,6 +50,7 @@ from titan.lazy_annotations import cloud_pickler
 from titan.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
+from titan.user_log import is_silenced
 
 _NO_SHARED_MEMORY: Final = " (calls share no memory: pass a copy, and return what they write)"
 _PLACE: Final = struct.Struct("<QQQ?")  # of a buffer: its opcode, start and end; is it read-only
@@ -499,9 +500,10 @@ def serialize(value: Any, where: str, *, with_code: bool = False, prefix: bytes 
     """The pickle of a value; parts of it may be `Ref` or `Large`. `with_code`: by cloudpickle. Raises
     `CannotTravel`."""
     made = Pickled(value, where, with_code=with_code, prefix=prefix)
-    is_result = prefix == PICKLED and made.contents.arrays
-    if is_result and (text := views.warning_for(made.contents.arrays, [(where, value)])):
-        warning = Calling(warnings.warn, f"titan: {text}")  # whoever reads it, in any release
+    is_checked = prefix == PICKLED and made.contents.arrays and not is_silenced("unshared_memory")
+    if is_checked and (text := views.warning_for(made.contents.arrays, [(where, value)])):
+        # The reader may run any release, so the pickle names only the standard library.
+        warning = Calling(warnings.warn, f"titan: {text} [unshared_memory]")
         warned = Calling(operator.getitem, (warning, value), 1)
         made = Pickled(warned, where, with_code=with_code, prefix=prefix)
     return made.data

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import subprocess
 from collections.abc import Iterable, Sequence
@@ -12,8 +11,7 @@ from typing import Final, NamedTuple
 from titan.errors import InvalidSpec
 from titan.project.outer_rules import work_tree_of
 from titan.spec.file_names import readable
-
-log = logging.getLogger(__name__)
+from titan.user_log import warn
 
 _TIMEOUT_S: Final = 60.0
 _SUBMODULE_MODE: Final = "160000"
@@ -109,7 +107,11 @@ def _git(folder: Path, *arguments: str) -> list[str]:
         if not done.returncode:
             return os.fsdecode(done.stdout).split("\0")[:-1]
         problem = done.stderr.decode(errors="replace").partition("\n")[0]
-    log.warning("cannot list the files that git tracks, so only ignore rules apply: %s", problem)
+    warn(
+        "unreadable_git",
+        f"cannot list the files that git tracks, so only ignore rules apply: {problem}",
+        once=False,
+    )
     return []
 
 

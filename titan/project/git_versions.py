@@ -9,7 +9,6 @@ ones. It has no file contents, hooks, credentials or URLs of remotes. The user's
 from __future__ import annotations
 
 import functools
-import logging
 import os
 import re
 import subprocess
@@ -23,11 +22,11 @@ from titan.limits import GIT_COMMITS_MAX, MIB
 from titan.project.bundle_entry import Entry
 from titan.project.git_history import objects_in, packed
 from titan.project.outer_rules import work_tree_of
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch
 
-log = logging.getLogger(__name__)
 
 EXPORTED: Final = "titan-exported"  # in the `.git` of a subfolder: the files that packages may have
 METADATA_FILES: Final = ("pyproject.toml", "setup.py", "setup.cfg")
@@ -102,7 +101,11 @@ def repositories(
         except (OSError, subprocess.SubprocessError) as error:
             said = os.fsdecode(getattr(error, "stderr", None) or b"").partition("\n")[0]
             if watch is None or watch.is_first:
-                log.warning("cannot read the project's version from Git: %s", said or error)
+                warn(
+                    "unreadable_git",
+                    f"cannot read the project's version from Git: {said or error}",
+                    once=False,
+                )
             continue
         hidden = (".titan", *(name for name in added if not above and name not in files))
         made["info/exclude"] = _lines("/" + re.sub(r"[][*?\\]", r"\\\g<0>", one) for one in hidden)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,6 +37,7 @@ from titan.spec.namespaces import ALL, read_roles
 from titan.spec.scopes import Scope, read_scopes
 from titan.spec.version_gates import Since
 from titan.spec.worker_policy import worker_policy
+from titan.user_log import warn_caller
 from titan.wire.messages import Ok, ReplaceAuthority
 
 if TYPE_CHECKING:
@@ -244,7 +244,7 @@ class AccessApi(SignInApi):
             for owner in await self._list_users() if role or namespaces else ():
                 if owner.name == user and (lacks := _beyond(owner, role, read_roles(namespaces))):
                     text = f"a token has no more rights than its user, and {user} {lacks}"
-                    warnings.warn(text, stacklevel=2)
+                    warn_caller("unused_setting", text)
         return token
 
     async def _is_new_user(self, user: str, *, is_limited: bool) -> bool:

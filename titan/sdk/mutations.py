@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
-import warnings
 from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import Any, Final, NamedTuple, cast
 
@@ -39,9 +37,8 @@ from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.repairs import RepairsApi
 from titan.spec.model import JobSpec
-from titan.user_log import warn
+from titan.user_log import warn, warn_caller
 
-_log = logging.getLogger(__name__)
 _REPLAYED_AT_ONCE: Final = 1000  # so many names fit into one entry of the log
 
 
@@ -273,7 +270,9 @@ class MutationsApi(CodeApi):
             raise Conflict(f"run {run}: {one.why}", reason=one.refused)
         for one in found.runs:
             if one.new_run:
-                warnings.warn(f"run {one.new_run} replaces {run}: {one.why}", stacklevel=3)
+                warn_caller(
+                    "replaced_run", f"run {one.new_run} replaces {run}: {one.why}", stacklevel=3
+                )
                 return [job.id for job in await self.list_jobs(one.new_run)]
         return started_again(before, await self.list_jobs(run))
 
@@ -389,7 +388,7 @@ class MutationsApi(CodeApi):
             text=text,
         )
         for passed, why in {one.run: one.left_out for one in letters if one.left_out}.items():
-            _log.warning("run %s: left out, %s", passed, why)
+            warn("not_replayed", f"run {passed}: left out, {why}", once=False)
         letters = [one for one in letters if not one.left_out]
         if dry_run:
             return len(letters)
@@ -408,7 +407,7 @@ class MutationsApi(CodeApi):
                 except Conflict as error:
                     if error.reason not in (*CLOSED_RUN, "not_ready") or len(by_run) == 1:
                         raise
-                    _log.warning("not replayed: %s", error)
+                    warn("not_replayed", f"not replayed: {error}", once=False)
         return replayed
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Any
@@ -48,7 +47,7 @@ from titan.spec.durations import Duration, seconds_of
 from titan.spec.inputs import declared, read_value, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn
+from titan.user_log import warn, warn_caller
 
 
 class PipelinesApi(CallsApi):
@@ -229,7 +228,9 @@ class PipelinesApi(CallsApi):
         if wait:
             await handle.wait(timeout)
         elif timeout != 300:
-            warnings.warn("timeout limits only the waiting of wait=True, not the run", stacklevel=2)
+            warn_caller(
+                "unused_setting", "timeout limits only the waiting of wait=True, not the run"
+            )
         return handle
 
     async def list_saved_dags(self) -> list[PipelineView]:

@@ -6,7 +6,6 @@ import asyncio
 import logging
 import os
 import time
-import warnings
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -49,7 +48,7 @@ from titan.spec.globs import needs_of
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.problems import Problems
 from titan.spec.version_gates import Since
-from titan.user_log import is_silenced
+from titan.user_log import is_silenced, warn_caller
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
@@ -279,7 +278,9 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         if wait:
             await handle.wait(timeout)
         elif timeout != 300:
-            warnings.warn("timeout limits only the waiting of wait=True, not the run", stacklevel=2)
+            warn_caller(
+                "unused_setting", "timeout limits only the waiting of wait=True, not the run"
+            )
         return handle
 
     async def deploy_script(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import time
 from collections.abc import Collection, Mapping, Sequence
@@ -53,7 +52,6 @@ from titan.user_log import warn
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
 
-_log = logging.getLogger(__name__)
 
 _EXIT_POLL_S: Final = 0.2
 _POLL_S: Final = 0.2
@@ -284,7 +282,7 @@ class ServicesApi(RunsApi):
                 loaded, parameters=parameters, only=only, force=force, prune=prune
             )
             for warning in plan.warnings:
-                _log.warning("%s", warning)
+                warn("deploy_plan", warning, once=False)
         return await self._deploy(loaded, plan, timeout=timeout, parameters=parameters)
 
     async def _plan(
@@ -451,11 +449,11 @@ class ServicesApi(RunsApi):
                     + ", ".join(view.failed_jobs),
                 )
             if view.waiting_for:
-                _log.warning(
-                    "the services are deployed, but these jobs of run %s have not ended: %s; with "
+                warn(
+                    "unfinished_deploy_job",
+                    f"the services are deployed, but these jobs of run {run} have not ended: "
+                    f"{', '.join(view.waiting_for)}; with "
                     "`edition: 3`, a deploy waits for them and rolls back if one fails",
-                    run,
-                    ", ".join(view.waiting_for),
                 )
             return
         while found := await self._read(ListServiceRevisions(run=run), list[ServiceRevision]):

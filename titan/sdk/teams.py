@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import warnings
 from collections.abc import Mapping
 
 import msgspec
@@ -11,6 +10,7 @@ from titan.api.fleet import FleetStatus
 from titan.api.teams import LimitsView, ListLimits, RemoveTeam, TeamView, team_command
 from titan.sdk.transport.session import ClientCore
 from titan.spec.foreign_words import own_resource
+from titan.user_log import warn_caller
 from titan.wire.messages import AskFleet, FleetSeen
 
 
@@ -45,7 +45,7 @@ class TeamsApi(ClientCore):
         """
         command = team_command(name, share=share, quota=quotas)
         for warning in filter(None, map(own_resource, command.quota or ())):
-            warnings.warn(f"quotas: {warning}", stacklevel=3)
+            warn_caller("custom_quota", f"quotas: {warning}", stacklevel=3)
         await self._write(command)
 
     async def remove_team(self, name: str) -> bool:

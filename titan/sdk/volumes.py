@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Final
 
 from titan.api.volumes import (
@@ -23,6 +22,7 @@ from titan.polling import Poll
 from titan.sdk.transport.session import ClientCore
 from titan.spec.backups import why_not_times
 from titan.spec.durations import Duration, seconds_of
+from titan.user_log import warn
 
 _POLL_S: Final = 0.2
 
@@ -64,9 +64,7 @@ class VolumesApi(ClientCore):
             for snapshot in volume.snapshots:
                 if snapshot.number == number:
                     if snapshot.warning:
-                        logging.getLogger(__name__).warning(
-                            "titan: volume '%s': %s", name, snapshot.warning
-                        )
+                        warn("volume_snapshot", f"volume '{name}': {snapshot.warning}", once=False)
                     return snapshot
             if volume.pending_snapshot != number:
                 raise Conflict(f"the snapshot of volume '{name}' failed: {volume.snapshot_error}")

@@ -64,8 +64,8 @@ def _check_variables(sent: Collection[str]) -> None:
     if unsent:
         warn(
             "unsent_variables",
-            f"this program has set {', '.join(unsent)} in os.environ, which calls do not inherit; "
-            "if a call reads them there and no import sets them, give its task env={…} or secrets=[…]",
+            f"{', '.join(unsent)} changed in os.environ after this process started; "
+            "Titan sends only the variables that a task declares with env={…} or secrets=[…]",
         )
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import io
-import logging
 import os
 import threading
 from collections import deque
@@ -23,11 +22,10 @@ from titan.ids import Digest
 from titan.limits import OUTPUT_BYTES_MAX, STREAM_BATCH_BYTES, STREAM_BYTES_MAX, STREAM_PAUSE_S
 from titan.sdk.task.context import STAND_IN, attempt_id, current
 from titan.spec.version_gates import Since
+from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.task.async_context import AsyncTaskContext
-
-_log = logging.getLogger(__name__)
 
 
 class ItemSender:
@@ -71,7 +69,11 @@ class ItemSender:
                     task._call(self._emit(task._there(), batch))
                     self._is_over.wait(STREAM_PAUSE_S)
         except TitanError as error:
-            _log.warning("titan: further items arrive only with the call's result: %s", error)
+            warn(
+                "unsent_request",
+                f"further items arrive only with the call's result: {error}",
+                once=False,
+            )
 
     def _take(self) -> list[tuple[bytes, bytes]]:
         batch: list[tuple[bytes, bytes]] = []

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import datetime
-import functools
 import logging
 import os
 import random
@@ -55,6 +54,7 @@ from titan.polling import Poll
 from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
+from titan.user_log import warn
 from titan.wire import mixed_clusters
 from titan.wire.connection import Connection
 from titan.wire.dial_errors import dial_error
@@ -414,7 +414,7 @@ class Transport:
             raise dial_error(list(failures.values()))
         for address, error in failures.items():
             if isinstance(error, AccessDenied):
-                _warn_once(f"using {self._address} instead of {address}: {error}")
+                warn("skipped_master", f"using {self._address} instead of {address}: {error}")
         return await self._prefer_leader(connection, dials)
 
     async def _dial_first(
@@ -530,9 +530,10 @@ class Transport:
             mixed_clusters.refuse_mixed(address, welcome, others=others)
             silent = [one for one in unlisted if one not in others]
             if silent and welcome.age:
-                _warn_once(
+                warn(
+                    "skipped_master",
                     f"using the restored cluster at {address}; {silent[0]} does not answer, "
-                    "and is not one of its masters"
+                    "and is not one of its masters",
                 )
         self._checked = mixed_clusters.identity_of(welcome)
 
@@ -588,11 +589,6 @@ class Transport:
                 self._leader = ""  # whoever fails twice is not tried first
             self._connection = None
             connection.close()
-
-
-@functools.lru_cache(maxsize=16)
-def _warn_once(text: str) -> None:
-    log.warning("warning: %s", text)
 
 
 def _may_have_happened(error: TitanError) -> bool:
