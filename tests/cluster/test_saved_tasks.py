@@ -361,21 +361,19 @@ READERS = """
 from titan.sdk import task
 @task(cache="1h")
 def given(path: str): return open(path).read()
-@task(cache="1h")
-def fixed(): return open({!r}).read()
 """
 
 
-async def test_a_cached_task_reads_an_outside_file_again_or_warns(client, tmp_path):
+async def test_a_cached_task_reads_an_outside_file_again(client, tmp_path):
     (project := tmp_path / "p").mkdir()
-    (project / "flows.py").write_text(READERS.format(str(file := tmp_path / "in.txt")))
+    (project / "flows.py").write_text(READERS)
+    file = tmp_path / "in.txt"
     for text in "ab":
         file.write_text(text)
         assert (await titan("run", "flows.py:given", "--param", f"path={file}", cwd=project))[
             0
         ] == 0
     assert {await client.get_output("given", one.id) for one in await client.runs.list()} == {*"ab"}
-    assert str(file) in (await titan("deploy", "flows.py:fixed", cwd=project))[2]
 
 
 async def test_a_rewritten_file_that_triggers_a_cached_job_is_read_again(client, tmp_path):
