@@ -108,6 +108,7 @@ test-contract: $(TITAN)
 		tar --create --null --ignore-failed-read --files-from - | tar --extract -C $(CONTRACT)
 	$(UV) venv --python $(BIN)/python $(CONTRACT)/.venv
 	$(UV) pip install --python $(CONTRACT)/.venv -c constraints.txt -e '$(CONTRACT)[dev]'
+	$(CONTRACT)/.venv/bin/python -m compileall -q $(CONTRACT)/titan
 	cd $(CONTRACT) && $(call pytest_in,.venv) --tier contract $(PYTEST_ARGS)
 
 CONDA := build/conda-$(NEWEST_PYTHON)

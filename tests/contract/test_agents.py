@@ -83,8 +83,11 @@ current().set_output([log, open("notes").read(), patched, hooks, sys.meta_path =
 """
 
 
-async def test_a_retry_continues_an_agent_in_a_graph_without_any_patch(shared):
-    """The job has edition 1, and its script chooses edition 3 only after its imports."""
+async def test_a_retry_continues_an_agent_in_a_graph_without_any_patch(shared, edition_3):
+    await check_retried_agent(shared)
+
+
+async def check_retried_agent(shared):
     run = await shared.client.submit_job(TitanJob("a", script_content=RETRIED, retries=1))
     for answer in "yes", "no":
         await shared.client.signal(run, "review", answer)

@@ -95,8 +95,9 @@ def test_a_large_output_is_copied_and_never_through_a_link(tmp_path: Path) -> No
     workspace.output.unlink()
     workspace.output.symlink_to(tmp_path / "secret")
     assert not workspace.has_large_output()
-    with pytest.raises(OSError, match="symbolic links"):
-        take_large_output(workspace.output, tmp_path / "copy")
+    with pytest.raises(OSError, match="not a regular file"):
+        take_large_output(workspace.output, tmp_path / "leak")
+    assert not (tmp_path / "leak").exists()
 
 
 def test_output_that_cannot_be_taken_is_explained(tmp_path: Path) -> None:
