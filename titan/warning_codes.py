@@ -40,7 +40,6 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "unkept_parent": "A call has `after=[]`, but the call that submits it does not.",
         "unknown_nodes": "The client does not know the calls of a run whose results it should read.",
         "unread_map": "The program iterated over the futures of a `map` and used none of them.",
-        "worker_path": "A result holds an absolute path in a worker's copy of the project.",
         "working_directory": "Calls, imports or setups start in another directory than the program's.",
         "killed_threads": "Threads were still running when their call ended.",
         "unread_failure": "A call failed, and the program never read its result.",

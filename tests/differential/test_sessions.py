@@ -542,14 +542,6 @@ async def test_the_processes_of_joblib_divide_the_cpus_unless_threads_are_set(
     assert given == ["7", None]
 
 
-@pytest.mark.parametrize("count", [0, 1, 5000])
-async def test_a_workers_path_in_a_result_is_named(shared, tmp_path, count):
-    call = f"task(lambda: [os.path.abspath(str(n)) for n in range({count})]).submit()"
-    (tmp_path / "main.py").write_text(f"{HEAD}import os\nprint(len({call}.result()))")
-    found, said = await python(shared, tmp_path, "main.py")
-    assert (found, said.count("absolute path")) == (count, bool(count))
-
-
 CONSOLE = """
 import logging, os, sys
 from titan.sdk import task

@@ -80,8 +80,6 @@ _has_warned_of_output = False
 
 
 _UPSTREAM_MAX: Final = 32
-_WORKER_PATH: Final = re.compile(rb"/work/\d+/cwd/\w")
-_SEARCHED_BYTES_MAX: Final = 64 * 1024
 _UPSTREAM_S: Final = 2.0
 _ANCESTORS_MAX: Final = 50  # looked at to say why a call was never made
 _CHILD: Final = re.compile(r"\.[0-9a-f]{12}(?:-[0-9]+)?(?=\.|$)")  # see `child_id`
@@ -744,16 +742,13 @@ class CallsApi(RunsApi, ValuesApi):
                 "and results lack its work; commit and close in each call",
             )
         self._warn_of_dropped(view)
-        _warn_of_worker_path(view.output)
 
     async def _result_bytes(self, view: ResultView) -> bytes | bytearray:
         if view.blob is None:
             return view.output
         if view.transient:
             raise unreadable(view.id)
-        data = await self._fetched_value(view.blob.digest)
-        _warn_of_worker_path(data)
-        return data
+        return await self._fetched_value(view.blob.digest)
 
     async def _value(self, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
@@ -830,12 +825,3 @@ def _note_read(view: ResultView) -> None:
 
 def _job_id(job: Any) -> str:
     return job.id if isinstance(job, Node) else str(job)
-
-
-def _warn_of_worker_path(result: bytes | bytearray) -> None:
-    if _WORKER_PATH.search(result, 0, _SEARCHED_BYTES_MAX):
-        warn(
-            "worker_path",
-            "a result holds an absolute path in a worker's temporary copy of the project; return "
-            "relative paths",
-        )
