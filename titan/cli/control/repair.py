@@ -14,6 +14,7 @@ from titan.cli.display.pauses import say_if_paused
 from titan.cli.moments import moment
 from titan.cli.options import client_options, reason_option
 from titan.cli.targets import complete_run
+from titan.sdk.transport import omissions
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -77,7 +78,8 @@ def repair(
     async def work(client: AsyncClient) -> int:
         asked: dict[str, Any] = given | times
         if not given["dry_run"] and given["action"] != "cancel":
-            plan = await client._repair(runs or None, **(asked | {"dry_run": True}))
+            with omissions.collected():  # The repair itself reports the same missing history.
+                plan = await client._repair(runs or None, **(asked | {"dry_run": True}))
             confirm_old_events(plan.runs, yes=yes)
         found = await client._repair(runs or None, **asked)
         code = await report(client, found, wait=wait, is_latest=given["latest"])
