@@ -116,8 +116,9 @@ $(CONDA)/bin/python:
 	micromamba create --quiet --yes -p $(abspath $(CONDA)) -c conda-forge python=$(NEWEST_PYTHON)
 
 test-conda: $(TITAN) $(CONDA)/bin/python
-	$(UV) pip install --python $(CONDA)/bin/python -c constraints.txt -e '.[test]' pandas polars pyarrow pydantic
-	$(call pytest_in,$(CONDA)) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
+	$(UV) venv --clear --python $(CONDA)/bin/python $(CONDA)-venv
+	$(UV) pip install --python $(CONDA)-venv -c constraints.txt -e '.[test]' mypy pandas polars pyarrow pydantic
+	$(call pytest_in,$(CONDA)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
 		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \
 		tests/golden/test_golden.py $(PYTEST_ARGS)
@@ -159,7 +160,7 @@ fuzz: $(STAMP)
 	$(BIN)/python -m tests.reference 1 $(REFERENCE_SEEDS)
 
 sim: $(STAMP)
-	$(BIN)/python -m tests.sim --seeds $(SEEDS) $(SIM_ARGS)
+	TITAN_SILENCE=unsent_variables,hidden_output $(BIN)/python -m tests.sim --seeds $(SEEDS) $(SIM_ARGS)
 	$(BIN)/python -m tests.sim.tls_joins 10
 
 mutants: $(STAMP)

@@ -43,6 +43,20 @@ def read_annotations(owner: Any) -> dict[str, Any]:
     return inspect.get_annotations(owner)
 
 
+def evaluate_aliases(hint: Any) -> Any:
+    """Evaluate the `type` statements that the hint names, and return it. Raises what they raise."""
+    if sys.version_info >= (3, 12):
+        seen, parts = set(), [hint]
+        while parts:
+            part = parts.pop()
+            parts += typing.get_args(part)
+            alias = typing.get_origin(part) or part
+            if isinstance(alias, typing.TypeAliasType) and alias not in seen:
+                seen.add(alias)
+                parts.append(alias.__value__)
+    return hint
+
+
 def _is_resolved(hint: Any) -> bool:
     parts = hint if type(hint) is list else typing.get_args(hint)
     return type(hint) is not typing.ForwardRef and all(map(_is_resolved, parts))

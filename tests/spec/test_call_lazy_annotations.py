@@ -48,6 +48,10 @@ def total(amount: Decimal = 1):
     return sum(kind(amount).amount for kind in (Price, Pair, Row)) + Node(double(amount)).value
 
 assert hints_of(make.__wrapped__) == {"count": int, "prices": Unknown, "return": Node}
+if sys.version_info >= (3, 12):
+    exec("type Money = Decimal | int; type Tree = list[Tree] | int")
+    def price(tree: Tree) -> list[Money]: ...
+    assert hints_of(price) == {"tree": Tree, "return": Unknown}
 assert task(functools.partial(double, 2))() == 4
 key = key_of(make.__wrapped__, [Plain(), Price(1)], {}, place=id)
 sys.stdout.buffer.write(dump_function(total))

@@ -14,7 +14,7 @@ from titan.calls.conversion import check_arrival
 from titan.calls.notes import Survey, classes_of
 from titan.calls.subclasses import SCRIPTS
 from titan.calls.values import decode_argument, types_of
-from titan.lazy_annotations import read_annotations, read_signature
+from titan.lazy_annotations import evaluate_aliases, read_annotations, read_signature
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Buffers, Readable, Serialized
 from titan.user_log import warn
@@ -128,14 +128,16 @@ def _owner_of(function: Callable[..., Any]) -> Any:
 def hints_of(function: Callable[..., Any]) -> dict[str, Any]:
     """The annotations as types; `Unknown` for each that names what is only there for type checkers."""
     with contextlib.suppress(Exception):  # expressions of the user's, which may raise anything
-        return typing.get_type_hints(function)
+        return {
+            name: evaluate_aliases(hint) for name, hint in typing.get_type_hints(function).items()
+        }
     plain = inspect.unwrap(function)
     names = getattr(plain, "__globals__", {})
     hints: dict[str, Any] = {}
     for name, said in read_annotations(plain).items():
         alone = types.SimpleNamespace(__annotations__={name: said})
         try:
-            hints[name] = typing.get_type_hints(alone, names)[name]
+            hints[name] = evaluate_aliases(typing.get_type_hints(alone, names)[name])
         except Exception:
             hints[name] = Unknown
     return hints
