@@ -38,18 +38,29 @@ class TitanDurability(AbstractCapability[Any]):
     `strict` only affects edition 1, where a retry then fails instead of warning.
     """
 
-    def __new__(cls, *_args: Any, **options: Any) -> Self:
+    def __new__(  # It names the parameters of all implementations, for `help()` and editors.
+        cls,
+        _run: Any = None,
+        *_args: Any,
+        state: Callable[[Any], object] | None = None,
+        event_stream_handler: EventStreamHandler[Any] | None = None,
+        models: Mapping[str, Model] | None = None,
+        name: str | None = None,
+        strict: bool = False,  # noqa: ARG004
+        id: str | None = None,  # noqa: A002, ARG004
+        description: str | None = None,  # noqa: ARG004
+        defer_loading: bool = False,  # noqa: ARG004
+        **_options: Any,
+    ) -> Self:
         """Choose the implementation of the program's edition."""
         implementation = frozen_class("TitanDurability")
         if implementation is None:
             from titan.integrations.pydantic_engine import TitanDurability as Engine
 
             implementation = Engine
-        elif cls is TitanDurability and (
-            newer := options.keys() & {"state", "event_stream_handler", "models", "name"}
-        ):
+        elif cls is TitanDurability and any((state, event_stream_handler, models, name)):
             raise UserError(
-                f"TitanDurability({min(newer)}=…) needs edition 3",
+                "TitanDurability needs edition 3 for state, event_stream_handler, models and name",
                 hint="call titan.sdk.use_edition(3) first, or set edition = 3 under [tool.titan]",
             )
         return cast("Self", new_object(cls, implementation=implementation))
@@ -64,6 +75,7 @@ class TitanDurability(AbstractCapability[Any]):
             models: Mapping[str, Model] | None = None,
             name: str | None = None,
             strict: bool = False,
+            **options: Any,
         ) -> None: ...
 
 

@@ -80,16 +80,20 @@ class _Write(msgspec.Struct, frozen=True):
     links: _Links = None  # of all writes of its task
 
 
-class TitanSaver(BaseCheckpointSaver[int]):
+class _ByEdition:
+    """Holds `__new__`, which in the public class would hide its parameters from `help()`."""
+
+    def __new__(cls, *_args: Any, **_options: Any) -> Self:
+        """Choose the implementation of the program's edition."""
+        return cast("Self", new_object(cls, implementation=frozen_class("TitanSaver")))
+
+
+class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
     """Stores LangGraph's checkpoints in the cluster, for synchronous and asynchronous graphs.
 
     `client` defaults to a new `TitanClient`. Inside a job, the writes of a superseded attempt are
     rejected. `prefix` begins every key.
     """
-
-    def __new__(cls, *_args: Any, **_options: Any) -> Self:
-        """Choose the implementation of the program's edition."""
-        return cast("Self", new_object(cls, implementation=frozen_class("TitanSaver")))
 
     def __init__(
         self,
