@@ -275,6 +275,10 @@ class WorkerHost(Host):
         )
         return self.worker.run()
 
+    def holds_results(self) -> bool:
+        parts = getattr(self.worker, "_parts", None)  # A worker that is still starting has none.
+        return parts is not None and bool(parts.transient.holdings.attempts)
+
     def hand_over(self) -> bool:
         """Begin a restart that leaves the jobs running. Returns whether it could."""
         if self.life is None or self.worker is None or self.is_restarting:

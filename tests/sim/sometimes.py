@@ -76,7 +76,8 @@ PROVOKED_BY: Final = {
     "isolate_under_reads": ("two leaders were asked (cut)",),
     "pause_under_reads": ("two leaders were asked (pause)",),
     "estrange_leader": ("leader estranged", "stepped down by term"),
-    "kill_worker": ("ranks lost together", "transient result recomputed"),
+    "kill_worker": ("ranks lost together",),
+    "empty_folder": ("transient result recomputed",),
     "cut_off_all_workers": ("lost attempt adopted", "jobs wait for a worker", "ranks lost together"),
 }  # fmt: skip
 

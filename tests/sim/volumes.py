@@ -21,7 +21,7 @@ from tests.sim.children import Execution
 from titan.api.base import ClientCommand
 from titan.api.runs import SubmitRun
 from titan.api.volumes import AdoptFolder, DeleteFolder, RestoreVolume, SnapshotVolume
-from titan.errors import NotFound, TitanError
+from titan.errors import NotFound, TitanError, UserError
 from titan.ids import JobId, RunId, new_run_id
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import JobSpec, VolumeSpec
@@ -56,11 +56,14 @@ class Volumes:
         if self._orders >= _ORDERS_MAX or self._rng.random() >= 0.08:
             return
         self._orders += 1
+        order = self._order()
+        # The folder that was drawn for deletion may be the volume's current one.
+        refusals = (NotFound, UserError) if isinstance(order, DeleteFolder) else (NotFound,)
         try:
-            await client._write(self._order())
+            await client._write(order)
         except TitanError as error:
             self._world.expect(
-                error, NotFound, "volume_unavailable", "volume_in_use", "writer_may_be_running"
+                error, *refusals, "volume_unavailable", "volume_in_use", "writer_may_be_running"
             )
             self._world.note(f"{name} has not used the volume, or does not know: {error}")
 

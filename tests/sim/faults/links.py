@@ -23,7 +23,9 @@ class Links(Hurting):
             Kind(3, self.reorder),
         )
 
-    def block(self, pairs: list[tuple[str, str]], *, noticed: bool) -> None:
+    def block(
+        self, pairs: list[tuple[str, str]], *, noticed: bool, about_s=(0.3, 1.0, 3.0, 6.0)
+    ) -> None:
         """Cut directions for a while; `noticed`: their connections break, and dialling fails at once."""
         network = self.world.network
         for source, target in pairs:
@@ -35,7 +37,7 @@ class Links(Hurting):
             for source, target in pairs:
                 network.unblock(source, target)
 
-        self.undo_later(undo, 0.3, 1.0, 3.0, 6.0)
+        self.undo_later(undo, *about_s)
 
     def isolate(self) -> str:
         victim = self.leader_or_any()

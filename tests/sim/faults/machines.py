@@ -52,7 +52,7 @@ class Machines(Hurting):
         pairs = both_ways(
             (one.name, master.name) for one in world.workers for master in world.masters
         )
-        Links(world, self.rng).block(pairs, noticed=True)
+        Links(world, self.rng).block(pairs, noticed=True, about_s=(4.0, 6.0))  # beyond their leases
         return "all"
 
     def restart_worker(self) -> str | None:
@@ -78,7 +78,12 @@ class Machines(Hurting):
         return client.name
 
     def empty_folder(self) -> str | None:
-        """Somebody tidies up below a living worker."""
+        """Somebody tidies up below a living worker, by preference where transient results lie."""
+        for host in self.world.workers:
+            cache = host.folder / "files"
+            if host.is_up and host.holds_results() and cache.is_dir():
+                shutil.rmtree(cache)
+                return f"{host.name} {cache.name}"
         worker = self.rng.choice(self.world.workers)
         folders = sorted(each for each in worker.folder.iterdir() if each.is_dir())
         if not worker.is_up or not folders:
