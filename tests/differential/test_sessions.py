@@ -471,7 +471,11 @@ async def test_initargs_are_checked_as_arguments_and_a_class_body_gets_its_globa
     (tmp_path / "main.py").write_text(HEAD + INITIALIZED)
     found, said = await python(shared, tmp_path, "main.py")
     assert found == [[3, 4, 2], "argument 'seen' of count", "initargs[1]"]
-    causes = ("initargs[0] and initargs[1] share memory", "settings.SCALE", "MODE in os.environ")
+    causes = (
+        "initargs[0] and initargs[1] share memory",
+        "settings.SCALE",
+        "MODE changed in os.environ",
+    )
     causes += ("head and tail share memory", "whole and tail share memory")
     assert [one for one in causes if one not in said] == []
     assert "copy of scale" not in said

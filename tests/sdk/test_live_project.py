@@ -316,8 +316,8 @@ def test_state_and_a_directory_that_calls_do_not_get_are_named(root: Path) -> No
         check=True,
     )
     named = (
-        *(" SCALE;", " TABLE;", " settings.LEVEL;", " EARLY in "),
-        *(" settings.LATE;", " settings.LIMITS;", " LATER in ", f" {root}/data,"),
+        *(" SCALE;", " TABLE;", " settings.LEVEL;", " EARLY changed "),
+        *(" settings.LATE;", " settings.LIMITS;", " LATER changed ", f" {root}/data,"),
     )
     lines = done.stderr.splitlines()
     assert [[name for name in named if name in line] for line in lines] == [[one] for one in named]
