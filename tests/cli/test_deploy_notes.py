@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.fsm.driver import job
-from titan.cli.saved.deploy_notes import dependency_warnings
+from titan.cli.saved.deploy_notes import changes, dependency_warnings
 from titan.spec.model import PipelineSpec, ScheduleSpec
-from titan.spec.triggers import read
+from titan.spec.triggers import read, written
 
 
 def count(up: str, down: ScheduleSpec, *, edition: int, **needs) -> int:
@@ -42,3 +42,10 @@ def test_calendars_that_do_not_fit(up, down, by_edition):
 def test_waits_that_would_never_end(overlap, upstream, expected):
     down = ScheduleSpec(cron="@daily", overlap=overlap)
     assert count("@daily", down, edition=3, upstream=upstream, previous_date=True) == expected
+
+
+def test_a_dropped_offset_is_shown_as_a_duration():
+    before = written(read({"d": {"upstream": "up", "offset": "-1d"}}))
+    after = written(read({"d": {"upstream": "up"}}))
+    assert list(changes(before, after)) == [("dropped", "d.offset (was -1d)")]
+    assert list(changes({"offset": 60}, {})) == [("dropped", "offset (was 60)")]

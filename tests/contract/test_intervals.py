@@ -7,10 +7,13 @@ import pytest
 from tests.reference.dates import DAY_MS
 from tests.reference.intervals import HOUR_MS, Intervals, span_of
 from titan.api.attention import GetAttention
-from titan.api.repairs import RepairRun
+from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.schedules import PauseSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.triggers.calendars import steps_due
+from titan.spec.cron import Calendar
+from titan.spec.dates import ms_of
+from titan.spec.timetable import moved
 from titan.spec.triggers import read, written
 
 
@@ -262,3 +265,78 @@ def test_no_run_is_recommended_for_a_date_that_the_upstream_schedule_lacks():
     world = pair("0 0 * * 1", "0 3 * * *", editions=(3, 2))
     world.run_dates("down", "2026-03-10")
     assert [command.split()[1:3] for command in world.advice()] == [["triggers", "get"]]
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+@pytest.mark.parametrize(
+    ("fine", "coarse", "before", "covering"),
+    [("0 6 * * *", "0 6 * * 1", "09", "16"), ("0 */6 * * *", "0 23 * * *", "09", "10")],
+)
+def test_a_run_follows_the_run_that_covers_what_it_waited_for(
+    fine, coarse, before, covering, has_failed
+):
+    world = pair(fine, "0 7 * * *")
+    world.failing = ("2026-03-10T06",)
+    times = world.times("up", "2026-03-08..2026-03-11")
+    open_ms = ms_of("2026-03-10T06:00:00Z")
+    world.fill("up", [time for time in times if has_failed or time.at_ms != open_ms])
+    world.run_dates("down", "2026-03-10")
+    world.declare("up", coarse, paused=True)
+    world.run_dates("up", f"2026-03-{before}")
+    world.failing = (f"2026-03-{covering}",)
+    world.run_dates("up", f"2026-03-{covering}")
+    assert world.states("down") == ["PENDING"]
+    world.failing = ()
+    for count in (1, 2):
+        world.run_dates("up", f"2026-03-{covering}")
+        assert world.states("down") == ["COMPLETED"] * count
+
+
+@pytest.mark.parametrize("has_ledger", [False, True])
+def test_a_week_supersedes_only_the_failed_days_that_it_covers(has_ledger):
+    world = pair("0 0 * * *", "0 1 * * *") if has_ledger else World()
+    world.declare("up", "0 0 * * *")
+    world.failing = ("2026-03-11", "2026-03-17")
+    world.run_dates("up", ",".join(world.failing))
+    world.declare("up", "0 0 * * 1")
+    world.run_dates("up", "2026-03-16")
+    covered, other, week = (run.id for run in world.runs("up"))
+    plan = world.read(PlanRepair(repair=Repair(pipeline="up")))
+    assert [planned.run for planned in plan.runs] == [other]
+    assert [(left.run, left.superseded_by) for left in plan.left_out] == [(covered, week)]
+    assert world.advice("failure") == [f"titan rerun {other}"]
+    if has_ledger:
+        world.run_dates("down", "2026-03-11")
+        assert world.states("down") == ["COMPLETED"]
+
+
+@pytest.mark.parametrize(
+    ("up", "down", "offset", "date", "count", "last"),
+    [
+        ("0 */6 * * *", "0 6 * * *", "-6h", "03-29", 4, "03-29T00"),
+        ("0 4 * * *", "0 1 * * *", "3h", "10-25", 1, "10-25T04"),
+        ("0 * * * *", "0 0 * * *", "1h", "10-26", 25, "10-26T01"),
+    ],
+)
+def test_the_recommended_backfill_covers_the_window_on_the_clock(
+    *, up, down, offset, date, count, last
+):
+    world = World()
+    world.later(300 * DAY_MS)
+    for name, cron in (("up", up), ("down", down)):
+        world.declare(name, cron, timezone="Europe/Berlin", paused=True)
+    world.depend("down", upstream="up", offset=offset)
+    world.run_dates("down", f"2026-{date}")
+    world.follow(*world.advice())
+    ends = [run.interval.end[5:13] for run in world.runs("up")]
+    assert (len(ends), max(ends), world.states("down")) == (count, last, ["COMPLETED"])
+
+
+@pytest.mark.parametrize("date", ["2026-03-28", "2026-10-24"])
+@pytest.mark.parametrize("offset_ms", [0, 500, HOUR_MS // 2, -HOUR_MS, 3 * HOUR_MS, -25 * HOUR_MS])
+def test_windows_never_overlap_at_a_clock_change(date, offset_ms):
+    calendar = Calendar("*/20 * * * *", timezone="Europe/Berlin")
+    start_ms = ms_of(f"{date}T00:00:00Z")
+    times = list(range(start_ms, start_ms + 3 * DAY_MS, HOUR_MS // 3))
+    edges = [moved(calendar, at_ms, offset_ms=offset_ms) for at_ms in times]
+    assert edges == (sorted(edges) if offset_ms else times)

@@ -75,6 +75,9 @@ async def test_the_grid_recommends_no_time_before_the_first_run(shared, tmp_path
             await asyncio.sleep(0.1)
     _, out, _ = await call(shared, *grid["backfills"][0].split()[1:], "--dry-run", "--json")
     assert json.loads(out)["times_ms"] == [ms_of(f"{DATE}T16:00:00Z")]
+    options = ("--dates", DATE, *hour, "--dry-run", "--json")
+    _, out, _ = await call(shared, "schedules", "backfill", "thirds", *options)
+    assert json.loads(out)["times_ms"] == [ms_of(f"{DATE}T08:00:00Z")]
 
 
 @pytest.mark.parametrize(("edition", "count"), [(2, 1), (3, 0)])

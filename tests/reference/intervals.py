@@ -2,7 +2,8 @@
 
 The source has a row every five minutes. A run of `load` replaces the rows of its interval, and files them
 under the end of that interval. A failed one leaves garbage. A run of `total` copies the rows that are filed
-within its own interval, or else looks at the latest earlier ones.
+within its own interval, or else looks at the latest earlier ones. It also looks at the rows that were filed
+there before a run with another interval replaced them.
 """
 
 from __future__ import annotations
@@ -73,9 +74,11 @@ class Intervals(Dated):
     def follow(self, command: str) -> None:
         """Run a backfill that Titan has recommended."""
         _, _, _, name, _, dates, *options = command.split()
-        since_ms = ms_of(options[1]) if options[0] == "--since" else 0
+        values = dict(pairwise(options))
+        since_ms = ms_of(values.get("--since", "2000-01-01T00:00:00Z"))
+        until_ms = ms_of(values.get("--until", "2100-01-01T00:00:00Z"))
         times = self.times(name, dates, is_open=True)
-        self.fill(name, [time for time in times if time.at_ms >= since_ms])
+        self.fill(name, [time for time in times if since_ms <= time.at_ms < until_ms])
 
     def settle(self) -> None:
         """Run all that may run."""
@@ -104,6 +107,7 @@ class IntervalScenario(Intervals):
         self.failure_rate = 0.0
         self.calendars: dict[str, Calendar] = {}
         self.table: dict[int, tuple[int, int]] = {}  # a row's file, and when it was written
+        self.files: set[int] = set()  # including those whose rows have all been replaced
         self.copies: dict[tuple[int, int], dict[int, tuple[int, int]]] = {}
         self.offset_ms = rng.choice([0, 0, HOUR_MS, -self.step_ms])
         self.zone = zone  # if given, both pipelines stay in it, and the offset is one day
@@ -125,8 +129,8 @@ class IntervalScenario(Intervals):
 
     def retime(self, name: str = "load") -> None:
         cron, zone = self.rng.choice(self.crons), self.zone or self.rng.choice(ZONES)
-        if name == "total" and name in self.calendars and self.offset_ms <= -DAY_MS:
-            zone = str(self.calendars[name].moment(0).tzinfo)  # it defines the offset's days
+        if name == "total" and name in self.calendars and self.offset_ms:
+            zone = str(self.calendars[name].moment(0).tzinfo)  # it defines the offset's clock
         is_reliable = self.is_calm or name == "total" or self.rng.random() < 0.6
         self.declare(name, cron, timezone=zone, catchup="all" if is_reliable else "last")
         self.calendars[name] = Calendar(cron, timezone=zone)
@@ -162,9 +166,7 @@ class IntervalScenario(Intervals):
                 self.follow(item.command)
 
     def moved(self, at_ms: int) -> int:
-        """Apply the offset. For days, search for when the clocks first showed the same time."""
-        if self.offset_ms > -DAY_MS:
-            return at_ms + self.offset_ms
+        """Apply the offset, by searching for when the clocks first showed the resulting time."""
         moment = self.calendars["total"].moment
         wanted = moment(at_ms) + timedelta(milliseconds=self.offset_ms)
         near_ms = at_ms + self.offset_ms
@@ -176,8 +178,9 @@ class IntervalScenario(Intervals):
         counted = Counter[int]()
         for span in spans:
             assert self.copies[span] == self.read_rows(span)
-            after_ms = self.moved(span[0])
-            counted.update(row for row, (file, _) in self.copies[span].items() if file > after_ms)
+            after_ms, until_ms = map(self.moved, span)
+            copied = self.copies[span].items()
+            counted.update(row for row, (file, _) in copied if after_ms < file <= until_ms)
         if counted:
             assert set(counted.values()) == {1}
             rows = rows_in(self.moved(spans[0][0]), self.moved(spans[-1][1]))
@@ -185,9 +188,13 @@ class IntervalScenario(Intervals):
 
     def read_rows(self, span: tuple[int, int]) -> dict[int, tuple[int, int]]:
         after_ms, until_ms = map(self.moved, span)
-        latest_ms = max((file for file, _ in self.table.values() if file <= until_ms), default=0)
+        latest_ms = max((file for file in self.files if file <= until_ms), default=0)
         after_ms = min(after_ms, latest_ms - 1)
-        return {row: kept for row, kept in self.table.items() if after_ms < kept[0] <= until_ms}
+        return {
+            row: kept
+            for row, kept in self.table.items()
+            if after_ms < kept[0] <= until_ms or after_ms < row <= latest_ms
+        }
 
     def work(self, run: Run) -> int:
         span = span_of(run)
@@ -199,6 +206,7 @@ class IntervalScenario(Intervals):
         fails = self.rng.random() < self.failure_rate
         written = GARBAGE if fails else self.machine.now_ms
         self.table.update(dict.fromkeys(rows_in(*span), (span[1], written)))
+        self.files.add(span[1])
         return int(fails)
 
     def pass_time(self, until_ms: int = 0) -> None:

@@ -10,13 +10,10 @@ import shlex
 from collections.abc import Iterator
 from datetime import timedelta
 from itertools import islice, takewhile
-from typing import Final
 
 from titan.errors import Conflict
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval, day_of
-
-_DAY_MS: Final = 86_400_000
 
 
 def date_at(calendar: Calendar, at_ms: int) -> str:
@@ -63,28 +60,37 @@ def interval_on(calendar: Calendar, day: str) -> Interval | None:
     return None if last_ms is None else interval_to(calendar, last_ms, first_ms=first_ms)
 
 
-def backfill_options(calendar: Calendar, *, first_ms: int, last_ms: int) -> tuple[str, ...]:
-    """Return the options that select the missing times from `first_ms` through the date of `last_ms`."""
+def backfill_options(
+    calendar: Calendar, *, first_ms: int, last_ms: int, is_exact: bool = False
+) -> tuple[str, ...]:
+    """Return the options that select the missing times from `first_ms` through the date of `last_ms`.
+
+    `is_exact` leaves out the later times of that date.
+    """
     first, last = date_at(calendar, first_ms), date_at(calendar, max(first_ms, last_ms))
     has_earlier = next(times_on(calendar, first, first), first_ms) < first_ms
     since = ("--since", calendar.moment(first_ms).isoformat()) if has_earlier else ()
-    return "--dates", first if first == last else f"{first}..{last}", *since, "--missing"
+    next_ms = calendar.next_after(last_ms) if is_exact else None
+    until: tuple[str, ...] = ()
+    if next_ms and date_at(calendar, next_ms) == last:
+        until = "--until", calendar.moment(next_ms).isoformat()
+    return "--dates", first if first == last else f"{first}..{last}", *since, *until, "--missing"
 
 
 def moved(calendar: Calendar, at_ms: int, *, offset_ms: int) -> int:
-    """Add an offset whose whole days are calendar days.
+    """Add an offset to the time on the calendar's clocks.
 
     A time that a clock change repeats or skips counts as the change, so that moments keep their order.
     """
-    days = int(offset_ms / _DAY_MS)
-    if not days:
+    seconds = int(offset_ms / 1000)
+    if not seconds:
         return at_ms + offset_ms
     while (moment := calendar.moment(at_ms)).fold:
         at_ms -= (moment.second + 1) * 1000
-    moment += timedelta(days)
+    moment += timedelta(seconds=seconds)
     while calendar.moment(at_ms := round(moment.timestamp()) * 1000) != moment:
         moment += timedelta(seconds=60 - moment.second)
-    return at_ms + offset_ms - days * _DAY_MS
+    return at_ms + offset_ms - seconds * 1000
 
 
 def _end_ms(calendar: Calendar, day: str) -> int:

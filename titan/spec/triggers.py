@@ -226,12 +226,16 @@ def in_words(spec: TriggerSpec) -> str:
         return f"{spec.on} {redacted(spec.what)}"
     parts = (
         spec.upstream and f"upstream {', '.join(spec.upstream)}",
-        spec.offset_ms
-        and f"offset {'-' * (spec.offset_ms < 0)}{durations.in_words(abs(spec.offset_ms))}",
+        spec.offset_ms and f"offset {offset_words(spec.offset_ms)}",
         spec.previous_date and "the previous date",
         spec.deadline_ms and f"deadline {durations.in_words(spec.deadline_ms)}",
     )
     return "; ".join(str(part) for part in parts if part)
+
+
+def offset_words(offset_ms: int) -> str:
+    """Return an offset as people write it, such as `-1d`."""
+    return "-" * (offset_ms < 0) + durations.in_words(abs(offset_ms))
 
 
 def written(triggers: Mapping[str, TriggerSpec]) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from titan.spec.cron import Calendar
 from titan.spec.edition_rules import Rule
 from titan.spec.model import PipelineSpec, ScheduleSpec
 from titan.spec.timetable import date_at, times_on
-from titan.spec.triggers import written
+from titan.spec.triggers import offset_words, written
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -72,6 +72,8 @@ def changes(before: Mapping[str, Any], after: Mapping[str, Any]) -> Iterator[tup
             yield from ((verb, f"{key}.{name}") for verb, name in changes(old, new or {}))
         elif old != new:
             was = f" (was {old})" if type(old) in (int, float) else ""
+            if was and key == "offset" and isinstance(before.get("upstream"), list):  # a trigger
+                was = f" (was {offset_words(round(old * 1000))})"
             yield "dropped" if new is None else "changed", f"{key}{was}"
     yield from (("set", key) for key in after if key not in before)
 

@@ -522,7 +522,7 @@ def backfill(
     Starts a few runs at a time, oldest first. To stop it, cancel its dates:
     titan repair --pipeline NAME --dates DATES --action cancel
 
-    With --dates, --since leaves out earlier times, and NAME may also be a pipeline
+    With --dates, --since and --until narrow the times, and NAME may also be a pipeline
     that only an `upstream` trigger starts.
 
     \b
@@ -531,21 +531,22 @@ def backfill(
       titan schedules backfill etl --dates 2026-01-01..2026-01-31 --missing --failed
       titan schedules backfill etl --since 2026-01-01T06:00 --until 2026-01-01T12:00
     """
-    if dates is not None and not until:
+    if dates is not None:
         by_date = partial(
             _backfill_dates,
             name=name,
             dates=dates,
             since=since,
+            until=until,
             missing=missing,
             failed=failed,
             dry_run=dry_run,
         )
         ask.run(among(name, _all, by_date))
         return
-    if not since or dates is not None or missing or failed:
+    if not since or missing or failed:
         raise click.UsageError(
-            "specify either --dates, optionally with --missing, --failed or --since, or --since and --until"
+            "specify either --dates, optionally with --missing or --failed, or --since and --until"
         )
 
     async def work(client: AsyncClient) -> None:
@@ -587,14 +588,18 @@ async def _backfill_dates(
     name: str,
     dates: str,
     since: str,
+    until: str,
     missing: bool,
     failed: bool,
     dry_run: bool,
 ) -> None:
     one, found, times = await client._plan_backfill(name, dates, missing=missing, failed=failed)
-    if since:
-        start = timestamp_of(since, "--since", zone=ZoneInfo(one.spec.timezone if one else "UTC"))
-        times = [due for due in times if due.at_ms >= start * 1000]
+    zone = ZoneInfo(one.spec.timezone if one else "UTC")
+    start = timestamp_of(since, "--since", zone=zone) if since else float("-inf")
+    end = timestamp_of(until, "--until", zone=zone) if until else float("inf")
+    if end <= start:
+        raise UserError("--until must be later than --since")
+    times = [due for due in times if start <= due.at_ms / 1000 < end]
     if times and not output.wants_json():
         local = _calendar(one.spec).local if one else None
         output.print_table(
@@ -623,6 +628,7 @@ async def _backfill_dates(
         )
         text = f"nothing to backfill: {name} has no {wanted or 'scheduled'} run on these dates"
         text += f" since {since}" if since else ""
+        text += f" before {until}" if until else ""
     elif dry_run:
         text = f"would start {runs}"
     elif one is None:

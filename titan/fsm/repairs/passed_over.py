@@ -25,7 +25,7 @@ from titan.fsm.schedules.dates import recency
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
-from titan.fsm.triggers.results import unusual_parameters, why_not_counted
+from titan.fsm.triggers.results import covered, unusual_parameters, why_not_counted
 from titan.ids import RunId
 from titan.spec.namespaces import qualified
 
@@ -50,7 +50,10 @@ def passed_over(
             alike[key_of(run)].append(run)
     # Runs that nobody started by hand are compared with each other by `successors` alone.
     manual = {key: [run for run in each if _is_manual(run)] for key, each in alike.items()}
-    found = {}
+    found = {
+        name: PassedOver(f"the newer run {later} covers its interval", is_overtaken=True)
+        for name, later in covered(state, dated).items()
+    }
     for run in dated:
         span, known = span_of(run), (alike if _is_manual(run) else manual).get(key_of(run), ())
         others = [one for one in known if one.id != run.id and overlaps(span_of(one), span)]
@@ -79,7 +82,7 @@ def overtaken(state: State, runs: Sequence[Run], *, keeps_unusual: bool = False)
         and not (keeps_unusual and unusual_parameters(state, top))
     )
     passed = (name for name, one in not_replayed(state, trials).items() if one.is_overtaken)
-    return {*replacements(state, runs), *passed}
+    return {*replacements(state, runs), *covered(state, runs), *passed}
 
 
 def _is_variant(state: State, run: Run) -> bool:

@@ -26,7 +26,7 @@ from titan.fsm.repairs.superseded import newer_successes, successors
 from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.runs.origin import wanted_parameters
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.triggers.results import unusual_parameters
+from titan.fsm.triggers.results import covered, unusual_parameters
 from titan.ids import JobId, RunId
 from titan.limits import REPAIR_RUNS_MAX
 from titan.spec.edition_rules import Rule
@@ -52,7 +52,7 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
     _check_pipeline(state, repair.pipeline)
     matching = _matching(state, repair)
     is_filtered = not repair.runs and repair.action != "cancel"
-    newer = successors(state, matching) if is_filtered else {}
+    newer = covered(state, matching) | successors(state, matching) if is_filtered else {}
     rest = [run for run in matching if run.id not in newer]
     asked = dict(wanted_parameters(repair.parameters))
     passed = passed_over(state, rest, asked=asked) if is_filtered else {}

@@ -98,6 +98,8 @@ class DatedRun(msgspec.Struct, kw_only=True, omit_defaults=True):
     is_partly_replaced: bool = False  # the rest of its interval counts if the schedule still has it
     is_asked: bool = False  # it is outdated only because a backfill has asked for its date
     reads: Since10[tuple[Period, ...]] = ()  # what it has waited for, if it depends by interval
+    # The other intervals of the results that it has replaced, which downstream runs still depend on.
+    replaced_spans: Since10[tuple[tuple[int, int], ...]] = ()
 
 
 class DateRecord(msgspec.Struct, kw_only=True, omit_defaults=True):

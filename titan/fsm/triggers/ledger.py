@@ -436,6 +436,12 @@ def _with_result(
         one.is_partly_replaced = True
     gone = {(one.run, one.schedule) for one in replaced if one not in partly}
     others = [one for one in results if (one.run, one.schedule) not in gone]
+    if date is None:
+        dropped = [result for result in (*replaced, entry) if result not in partly]
+        spans = {span for result in dropped for span in result.replaced_spans}
+        spans.update(filter(None, (coverage.span_of(result.interval) for result in dropped)))
+        other_spans = sorted(spans - {coverage.span_of(entry.interval)})
+        entry.replaced_spans = tuple(other_spans[:DATE_RESULTS_MAX])
     return [*others[1 - DATE_RESULTS_MAX :], entry]
 
 

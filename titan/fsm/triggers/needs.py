@@ -119,7 +119,7 @@ def has_timeline(state: State, pipeline: str) -> bool:
 def window_of(state: State, trigger: Trigger, own: DatedRun) -> tuple[int, int] | None:
     """Return the time in which the run's upstream runs end, or None if it depends on their date.
 
-    A day of the offset has 24 hours here. The leader, which knows time zones, records `Period.window_ms`.
+    The offset ignores clock changes here. The leader, which knows time zones, records `Period.window_ms`.
     """
     if own.interval is None or not (
         trigger.spec.upstream and has_interval_rule(state, trigger.pipeline)

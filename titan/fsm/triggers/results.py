@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
 from titan.api.origins import parameter_words
@@ -18,7 +18,8 @@ from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import DatedRun, Ledger
 from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
-from titan.fsm.triggers.timeline import Timeline, begins_by, calendar_of, dates_around
+from titan.fsm.triggers.timeline import Timeline, begins_by, calendar_of, dates_around, time_before
+from titan.ids import RunId
 from titan.spec.cron import Calendar
 from titan.spec.dates import ms_of
 from titan.spec.inputs import date_parameter, fill, with_truths
@@ -73,6 +74,45 @@ def timeline_of(
         if begins_by(last, date=date, interval=run.interval)
     ]
     return Timeline(calendar, runs)
+
+
+def covered(state: State, runs: Iterable[Run]) -> dict[RunId, RunId]:
+    """Pair each run of an earlier calendar that later successes cover with the last of them."""
+    spans: dict[str, list[tuple[Run, tuple[int, int]]]] = defaultdict(list)
+    for run in runs:
+        pipeline, span = qualified(run.namespace, run.pipeline), coverage.span_of(run.interval)
+        if span and run.ended_ms and not run.parent_run and needs.has_timeline(state, pipeline):
+            spans[pipeline].append((run, span))
+    found: dict[RunId, list[RunId]] = defaultdict(list)
+    for pipeline, own in spans.items():
+        for schedule in needs.schedules_of(state, pipeline).values():
+            counted = [(run, span) for run, span in own if counts_for(state, schedule, run)]
+            covering = dict(_covering(state, schedule, counted))
+            for run, _ in counted:
+                found[run.id].append(covering.get(run.id, RunId("")))
+    return {name: later[0] for name, later in found.items() if all(later)}
+
+
+def _covering(
+    state: State, schedule: Schedule, runs: list[tuple[Run, tuple[int, int]]]
+) -> Iterator[tuple[RunId, RunId]]:
+    calendar, line = calendar_of(schedule.spec.cron, schedule.spec.timezone), None
+    if calendar is None:
+        return
+    for run, (start_ms, end_ms) in sorted(runs, key=lambda pair: pair[1]):
+        if (time_before(calendar, end_ms), time_before(calendar, end_ms + 1)) == (start_ms, end_ms):
+            continue  # it fits the present calendar, so only a run of its own date supersedes it
+        line = line or timeline_of(
+            state, schedule, calendar, after_ms=start_ms, until_ms=coverage.LATEST_MS
+        )
+        standing = [line.run_of(part) for part in coverage.between(line.parts, start_ms, end_ms)]
+        later = [
+            other.run
+            for other in standing
+            if other and other.state == needs.COMPLETED and other.ended_ms >= run.ended_ms
+        ]
+        if later and len(later) == len(standing) and run.id not in later:
+            yield run.id, later[-1]
 
 
 def _kept(state: State, schedule: Schedule) -> defaultdict[str, list[Run]]:

@@ -7,11 +7,11 @@ It needs the schedule's calendar, so apply never calls it.
 from __future__ import annotations
 
 import functools
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
 from itertools import groupby
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Final
 
 from titan.fsm.schedules import coverage
@@ -170,49 +170,40 @@ class Timeline:
     def needed(self, schedule: Schedule, after_ms: int, until_ms: int) -> tuple[int, int]:
         """Return the period of the runs that end within a window, or else of the latest earlier run.
 
-        This includes the runs that the schedule has missed or has yet to start, and those that an active
-        run with another interval is replacing.
+        This includes runs that are missing or were replaced, so the reader depends on whichever runs
+        cover their intervals now. The start of an interval also shows that a run was due then.
         """
-        lines = [self] if self._ended is None else [self, self._ended]
-        periods = [line._ending_in(schedule, after_ms, until_ms) for line in lines]
-        return min(start_ms for start_ms, _ in periods), max(end_ms for _, end_ms in periods)
-
-    @functools.cached_property
-    def _ended(self) -> Timeline | None:
-        """The timeline without its active runs, if it has any."""
-        results = [(date, run) for date, run, _ in self.runs if run.state]
-        return Timeline(self.calendar, results) if len(results) < len(self.runs) else None
-
-    @functools.cached_property
-    def _remnants(self) -> list[tuple[int, int]]:
-        """The start of each part that ends before its run does, with the end of that run."""
-        ends = (
-            (part, ms_of(self.runs[part.place][2].end))
-            for part in self.parts
-            if part.place is not None
-        )
-        return [(part.start_ms, end_ms) for part, end_ms in ends if part.end_ms < end_ms]
-
-    def _ending_in(self, schedule: Schedule, after_ms: int, until_ms: int) -> tuple[int, int]:
         end_ms = self._last_end(schedule, until_ms)
         after_ms = min(after_ms, end_ms - 1)
-        starts = (
-            start_ms for start_ms, last_ms in self._remnants if after_ms < last_ms <= until_ms
-        )
-        return min([self._last_end(schedule, after_ms), *starts]), end_ms
+        ending = self._spans[self._ended_by(after_ms) : self._ended_by(until_ms)]
+        first_ms = min([self._last_end(schedule, after_ms), *(start_ms for start_ms, _ in ending)])
+        return first_ms, max(end_ms, self._starts[bisect_right(self._starts, until_ms) - 1])
+
+    @functools.cached_property
+    def _spans(self) -> list[tuple[int, int]]:
+        """The intervals of all runs, including replaced ones, in the order of their ends."""
+        spans = [(coverage.EARLIEST_MS, coverage.EARLIEST_MS)]
+        for _, run, interval in self.runs:
+            spans += [(ms_of(interval.start), ms_of(interval.end)), *run.replaced_spans]
+        return sorted(spans, key=itemgetter(1))
+
+    @functools.cached_property
+    def _starts(self) -> list[int]:
+        return sorted(start_ms for start_ms, _ in self._spans)
+
+    def _ended_by(self, at_ms: int) -> int:
+        return bisect_right(self._spans, at_ms, key=itemgetter(1))
 
     def _last_end(self, schedule: Schedule, until_ms: int) -> int:
         """Return where the runs that end by this moment end, including those that are missing."""
-        for part in reversed(coverage.between(self.parts, coverage.EARLIEST_MS, until_ms + 1)):
-            if part.end_ms <= until_ms:
-                if part.place is None or ms_of(self.runs[part.place][2].end) <= until_ms:
+        _, end_ms = self._spans[self._ended_by(until_ms) - 1]
+        for part in reversed(coverage.between(self.parts, end_ms, until_ms + 1)):
+            if part.place is None:
+                if part.end_ms <= until_ms:
                     return part.end_ms
-            elif (
-                part.place is None
-                and (due_ms := self._last_due(schedule, until_ms)) > part.start_ms
-            ):
-                return due_ms
-        raise AssertionError("a timeline begins with a gap")
+                if (due_ms := self._last_due(schedule, until_ms)) > part.start_ms:
+                    return due_ms
+        return end_ms
 
     def _last_due(self, schedule: Schedule, until_ms: int) -> int:
         at_ms = time_before(self.calendar, self.time_for(until_ms))

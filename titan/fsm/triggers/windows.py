@@ -83,7 +83,7 @@ def _unready(line: Timeline, schedule: Schedule, after_ms: int, until_ms: int) -
     for part in coverage.between(line.parts, after_ms, until_ms):
         if part.place is None:
             at_ms = line.time_for(max(part.start_ms, after_ms))
-            yield no_run(schedule, at_ms, last_ms=line.time_for(until_ms - 1))
+            yield no_run(schedule, at_ms, last_ms=line.time_for(until_ms - 1), is_exact=True)
         else:
             date, run, _ = line.runs[part.place]
             if why := needs.why_not_current(run):
@@ -104,8 +104,8 @@ def gap_before(state: State, schedule: Schedule, start_ms: int) -> list[Missing]
     return [no_run(schedule, line.time_for(part.start_ms), last_ms=at_ms)]
 
 
-def no_run(schedule: Schedule, at_ms: int, *, last_ms: int = 0) -> Missing:
-    """Describe a scheduled time without a run. The backfill in it extends to `last_ms`."""
+def no_run(schedule: Schedule, at_ms: int, *, last_ms: int = 0, is_exact: bool = False) -> Missing:
+    """Describe a scheduled time without a run. The keywords are those of `backfill_options`."""
     calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone)
     assert calendar is not None
     name, date = plain(schedule.name), date_at(calendar, at_ms)
@@ -116,7 +116,7 @@ def no_run(schedule: Schedule, at_ms: int, *, last_ms: int = 0) -> Missing:
     if is_coming or at_ms > schedule.last_nominal_ms:
         resume = ("schedules", "resume", name) if schedule.is_paused and not is_coming else ()
         return Missing(plain(schedule.pipeline), date, why, at_ms=at_ms, remedy=resume)
-    options = backfill_options(calendar, first_ms=at_ms, last_ms=last_ms)
+    options = backfill_options(calendar, first_ms=at_ms, last_ms=last_ms, is_exact=is_exact)
     remedy = ("schedules", "backfill", name, *options, "--failed")
     return Missing(plain(schedule.pipeline), date, why, at_ms=at_ms, remedy=remedy)
 
