@@ -160,7 +160,7 @@ fuzz: $(STAMP)
 	$(BIN)/python -m tests.reference 1 $(REFERENCE_SEEDS)
 
 sim: $(STAMP)
-	TITAN_SILENCE=unsent_variables,hidden_output $(BIN)/python -m tests.sim --seeds $(SEEDS) $(SIM_ARGS)
+	$(BIN)/python -m tests.sim --seeds $(SEEDS) $(SIM_ARGS)
 	$(BIN)/python -m tests.sim.tls_joins 10
 
 mutants: $(STAMP)

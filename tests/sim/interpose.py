@@ -93,6 +93,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     os.environ.update(LOGNAME="sim", USER="sim", HOME="/", LANG="C.UTF-8")
     for name in [name for name in os.environ if name.startswith("TITAN_")]:
         del os.environ[name]
+    os.environ["TITAN_SILENCE"] = "unsent_variables,hidden_output"
     os.environ.__class__ = _Environ
     # Or this repository is the user's project: it is uploaded, and its source is searched for globals.
     titan.sdk.graph.projects.is_installed = lambda _path: True

@@ -190,9 +190,7 @@ class Since:
     PICKLED_TRUTH: Final = 10  # before edition 3, a condition can test a pickled output's truth
     RESTART_SECRETS: Final = 10  # in edition 1, a restarted replica tries the current secrets
     UNRELATED_JOBS: Final = 10  # in edition 1, only a job before or after a service fails a deploy
-    JOINED_INTERVALS: Final = (
-        10  # after a schedule changes, an interval begins where the last ended
-    )
+    JOINED_INTERVALS: Final = 10  # a changed schedule continues where its last interval ended
     RESTORED_RUNS: Final = 10  # large archived runs, and those with their own budget, can return
 
 
