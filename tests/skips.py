@@ -19,6 +19,7 @@ ALLOWED: Final = {
     # CI chooses the folder of the checkout, which may be closed to other users.
     "other users cannot enter": (
         "test_confined_calls.py",
+        "test_isolated_calls.py",
         "test_run_as.py",
         "test_sandbox_user.py",
         "test_teams.py",
