@@ -494,7 +494,7 @@ RIGHT = {
     exact: {"released": None, "strict": REFUSED},
     timed: {"instructions": None, "system": None, "other": DIVERGED, "day": DIVERGED},
     deferring: {"released": "[42]", "strict": REFUSED},
-    advised: {"agent": [False, False]},
+    advised: {"agent": [False]},  # The other prompt gets a warning, and the client gets none.
     linked: {
         "unequal": REFUSED,
         "busy": REFUSED,
