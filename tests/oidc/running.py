@@ -36,7 +36,7 @@ async def provider(port: int, *redirects: str) -> AsyncIterator[str]:
     )  # fmt: skip
     assert process.stdout is not None
     try:
-        async with asyncio.timeout(30):
+        async with asyncio.timeout(90):  # Node reads hundreds of files, maybe from a busy disk.
             assert (await process.stdout.readline()).strip() == b"ready"
         yield f"http://127.0.0.1:{port}"
     finally:
