@@ -23,6 +23,7 @@ _ADVICE = re.compile(r"^(?:\S+ +\| )?(?:warning|note|hint|titan): .*\n", re.MULT
 _MAY_DIFFER = (
     r"(?<=cluster \w{16}, version )\d+",
     "the same date of",  # A trigger's description says "upstream", since the dates can differ.
+    r"\b0(?=-hourly-2d658e)",  # The guide of 0.4.0 is wrong: that release prints `crontab` too.
 )
 
 
