@@ -63,15 +63,15 @@ class Archive(MachineDriver):
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[Archive]:
         """One life of its master."""
-        self.store = self.writer.store = self._store()
-        task = asyncio.create_task(self.store.run())
+        store = self.store = self.writer.store = self._store()
+        task = asyncio.create_task(store.run())
         try:
             yield self
         finally:
             assert not task.done(), task.exception()
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
-            await self.store.close()
+            await store.close()
 
     def reading(self, namespace: str = DEFAULT_NAMESPACE) -> Reading:
         return Reading(self.store, namespace)

@@ -71,7 +71,6 @@ class SegmentStore:
         self._index = Index(folder)
         self._turn = asyncio.Lock()  # first come, first served
         self._thread = threading.Lock()  # a cancelled caller leaves its thread running
-        self._has_stopped = False
         self._indexed: set[Digest] = set()
         self._is_open = False
         self._unreadable: dict[Digest, str] = {}
@@ -163,9 +162,6 @@ class SegmentStore:
                 except (*DAMAGED, OSError) as error:
                     (self._index.discard if _is_damage(error) else self._index.close)()
                     raise
-                finally:
-                    if self._has_stopped:  # A cancelled caller's thread can come after `close`.
-                        self._index.close()
 
         async with self._turn:
             try:
@@ -243,7 +239,6 @@ class SegmentStore:
 
     async def close(self) -> None:
         """After `run` has ended."""
-        self._has_stopped = True
         await self._call(Index.close)
 
     async def _patrol(self) -> None:
