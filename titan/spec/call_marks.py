@@ -10,6 +10,8 @@ INVOKE_PREFIX: Final = "a call of "  # begins the name of an executor's call, an
 # After a slash, it may say how many of them run at once at most.
 GROUP_VARIABLE: Final = "TITAN_PROCESS_GROUP"
 PROGRAM_VARIABLE: Final = "TITAN_CALL_PROGRAM"  # `JobSpec.program`, which a call hands on
+# `JobSpec.program` of a detached call begins so, and ends with its task. Such runs share processes.
+DETACHED_PREFIX: Final = "detached:"
 EACH_RUN: Final = "run"  # as a program: that of a saved pipeline
 
 # Between a function's process and the SDK in it: see `titan/sdk/task/folder.py`.
