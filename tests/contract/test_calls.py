@@ -251,9 +251,14 @@ print(json.dumps([len(own), len({*task(lambda _: RNG.random()).map([1, 2]).resul
 
 @pytest.mark.parametrize(
     ("ending", "state"),
-    [("", "COMPLETED"), ("sys.exit()", "FAILED"), ("parse.submit('y')", "FAILED")],
+    [
+        ("", "COMPLETED"),
+        ("sys.exit()", "COMPLETED"),
+        ("parse.submit('y')", "FAILED"),
+        ("failed.result()", "FAILED"),
+    ],
 )
-async def test_a_script_that_catches_every_error_and_returns_completes_its_run(
+async def test_a_script_that_catches_every_error_completes_its_run(
     shared: Cluster, tmp_path: Path, ending: str, state: str
 ) -> None:
     main = """
@@ -271,5 +276,7 @@ try:
 except ValueError:
     print(json.dumps(failed.run_id))
 """
-    outcome = await run(shared, tmp_path, main + ending)
+    # The program exits with 0 even after an exception, so that the test gets its output.
+    start = "import atexit, os; atexit.register(lambda: (sys.stdout.flush(), os._exit(0)))\n"
+    outcome = await run(shared, tmp_path, start + main + ending)
     assert await shared.client.wait(outcome.value, timeout=60) == state

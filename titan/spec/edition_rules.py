@@ -333,7 +333,7 @@ class Rule:
     CAUGHT_CALL_ERRORS: Final = EditionRule(
         3,
         "Calls",
-        case="A script outside a job catches the error of a call and runs to its end",
+        case="A script outside a job catches the error of a call and ends without an exception",
         now="The failure is tolerated, and the run completes",
         before="The run fails",
     )

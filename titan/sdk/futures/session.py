@@ -5,14 +5,13 @@ from __future__ import annotations
 import atexit
 import contextlib
 import functools
-import opcode
 import os
 import re
 import sys
 import threading
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Mapping, Sequence
 from pathlib import Path
-from types import AsyncGeneratorType, CoroutineType, FrameType, GeneratorType
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from titan.errors import LimitExceeded
@@ -24,7 +23,7 @@ from titan.sdk.futures.holders import Resolved
 from titan.sdk.graph import main_guard
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.task import _graph
-from titan.sdk.open_runs.run import OpenRun
+from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
 from titan.sdk.task.context import attempt_id, current_step
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
@@ -47,20 +46,12 @@ class _ProcessRun(OpenRun):
         super().__init__(_name(), keep_files=True)
         self.reader = _reader(_key())
         if Rule.CAUGHT_CALL_ERRORS.applies(current_edition()) and not attempt_id(os.environ):
-            frame = sys._current_frames().get(threading.main_thread().ident or 0)
-            while frame is not None and frame.f_back is not None:
-                frame = frame.f_back
-            if frame is not None and threading.main_thread().is_alive():
-                self._sender.has_program_succeeded = functools.partial(_has_succeeded, frame)
+            self._sender.has_program_succeeded = _has_handled_errors
 
 
-def _has_succeeded(outermost: FrameType) -> bool:
-    """Tell whether the program has run to its end, and has received every error.
-
-    Python does not show exit handlers the code of `sys.exit`, so only a return proves success.
-    """
-    instruction = opcode.opname[outermost.f_code.co_code[outermost.f_lasti]]
-    return instruction.startswith("RETURN_") and not (unseen_failures or hasattr(sys, "last_value"))
+def _has_handled_errors() -> bool:
+    """Tell whether the program has ended without an uncaught exception or an unread failure."""
+    return _AT_EXIT.has_begun and not (unseen_failures or hasattr(sys, "last_value"))
 
 
 _lock = threading.RLock()
