@@ -232,6 +232,19 @@ CASES = (
         note="The CPU time is that of all processes, the caller included.",
     ),
     Case(
+        name="steps",
+        work="durable steps that add one: many in one task, and tasks of three",
+        target="≥ 1× DBOS",
+        figures=(
+            Figure(key="step_ms", title="one step", unit="ms"),
+            Figure(key="per_s", title="tasks of three steps", unit="/s", is_rate=True, digits=0),
+        ),
+        sizes={"steps": 600, "tasks": 300},
+        quick={"steps": 200, "tasks": 100},
+        sides=_sides("steps", "functions", "dbos", "temporal", temporal={"steps": 40, "tasks": 50}),
+        note="Temporal is asked for 40 steps and 50 tasks. Its steps are activities.",
+    ),
+    Case(
         name="B4-functions",
         work="a chain of functions that do nothing, each given the result before",
         target="≥ 1.1× Ray",

@@ -74,6 +74,18 @@ PEERS = {
             durability="A SQLite file on one server",
         ),
         Peer(
+            name="dbos",
+            title="DBOS",
+            requirements=("dbos==3.*",),
+            durability="Synced to disk on one PostgreSQL server",
+        ),
+        Peer(
+            name="temporal",
+            title="Temporal",
+            requirements=("temporalio==1.*",),
+            durability="A SQLite file on one development server",
+        ),
+        Peer(
             name="etcd",
             title="etcd",
             requirements=("uvloop",),

@@ -45,6 +45,26 @@ def timed_ms(action: Callable[[], object], count: int) -> list[float]:
     return took
 
 
+def step_figures(run: Callable[[range, int], list[int]], sizes: Mapping[str, Any]) -> Figures:
+    """Time one task of many steps, and many tasks of three.
+
+    `run(starts, steps)` runs a task for each start that adds one in each step, and returns the sums.
+    """
+
+    def seconds(tasks: int, steps: int) -> float:
+        start = time.perf_counter()
+        sums = run(range(tasks), steps)
+        took_s = time.perf_counter() - start
+        assert sums == list(range(steps, steps + tasks))
+        return took_s
+
+    seconds(20, 2)  # This warms the system up.
+    return {
+        "step_ms": seconds(1, sizes["steps"]) * 1e3 / sizes["steps"],
+        "per_s": sizes["tasks"] / seconds(sizes["tasks"], 3),
+    }
+
+
 def family_cpu_s() -> float:
     """The processor time so far of this process and all its descendants, also the ended ones."""
     children: dict[int, list[int]] = {}

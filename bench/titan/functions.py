@@ -18,6 +18,7 @@ from bench.titan.work import trees
 from titan.sdk import AsyncClient, Pipeline, pipeline
 
 sys.path.insert(0, str(Path(__file__).parent / "work"))  # as a user's project is
+import counting
 import noop
 
 PATIENCE_S = 600
@@ -95,6 +96,12 @@ def one_future(sizes: Sizes) -> program.Figures:
     return {"p50_ms": program.percentile(took, 0.5), "p99_ms": program.percentile(took, 0.99)}
 
 
+def steps(sizes: Sizes) -> program.Figures:
+    return program.step_figures(
+        lambda starts, steps: counting.count_up.map(starts, steps=steps).result(), sizes
+    )
+
+
 def _submitted(measure: program.Measure) -> program.Measure:
     """Through `task.submit`, which finds the cluster by the environment.
 
@@ -128,6 +135,7 @@ if __name__ == "__main__":
     os.environ.setdefault("TITAN_EDITION", "3")
     program.main(
         {
+            "steps": _submitted(steps),
             "tree": _submitted(tree),
             "B3": _submitted(mapped),
             "B4-functions": _submitted(chain_of_futures),
