@@ -23,6 +23,7 @@ from titan.limits import (
     CALL_PROCESSES_WARM_MAX,
     WORKSPACE_SPARE_FILES_MAX,
 )
+from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.durations import in_words
 from titan.spec.file_names import readable
 from titan.spec.warm_calls import setup_key
@@ -54,7 +55,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
         order.run if order.renews_setup or is_bound_to_run(spec) else None,
     )
     if has_job_users or spec.isolation != "process":
-        run = None if call.keep_warm_ms else order.run
+        spans_runs = call.keep_warm_ms or spec.program.startswith(DETACHED_PREFIX)
+        run = None if spans_runs else order.run
         key += (order.authority or order.attempt, run, spec.isolation, spec.image, spec.network)
     if spec.secrets:
         key += (frozenset(spec.secrets.items()), frozenset(order.secrets.items()))

@@ -227,7 +227,11 @@ class LogStore:
             folder, stem = self._folder(run), _checked_job(job)
         except ValueError as error:
             raise NotFound(str(error)) from None
-        found = _attempts_in(folder, stem)
+        if not attempt:
+            found = _attempts_in(folder, stem)
+        else:  # The folder has a file for each job of the run that has printed.
+            path = self._path(run, job, attempt)
+            found = {attempt: path} if path.exists() else {}
         for number, running in self._running.items():  # the file may not have been opened yet
             if running.run == run and running.job == job:
                 found[number] = running.at
