@@ -140,3 +140,38 @@ def test_the_deep_queue_of_a_lost_worker_runs_elsewhere_without_any_retries() ->
     world.expire(lost)
     retract(world)
     assert held(world) == [0, DEEP]
+
+
+@pytest.mark.parametrize(
+    ("version", "resources", "count"),
+    [
+        (VERSION, {"cpu_milli": 1000}, 2 * USUAL),
+        (VERSION, {"cpu_milli": 1001}, 1),
+        (VERSION, {"cpu_milli": 1000, "memory_mb": 1}, 5),
+        (9, {"cpu_milli": 1000}, 2),
+    ],
+)
+def test_a_short_job_waits_on_its_worker_for_the_cpus_of_one_slot(version, resources, count):
+    world = World(version=version)
+    world.join("w1", slots=2, cpu_milli=2000, memory_mb=5)
+    world.learn(us=1000)
+    world.submit(*(job(f"j{n}", resources=resources) for n in range(99)))
+    world.plan()
+    end_oldest(world)
+    assert held(world) == [count]
+
+
+def test_the_cpus_of_a_large_job_are_not_promised_to_a_queue() -> None:
+    world = World()
+    world.join("w1", slots=2, cpu_milli=2000)
+    world.learn(us=1000)
+    sizes = [1000] * 4 + [1500] + [1000] * 4
+    for size in sizes:
+        world.submit(job("j", resources={"cpu_milli": size}))
+        world.plan()
+    assert held(world) == [4]
+    for _ in sizes:
+        jobs = [world.state.job(live.run, live.job) for live in world.state.attempts.values()]
+        assert sum(sorted(held.demand.of("cpu_milli") for held in jobs)[-2:]) <= 2000
+        end_oldest(world)
+    assert held(world) == [0]

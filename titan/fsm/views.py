@@ -271,11 +271,19 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         ephemeral=worker.ephemeral,
         pool=worker.pool,
         policy=worker.policy,
-        used=dict(sorted(worker.used.items())),
+        used=_resources_used(worker),
         host=worker.found_host or worker.host,
         version=worker.version,
         outdated=() < _release(worker.version) < _release(__version__),
     )
+
+
+def _resources_used(worker: Worker) -> dict[str, int]:
+    """Jobs that are queued on the worker do not use their CPUs yet."""
+    used = dict(sorted(worker.used.items()))
+    if "cpu_milli" in used and worker.busy > worker.slots:
+        used["cpu_milli"] = min(used["cpu_milli"], worker.resources.get("cpu_milli", 0))
+    return used
 
 
 def _slots_used(state: State, worker: Worker) -> int:

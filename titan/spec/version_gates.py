@@ -187,6 +187,7 @@ class Since:
     EDITION_3: Final = 10  # older masters and workers would treat such a job as one of edition 2
     LARGE_SITES: Final = 10  # higher limits; versions share equal jobs, and old ones make room
     CONFINED_CALLS: Final = 10  # calls share processes of job users, sandboxes and containers
+    QUEUED_CPUS: Final = 10  # a job that waits for a slot on its worker may wait for its CPUs too
     PICKLED_TRUTH: Final = 10  # before edition 3, a condition can test a pickled output's truth
     RESTART_SECRETS: Final = 10  # in edition 1, a restarted replica tries the current secrets
     UNRELATED_JOBS: Final = 10  # in edition 1, only a job before or after a service fails a deploy

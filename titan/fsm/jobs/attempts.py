@@ -194,10 +194,19 @@ def _why_not(worker: Worker, demand: Demand, *, version: int) -> Rejected | None
         else:
             total = worker.resources.get(name, 0)
             free = total - worker.used.get(name, 0)
+            if name == "cpu_milli" and version >= Since.QUEUED_CPUS:
+                free = max(free, _queued_cpus(worker, demand))
         if amount > free:
             why = f"worker {worker.id} has {free} of {total} {name} free, {amount} are needed"
             return Rejected("no_capacity", why)
     return None
+
+
+def _queued_cpus(worker: Worker, demand: Demand) -> int:
+    """Return the CPUs that a job can wait for on the worker: those that come free with one slot."""
+    share = worker.resources.get("cpu_milli", 0) // worker.slots
+    is_even = worker.used.get("cpu_milli", 0) <= worker.busy * share
+    return share if is_even and demand.of("slots") == 1 else 0
 
 
 def _open(

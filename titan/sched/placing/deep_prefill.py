@@ -38,7 +38,7 @@ class DeepPrefill:
 
     def advance(self, *, now_ms: int, version: int) -> None:
         """A plan begins, in a cluster of that version."""
-        self._now_ms = now_ms
+        self._now_ms, self._fleet.clock.version = now_ms, version
         while self._able and version >= Since.DEEP_PREFILL:
             self._fleet.deepen(self._able.popitem()[0])
 

@@ -68,7 +68,7 @@ class Offers:
         # The lanes of a pool ask for the same resources, in the same order.
         for position, (name, _) in enumerate(lanes[0].need.others):
             if name not in filters.CARD_RESOURCES:
-                free = load.free.get(name, 0)
+                free = load.room_for(name)
                 lanes = [lane for lane in lanes if lane.need.others[position][1] <= free]
         self._fleet.work.done += len(lanes)
         for lane in lanes:
@@ -118,7 +118,7 @@ class Offers:
 
     def _may_take(self, lane: Lane, load: WorkerLoad) -> bool:
         self._fleet.work.done += 1
-        if load.is_closed or filters.lacks_room(load, lane.need):
+        if load.is_closed or filters.lacks_room(load, lane.need, queued=True):
             return False
         self._fleet.work.done += DECISION
         if self._reservations.keeps_out(lane, self._queue.head(lane), load):

@@ -170,7 +170,7 @@ class Placement:
         """Whether this worker, known to be usable and capable, can have the job now."""
         self.gave_way = {}
         need = lane.need
-        if filters.lacks_room(load, need):
+        if filters.lacks_room(load, need, queued=need.slots == 1):
             return False
         if lane.is_of_services:
             lacks = self.lacks_port(load, lane)

@@ -80,10 +80,11 @@ def too_small(load: WorkerLoad, need: Need) -> str:
     return TIME_LIMIT if load.ends_ms and lacks_time(load, need) else ""
 
 
-def lacks_room(load: WorkerLoad, need: Need) -> str:
+def lacks_room(load: WorkerLoad, need: Need, *, queued: bool = False) -> str:
     """The first resource besides slots of which too little is free now.
 
-    `attempts`: it holds as many as the state machine allows, whatever they need.
+    `attempts`: it holds as many as the state machine allows, whatever they need. A job that may be
+    `queued` on the worker can wait there for its CPUs.
     """
     if load.count >= load.count_max:
         return "attempts"
@@ -93,7 +94,7 @@ def lacks_room(load: WorkerLoad, need: Need) -> str:
     if asked and MILLI in load.totals:
         asked = taken(asked, load.totals)
     for name, amount in asked:
-        if amount > load.free.get(name, 0):
+        if amount > (load.room_for(name) if queued else load.free.get(name, 0)):
             return _asked(name, need)
     if load.lenders and kept_by_lenders(load, need):
         return LENT

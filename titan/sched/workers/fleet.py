@@ -77,7 +77,8 @@ class Pool:
             if level >= below:
                 return None
             has_room = queued or not filters.lacks_slots(load, need)
-            if has_room and not filters.lacks_room(load, need) and not (veto and veto(load)):
+            has_room = has_room and not filters.lacks_room(load, need, queued=queued)
+            if has_room and not (veto and veto(load)):
                 return load
             entry = heapq.heappop(heap)
             self._work.done += 2
@@ -94,7 +95,7 @@ class Pool:
         self._work.done += 2 * len(entries) // COMPARISONS_PER_UNIT
         for name, amount in need.others:
             if name not in filters.CARD_RESOURCES:
-                entries = [entry for entry in entries if entry[2].free[name] >= amount]
+                entries = [entry for entry in entries if entry[2].room_for(name) >= amount]
         heapq.heapify(entries)
         return entries
 

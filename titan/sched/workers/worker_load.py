@@ -19,16 +19,19 @@ from titan.sched.ready.lane import Lane
 from titan.sched.ready.volumes import tags_of
 from titan.sched.workers.cards import Cards
 from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE, taken
+from titan.spec.version_gates import Since
 
+CPUS: Final = "cpu_milli"
 FULL: Final = 1 << 20  # load of a worker whose slots are all taken and that queues nothing
 SATURATED: Final = 1 << 60  # load of a worker with every slot behind work not known to be short
 OUT_OF_USE: Final = -1  # equal to no load, so every index entry of the worker is stale
 
 
 class Clock:
-    """The time of the last plan, shared by all workers of a fleet."""
+    """The time and the cluster version of the last plan, shared by all workers of a fleet."""
 
     now_ms = 0
+    version = 0
 
 
 class WorkerLoad:
@@ -41,6 +44,7 @@ class WorkerLoad:
         "count",
         "count_max",
         "cover_us",
+        "cpu_share",
         "ends_ms",
         "free",
         "held",
@@ -54,6 +58,7 @@ class WorkerLoad:
         "offers_services",
         "old_version",
         "online",
+        "oversized",
         "policy",
         "proposed",
         "recalls",
@@ -81,6 +86,8 @@ class WorkerLoad:
         self.slots = worker.slots
         self.totals: dict[str, int] = worker.resources
         self.free: dict[str, int] = dict(worker.resources)
+        self.cpu_share = self.totals.get(CPUS, 0) // max(1, self.slots)
+        self.oversized = 0  # holds with more CPUs than that, or with CPUs and no slot
         count = self.totals.get(GPUS, 0)
         has_cards = count > 1 and self.totals.get(MILLI) == count * WHOLE
         self.cards = Cards(count) if has_cards else None  # for a single one, the sum is exact
@@ -146,9 +153,19 @@ class WorkerLoad:
         depth = DEEP_PREFILL_PER_SLOT_MAX if is_deep else PREFILL_PER_SLOT_MAX
         self.count_max = self.slots * (1 + depth)
 
+    def room_for(self, name: str) -> int:
+        """Return how much of a resource a job of one slot can get, at the latest with its slot.
+
+        While no job has more CPUs than one slot's share, the slots alone keep them from being overbooked.
+        """
+        free = self.free.get(name, 0)
+        if name != CPUS or self.oversized or self.clock.version < Since.QUEUED_CPUS:
+            return free
+        return max(free, self.cpu_share)
+
     def free_of(self, name: str) -> int:
         """How much of a resource a job could have: of cards those that nobody shares."""
-        free = self.free.get(name, 0)
+        free = max(0, self.free.get(name, 0))
         if self.cards is not None and name in (GPUS, MILLI, MEMORY):
             most = self.cards.most_free()
             by_share = most[MILLI] * self.totals.get(MEMORY, 0) // self.totals[MILLI]
@@ -200,6 +217,8 @@ class WorkerLoad:
             asked = taken(asked, self.totals)
         for name, amount in asked:
             self.free[name] = self.free.get(name, 0) - amount * sign
+            if name == CPUS and (amount > self.cpu_share or not hold.need.slots):
+                self.oversized += sign
 
     def measure(self) -> int:
         """How loaded it is: below `FULL` the share of slots taken, above it the queue.
