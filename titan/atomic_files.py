@@ -13,6 +13,8 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
+from titan.system_calls import sync_fully
+
 
 def replace_file(
     path: Path, data: bytes, *, durable: bool, mode: int = 0o666, concurrent: bool = False
@@ -71,7 +73,7 @@ def make_folder_durably(folder: Path, *, mode: int = 0o777) -> None:
 def sync_file(file: io.IOBase) -> None:
     """Make the file's content survive a power failure."""
     file.flush()
-    os.fsync(file.fileno())  # noqa: TID251
+    sync_fully(file.fileno())
 
 
 def sync_folder(folder: Path) -> None:
@@ -79,7 +81,7 @@ def sync_folder(folder: Path) -> None:
     with contextlib.ExitStack() as until:
         try:
             until.callback(os.close, fd := os.open(folder, os.O_RDONLY | os.O_DIRECTORY))
-            os.fsync(fd)  # noqa: TID251
+            sync_fully(fd)
         except OSError as error:
             # Users may choose a folder that they cannot list, or a mount that syncs only files.
             if error.errno not in (errno.EACCES, errno.EINVAL, errno.ENOTSUP):

@@ -13,8 +13,6 @@ import pytest
 
 from titan.cli import main as cli_main
 from titan.cli.output import JSON_KEY
-from titan.cli.servers import process
-from titan.cli.submit.embedded import embedded
 from titan.cli.submit.many import items_of
 from titan.cli.submit.out_files import download_outputs
 from titan.cli.submit.run import run as run_command
@@ -188,16 +186,6 @@ def test_variables_that_only_the_shell_has_are_named(monkeypatch, command, missi
     for name in ("MODE", "DAY", "GIVEN"):
         monkeypatch.setenv(name, "1")
     assert missing_in(command, given={"GIVEN"}) == missing
-
-
-def test_servers_say_that_they_need_linux(here, monkeypatch, capsys) -> None:
-    monkeypatch.setattr(process, "sys", SimpleNamespace(platform="darwin"))
-    for command in ("up", "master", "worker"):
-        assert cli_main.run([command, "--data", "data"]) == 2
-        assert f"titan {command} needs Linux" in capsys.readouterr().err
-    with pytest.raises(UserError, match="embedded cluster needs Linux"), embedded():
-        pass
-    assert not (here / "data").exists()
 
 
 def test_a_first_pipeline_is_written_and_sound(

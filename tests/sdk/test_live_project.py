@@ -44,7 +44,7 @@ def project(
     root: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> LiveProject:
     if request.param == "not Linux":
-        monkeypatch.setattr(inotify, "_IS_LINUX", False)
+        monkeypatch.setattr(inotify, "HAS_PROC", False)
     elif request.param == "NFS":
         monkeypatch.setattr(inotify, "_file_system_of", lambda _path: 0x6969)
     elif request.param == "one watch":

@@ -268,13 +268,13 @@ _claims: deque[int] = deque()  # file descriptors, the oldest first
 
 
 def _claim(port: int) -> bool:
-    """Takes a name for this port, unless another caller of `quiet_ports` on this machine has it.
+    """Bind the UDP port of this number, unless another caller of `quiet_ports` on this machine has it.
 
-    The port itself is free until a member has started, and again while it restarts.
+    The TCP port is free until a member has started, and again while it restarts.
     """
-    with socket.socket(socket.AF_UNIX) as claim:
+    with socket.socket(type=socket.SOCK_DGRAM) as claim:
         try:
-            claim.bind(f"\0titan-port-{port}")
+            claim.bind(("127.0.0.1", port))
         except OSError:
             return False
         _claims.append(claim.detach())

@@ -13,6 +13,8 @@ import shutil
 from pathlib import Path
 from typing import Protocol
 
+from titan.system_calls import sync_data, sync_fully
+
 
 class File(Protocol):
     """An open file, addressed by offset."""
@@ -97,6 +99,8 @@ class OsFile:
 
     def allocate(self, *, offset: int, size: int) -> None:
         """posix_fallocate; without it (or without room) appends still work, only slower."""
+        if not hasattr(os, "posix_fallocate"):
+            return
         try:
             os.posix_fallocate(self._fd, offset, size)
         except OSError as error:
@@ -109,7 +113,7 @@ class OsFile:
 
     def datasync(self) -> None:
         """Sync data and the metadata needed to read it back."""
-        os.fdatasync(self._fd)
+        sync_data(self._fd)
 
     def close(self) -> None:
         """Close the descriptor once."""
@@ -150,7 +154,7 @@ class OsDisk:
         """Sync the directory itself."""
         fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
-            os.fsync(fd)  # noqa: TID251 - the seam of the simulation
+            sync_fully(fd)
         finally:
             os.close(fd)
 

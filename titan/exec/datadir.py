@@ -17,6 +17,7 @@ from titan.errors import Fatal
 from titan.exec.host.trees import remove_tree
 from titan.files import data_folders, git_stop
 from titan.ids import WorkerId, new_worker_id
+from titan.system_calls import ST_NOEXEC
 
 log = logging.getLogger(__name__)
 
@@ -267,7 +268,7 @@ def _folder_anywhere(parents: Iterable[Path], *, name: str) -> Path | None:
     for parent in (one.resolve() for one in parents):
         with contextlib.suppress(OSError):
             if not _is_below_project(parent) and _make_own(parent / name):
-                if not os.statvfs(parent).f_flag & os.ST_NOEXEC:
+                if not os.statvfs(parent).f_flag & ST_NOEXEC:
                     return parent / name
                 (parent / name).rmdir()
     return None

@@ -13,9 +13,7 @@ import errno
 import fcntl
 import os
 import select
-import signal
 import struct
-import sys
 import termios
 import threading
 import weakref
@@ -25,6 +23,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from titan.files.hidden_names import is_checkpointed
 from titan.limits import INOTIFY_SHARE_MAX
+from titan.system_calls import HAS_PROC, probe_lease
 
 _MODIFY, _ATTRIB, _CLOSE_WRITE = 0x2, 0x4, 0x8
 _MOVED_IN, _CREATED, _NO_FOLLOW = 0x80, 0x100, 0x0200_0000
@@ -37,7 +36,6 @@ _OPEN, _OVERFLOW, _IS_FOLDER = 0x20, 0x4000, 0x4000_0000
 _ADD: Final = 0x2000_0000  # to the mask of a watch that exists
 _REMOVED: Final = 0x8000  # the watch has ended with its folder
 _TMPFS: Final = 0x01021994
-_IS_LINUX: Final = sys.platform == "linux"
 # ext2 to ext4, XFS, Btrfs, tmpfs, overlayfs, ZFS, F2FS, bcachefs. On others, such as NFS and FUSE, files
 # can change without this kernel knowing.
 _LOCAL_FILE_SYSTEMS: Final = frozenset(
@@ -47,7 +45,12 @@ _EVENT: Final = struct.Struct("iIII")  # watch, mask, cookie, length of the name
 _READ_BYTES: Final = 64 * 1024
 _EVENT_BYTES_MAX: Final = _EVENT.size + 256
 # These calls are too short to release the GIL.
-_libc: Final[Any] = ctypes.PyDLL(None, use_errno=True) if _IS_LINUX else None
+_libc: Final[Any] = ctypes.PyDLL(None, use_errno=True) if HAS_PROC else None
+
+
+def _new_instance() -> int:
+    """Return a descriptor of inotify, or -1 if it is unavailable."""
+    return int(_libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)) if HAS_PROC else -1
 
 
 class WatchBudget:
@@ -84,7 +87,7 @@ class Watcher:
         self._reserved = watches
         self._names: dict[int, str] = {}
         self._watches: dict[str, int] = {}
-        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._fd: int = _new_instance()
         if self._fd < 0:
             budget.take(watchers=-1, watches=-watches)
             raise OSError(ctypes.get_errno(), "inotify_init1")
@@ -140,7 +143,7 @@ class ChangeCounter:
 
     def __init__(self) -> None:
         self._count = 0
-        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+        self._fd: int = _new_instance()
         if self._fd >= 0:
             weakref.finalize(self, os.close, self._fd).atexit = False
 
@@ -148,7 +151,7 @@ class ChangeCounter:
         """Returns the count, which the next change of a path raises; None if inotify is unavailable."""
         count, mask = self.count(), ctypes.c_uint32(_OF_FILE | _OF_FOLDER)
         added = (_libc.inotify_add_watch(self._fd, os.fsencode(path), mask) for path in paths)
-        return count if all(watch >= 0 for watch in added) else None
+        return count if self._fd >= 0 and all(watch >= 0 for watch in added) else None
 
     def count(self) -> int:
         """It may also rise because of paths that others watch."""
@@ -177,7 +180,7 @@ class Events:
 
     def __init__(self) -> None:
         """Raises `OSError` if inotify is unavailable."""
-        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC) if _IS_LINUX else -1
+        self._fd: int = _new_instance()
         if self._fd < 0:
             raise OSError("inotify is unavailable")
         weakref.finalize(self, os.close, self._fd).atexit = False
@@ -254,7 +257,7 @@ class SaveEvents:
 
     def __init__(self, root: Path) -> None:
         """Raises `OSError` if inotify is unavailable."""
-        self.fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC) if _IS_LINUX else -1
+        self.fd: int = _new_instance()
         if self.fd < 0:
             raise OSError("inotify is unavailable")
         weakref.finalize(self, os.close, self.fd).atexit = False
@@ -329,9 +332,7 @@ def has_writer(path: str) -> bool:
     """The kernel gives no lease for reading on a file that is open for writing."""
     try:
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            fcntl.fcntl(file, fcntl.F_SETSIG, signal.SIGURG)  # ignored, unlike the default SIGIO
-            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
-            fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+            probe_lease(file.fileno(), fcntl.F_RDLCK)
     except OSError as error:
         return error.errno == errno.EAGAIN
     return False
@@ -364,7 +365,7 @@ class FolderEvents:
         self._budget = budget
         self._lock = threading.Lock()
         self._watches: dict[int, tuple[str, Inbox]] = {}
-        self._fd: int = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC) if _IS_LINUX else -1
+        self._fd: int = _new_instance()
         self._readable = select.poll()  # cheaper than a read that raises, after every call
         if self._fd >= 0:
             self._readable.register(self._fd, select.POLLIN)
@@ -420,7 +421,7 @@ class FolderEvents:
 
 def is_in_memory(path: str) -> bool:
     """Whether it is on a tmpfs."""
-    return _IS_LINUX and _file_system_of(path) == _TMPFS
+    return HAS_PROC and _file_system_of(path) == _TMPFS
 
 
 def _file_system_of(path: str) -> int:

@@ -9,6 +9,7 @@ process that uses the folder.
 from __future__ import annotations
 
 import datetime
+import errno
 import functools
 import logging
 import os
@@ -22,7 +23,7 @@ from titan.atomic_files import replace_file
 from titan.errors import Fatal, TitanError
 from titan.security import certificates
 from titan.security.own_files import OwnFiles, read_note, write_note
-from titan.system_calls import memory_file
+from titan.system_calls import HAS_PROC, memory_file
 from titan.wire.contexts import LatestContext
 from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots
@@ -152,6 +153,8 @@ class Credentials:
 
     def hold(self, *, certificate: bytes, key: bytes) -> None:
         """Use these from memory until `save_held` succeeds: for a master on a full disk."""
+        if not HAS_PROC:
+            raise OSError(errno.ENOSPC, "the disk has no room for the certificate")
         held = memory_file("certificate")
         os.write(held, certificate + key)
         self._replace_held(held)

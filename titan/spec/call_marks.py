@@ -19,7 +19,6 @@ FOLDER_VARIABLE: Final = "TITAN_CALL_FOLDER"
 GIVEN_VARIABLE: Final = "TITAN_CALL_GIVEN"
 LOADED_VARIABLE: Final = "TITAN_CALL_LOADED_NS"
 STARTED_VARIABLE: Final = "TITAN_CALL_STARTED_NS"
-FILE_CLOCK: Final = 5  # CLOCK_REALTIME_COARSE: no later change of a file gets an earlier time
 
 EMPTY_NOTES: Final = b"\x90"  # sealed notes that say nothing: see `titan/calls/notes.py`
 NOT_NOTED: Final = b"\xc0"  # in place of the notes of a result from a worker that makes none

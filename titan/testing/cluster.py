@@ -18,7 +18,6 @@ from unittest import mock
 
 from titan.api.gates import GateView
 from titan.cli.local import LocalCluster, quiet_ports
-from titan.cli.servers.process import require_linux
 from titan.cli.servers.up import wait_ready
 from titan.cli.submit.embedded import embedded_slots
 from titan.errors import Conflict, Fatal, InvalidSpec, TitanError
@@ -187,7 +186,6 @@ class SharedCluster:
         ):
             self.stop()
         if self._cluster is None:
-            require_linux("a test cluster")
             data = Path(tempfile.mkdtemp(prefix="titan-test-"))
             slots = max(4, embedded_slots())
             local = LocalCluster(data, masters=1, workers=1, slots=slots, ports=quiet_ports(1))

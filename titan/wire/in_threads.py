@@ -18,6 +18,7 @@ from titan.limits import (
     BLOB_GROUPS_AT_ONCE,
     LARGE_FILE_BYTES,
 )
+from titan.system_calls import O_REFER
 
 T = TypeVar("T")
 _BATCH_PIECES_MAX: Final = 64  # a sender may use tiny pieces
@@ -91,8 +92,11 @@ def remove_file(path: Path) -> None:
     """Remove a file, if it is there. Its name is gone at once; a thread gives back the blocks of a large
     one, which takes seconds for some gigabytes and happens when its last descriptor is closed."""
     try:
-        held = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+        held = os.open(path, O_REFER | os.O_NOFOLLOW | os.O_CLOEXEC)
     except FileNotFoundError:
+        return
+    except OSError:  # Without `O_PATH`, a link or an unreadable file cannot be held.
+        path.unlink(missing_ok=True)
         return
     try:
         path.unlink(missing_ok=True)

@@ -6,6 +6,7 @@ import resource
 from typing import Final, NamedTuple
 
 from titan.limits import CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HTTP_CONNECTIONS_MAX
+from titan.system_calls import raise_file_limit
 
 WANTED: Final = CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX + DESCRIPTORS_RESERVED
 
@@ -32,7 +33,4 @@ def make_room() -> None:
 
     Machines allow 1,024 at first and far more to who asks.
     """
-    allowed, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if allowed != resource.RLIM_INFINITY and allowed < WANTED:
-        wanted = WANTED if most == resource.RLIM_INFINITY else min(most, WANTED)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))
+    raise_file_limit(WANTED)

@@ -27,6 +27,7 @@ from titan.limits import DESCRIPTORS_RESERVED, DISK_RESERVE_BYTES, MIB
 from titan.security.certificates import validity
 from titan.security.credentials import Credentials
 from titan.spec.byte_sizes import format_size
+from titan.system_calls import HAS_PROC, sync_fully
 from titan.wire.own_troubles import disk_name, ends_soon, least_bytes, low_bytes
 from titan.wire.room import WANTED
 
@@ -69,7 +70,7 @@ def look(
 def _files(process: Process | None) -> Finding:
     """By the limit of the process, which is seldom that of a shell."""
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if process and process.pid:
+    if process and process.pid and HAS_PROC:
         with contextlib.suppress(psutil.Error):
             _, most = psutil.Process(process.pid).rlimit(psutil.RLIMIT_NOFILE)
     is_unlimited = most == resource.RLIM_INFINITY
@@ -125,7 +126,7 @@ def _sync_s(folder: Path) -> float:
             file.write(os.urandom(4096))
             file.flush()
             begun = time.perf_counter()
-            os.fsync(file.fileno())  # noqa: TID251 - a measurement
+            sync_fully(file.fileno())
             taken.append(time.perf_counter() - begun)
     return median(taken)
 

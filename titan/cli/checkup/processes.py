@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 import psutil
 
 from titan.config import DEFAULT_LISTEN
+from titan.system_calls import HAS_PROC
 
 MASTER: Final = "master"
 WORKER: Final = "worker"
@@ -119,8 +120,8 @@ def _is_contained(pid: int) -> bool:
     """Whether it has another number in a container than here."""
     try:
         status = Path(f"/proc/{pid}/status").read_text()
-    except OSError:  # it has ended
-        return True
+    except OSError:  # It has ended, or this system has no containers.
+        return HAS_PROC
     numbers = status.partition("\nNSpid:")[2].partition("\n")[0]
     return len(numbers.split()) > 1
 

@@ -108,7 +108,6 @@ def node(
       titan master --listen 10.0.0.2:9090 --data /var/lib/titan-node \\
           --join 10.0.0.1:9090 --token TOKEN
     """
-    process.require_linux("titan master")
     from titan.master.config import MasterConfig
     from titan.master.membership.identity import keep_joining
     from titan.security.own_files import given

@@ -11,16 +11,18 @@ import gc
 import logging
 import os
 import signal
-import sys
+import threading
+import time
 from collections.abc import Awaitable, Callable
 from types import FrameType
 from typing import Final
 
 from titan.cli.servers import systemd_notify
-from titan.errors import UserError
+from titan.system_calls import HAS_PROC, OPEN_MAX, raise_file_limit
 from titan.wire.in_threads import keep_transfer_buffers
 
 PR_SET_PDEATHSIG: Final = 1  # from <linux/prctl.h>
+_PARENT_POLL_S: Final = 0.5
 _YOUNG_OBJECTS_MAX: Final = 2000  # as Python 3.13 has it; `main` has raised it for the imports
 
 
@@ -33,26 +35,25 @@ class Stop(asyncio.Event):
 Service = Callable[[Stop], Awaitable[None]]
 
 
-def require_linux(what: str) -> None:
-    """Raise `UserError` on systems where masters and workers cannot run."""
-    if sys.platform != "linux" or not hasattr(os, "sched_getaffinity"):
-        raise UserError(
-            f"{what} needs Linux",
-            hint="start the cluster on a Linux machine, VM or container, and set TITAN_MASTERS to its "
-            "address; the CLI and the SDK work from here",
-        )
-
-
 def die_with_parent(parent: int) -> None:
     """Ask the kernel for SIGINT when `parent` dies; 0 asks for nothing.
 
     The supervisor stops its processes itself; this is for the day when it is killed by SIGKILL.
     """
-    if not parent or not sys.platform.startswith("linux"):
+    if not parent:
+        return
+    if not HAS_PROC:
+        threading.Thread(target=_watch_parent, args=(parent,), name="parent", daemon=True).start()
         return
     ctypes.CDLL(None, use_errno=True).prctl(PR_SET_PDEATHSIG, signal.SIGINT, 0, 0, 0)
     if os.getppid() != parent:  # it died before we asked
         os.kill(os.getpid(), signal.SIGINT)
+
+
+def _watch_parent(parent: int) -> None:
+    while os.getppid() == parent:
+        time.sleep(_PARENT_POLL_S)
+    os.kill(os.getpid(), signal.SIGINT)
 
 
 def serve(service: Service, *, use_uvloop: bool = True, restart_signal: int = 0) -> None:
@@ -63,6 +64,8 @@ def serve(service: Service, *, use_uvloop: bool = True, restart_signal: int = 0)
     gc.freeze()  # the modules, which stay
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
     keep_transfer_buffers()
+    if not HAS_PROC:
+        raise_file_limit(OPEN_MAX)  # macOS starts processes with 256.
     if use_uvloop:
         import uvloop
 

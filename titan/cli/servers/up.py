@@ -91,7 +91,6 @@ def up(
       titan up
       titan up --num-masters 1 --num-workers 4 --data ./cluster
     """
-    process.require_linux("titan up")
     if masters and masters % 2 == 0:
         raise UserError(
             f"{masters} masters tolerate no more failures than {masters - 1}",

@@ -269,7 +269,6 @@ def worker(
       titan worker --masters 10.0.0.1:9090,10.0.0.2:9090 --tag GPU \\
           --slots 4 --data /var/lib/titan-worker
     """
-    process.require_linux("titan worker")
     log.set_up()
     process.die_with_parent(die_with_parent)
     if launched_in is not None:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from titan.cli import ask, output
 from titan.errors import TitanError
+from titan.system_calls import HAS_PROC
 
 if TYPE_CHECKING:
     from titan.cli.local import LocalCluster
@@ -59,10 +60,8 @@ def run_embedded(
 def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterator[LocalCluster]:
     """Start one master and one worker, and delete their data at the end."""
     from titan.cli.local import LocalCluster, quiet_ports
-    from titan.cli.servers.process import require_linux
     from titan.cli.servers.up import wait_ready
 
-    require_linux("no cluster is reachable, and the embedded cluster")
     if says:
         output.say("no cluster is reachable: starting an embedded one for this run", err=True)
     data = Path(tempfile.mkdtemp(prefix="titan-run-"))
@@ -71,7 +70,7 @@ def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterat
     cluster.workers = [worker.with_options(*worker_options) for worker in cluster.workers]
     if "--run-as" in worker_options:
         data.chmod(0o711)
-    if threading.active_count() == 1:
+    if HAS_PROC and threading.active_count() == 1:
         _load("titan.wire.messages", "psutil")  # once for all three processes
         for member in cluster.members:
             member.is_forked = True

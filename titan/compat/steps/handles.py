@@ -18,10 +18,11 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.compat.steps.changes import File
+from titan.system_calls import HAS_PROC, path_of_open_file
 
 _OBJECTS: Final = (io.TextIOWrapper, io.BufferedIOBase.__bases__[0])  # no ABC, for speed
 _PLAIN: Final = (io.BufferedWriter, io.BufferedRandom)
-_DESCRIPTORS: Final = "/proc/self/fd"
+_DESCRIPTORS: Final = "/proc/self/fd" if HAS_PROC else "/dev/fd"
 # Makes a write. Gets the file's name, its object, the data, and whether that is plain text.
 Writing = Callable[[str, Any, Any, bool], Any]
 
@@ -58,10 +59,10 @@ class Handles:
             self.logs.add(str(getattr(handler(), "baseFilename", "")).removeprefix(self._prefix))
 
     def _descriptors(self) -> Iterator[tuple[int, str, int]]:
-        with contextlib.suppress(FileNotFoundError):  # not on Linux
+        with contextlib.suppress(FileNotFoundError):
             for number in os.listdir(_DESCRIPTORS):  # noqa: PTH208 - speed
                 with contextlib.suppress(OSError):
-                    path = os.readlink(f"{_DESCRIPTORS}/{number}")  # noqa: PTH115 - speed
+                    path = path_of_open_file(int(number))
                     if (
                         path.startswith(self._prefix)
                         and not path.endswith(" (deleted)")

@@ -31,6 +31,7 @@ from titan.limits import JOB_STEP_FILES_BYTES_MAX, LOST_FILES_MAX, STEP_FILES_BY
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.files.places import TEMPORARY
 from titan.spec.file_names import readable
+from titan.system_calls import HAS_PROC
 from titan.user_log import warn
 
 TOO_MANY: Final = "<too many>"  # in place of a label: lost files that are not even named
@@ -169,7 +170,9 @@ class Recorder:
         """A write through memory sends no event, and need not change the file's status."""
         unknown = self._handles.held.keys() & self._handles.without_object
         unknown = {one for one in unknown if not one.endswith(_NOT_MAPPED)}
-        for name in unknown and unknown & mapped_files(self._folder.root, pid=os.getpid()):
+        if unknown and HAS_PROC:
+            unknown &= mapped_files(self._folder.root, pid=os.getpid())
+        for name in unknown:
             if entry := self._folder.changes.entry(name):
                 with contextlib.suppress(OSError):
                     size = min(entry.size, STEP_FILES_BYTES_MAX)

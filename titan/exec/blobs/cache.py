@@ -12,7 +12,6 @@ import fcntl
 import logging
 import os
 import shutil
-import signal
 import threading
 import weakref
 from collections import Counter
@@ -29,6 +28,7 @@ from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of
 from titan.ids import Digest, is_digest
 from titan.limits import LARGE_FILE_BYTES, LOANS_MAX, METADATA_BYTES_MAX
+from titan.system_calls import HAS_PROC, copy_range, probe_lease
 from titan.wire.in_threads import close_file, remove_file, undisturbed
 
 log = logging.getLogger(__name__)
@@ -279,21 +279,26 @@ class Loan:
         """Copies as many bytes as the file had; the job may still be writing. Blocks."""
         with self.open() as file, path.open("wb") as copy:
             at = 0
-            while sent := os.sendfile(
-                copy.fileno(), file.fileno(), at, min(self._size - at, LARGE_FILE_BYTES)
+            while sent := copy_range(
+                file.fileno(),
+                copy.fileno(),
+                offset=at,
+                count=min(self._size - at, LARGE_FILE_BYTES),
             ):
                 at += sent
 
 
 def move(path: Path, target: Path, *, mode: int) -> Loan | None:
     """Returns None, with the file in place, unless the job would get what a copy gives it."""
+    if not HAS_PROC:
+        return None
     try:
         loan = Loan(fd := os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC))
         seen = os.fstat(fd)
         if seen.st_nlink != 1 or seen.st_uid != os.geteuid() or os.path.lexists(target):
             return None
         with loan.open() as file:
-            _require_unopened(file.fileno())
+            probe_lease(file.fileno(), fcntl.F_WRLCK)
             os.fchmod(file.fileno(), mode)
             path.rename(target)  # fails for an overlay, which is another file system
             with contextlib.suppress(OSError):
@@ -301,10 +306,3 @@ def move(path: Path, target: Path, *, mode: int) -> Loan | None:
     except OSError:
         return None
     return loan
-
-
-def _require_unopened(fd: int) -> None:
-    """Raises `OSError` if any process has the file open or mapped: only then is a write lease refused."""
-    fcntl.fcntl(fd, fcntl.F_SETSIG, signal.SIGURG)  # a lease break must not send SIGIO, which kills
-    fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-    fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)

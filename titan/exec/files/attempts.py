@@ -54,13 +54,13 @@ from titan.limits import (
     SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
-from titan.spec.call_marks import FILE_CLOCK
 from titan.spec.edition_rules import Rule
 from titan.spec.file_names import named, to_name
 from titan.spec.globs import first_match
 from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since
+from titan.system_calls import FILE_CLOCK
 from titan.wire.attempt_details import (
     CALL_FILES,
     CALL_FILES_LOST,

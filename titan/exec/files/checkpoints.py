@@ -30,6 +30,7 @@ from titan.files.given_files import RECORD, own_checkpoint
 from titan.ids import AttemptId, Digest
 from titan.limits import MANIFEST_FILES_MAX
 from titan.spec.manifest import FileEntry, Manifest
+from titan.system_calls import path_of_open_file
 
 log = logging.getLogger(__name__)
 
@@ -93,7 +94,7 @@ class _Watched:
         """A file that was seen there. Raises `OSError` when something else is in its place by now."""
         with self.acting():
             fd = os.open(source, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-        if not Path(os.readlink(f"/proc/self/fd/{fd}")).is_relative_to(self._home):  # noqa: PTH115
+        if not Path(path_of_open_file(fd)).is_relative_to(self._home):
             os.close(fd)
             raise OSError("it changed while being copied")
         return fd

@@ -39,6 +39,7 @@ from titan.limits import (
 from titan.spec.file_names import to_name
 from titan.spec.globs import Input, fixed_folder, matches, placed, read_input
 from titan.spec.manifest import FileEntry, Manifest, is_inside
+from titan.system_calls import copy_range
 from titan.wire.in_threads import undisturbed
 
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC  # follows no link
@@ -481,7 +482,7 @@ def _create(root: Path, one: Placed) -> int:
 def _copy(source: int, target: int, one: Placed) -> None:
     at, end = one.entry.offset, one.entry.offset + one.entry.size
     while at < end:
-        sent = os.sendfile(target, source, at, min(end - at, 64 * BLOB_BLOCK_BYTES))
+        sent = copy_range(source, target, offset=at, count=min(end - at, 64 * BLOB_BLOCK_BYTES))
         if not sent:
             raise CannotStart(f"the blob {one.blob} is shorter than its manifest says")
         at += sent

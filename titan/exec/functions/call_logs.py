@@ -10,6 +10,7 @@ from typing import Final
 from titan.exec.functions.caller_console import CONSOLE
 
 _FD_ROOM: Final = socket.CMSG_SPACE(8)
+_CLOSE_ON_EXEC: Final[int] = getattr(socket, "MSG_CMSG_CLOEXEC", 0)
 
 
 class CallLogs:
@@ -26,9 +27,11 @@ class CallLogs:
 
     def receive(self, link: socket.socket, size: int) -> bytes:
         """Read from the worker, and keep the log file that comes with the data."""
-        data, extras, _, _ = link.recvmsg(size, _FD_ROOM, socket.MSG_CMSG_CLOEXEC)
+        data, extras, _, _ = link.recvmsg(size, _FD_ROOM, _CLOSE_ON_EXEC)
         for _, _, packed in extras:
             *present, self._next = memoryview(packed).cast("i")
+            if not _CLOSE_ON_EXEC:
+                os.set_inheritable(self._next, False)
             for fd in present:  # A container has printed through its engine so far.
                 _print_to(fd)
                 os.close(fd)

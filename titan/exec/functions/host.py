@@ -45,11 +45,13 @@ from titan.exec.functions.protocol import (
     take_frames,
     value_file,
 )
+from titan.exec.warden import procfs
 from titan.files.mappings import mapped_files, stamp_next_write
 from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEXT_BYTES_MAX, MIB
 from titan.project import import_roots
 from titan.spec.call_buffers import Serialized
-from titan.spec.call_marks import BY_VALUE, FILE_CLOCK, LOADED_VARIABLE, STARTED_VARIABLE
+from titan.spec.call_marks import BY_VALUE, LOADED_VARIABLE, STARTED_VARIABLE
+from titan.system_calls import FILE_CLOCK
 from titan.wire.attempt_details import LEFT_FINALIZERS, LEFT_RUNNING
 
 _READ_BYTES: Final = 1 << 16
@@ -59,7 +61,7 @@ _LONG_US: Final = 5_000  # … and after each call that took so long
 _TICK_WAITS_MAX: Final = 20  # of a millisecond each; ticks are at most 10 apart
 _STARTED: Final = STARTED_VARIABLE.encode()
 _VARIABLES: Final[dict[bytes, bytes]] = os.environ._data  # type: ignore[attr-defined]
-_PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
+_NO_SIGNAL: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
 
 
 class Host:
@@ -93,7 +95,7 @@ class Host:
                 for body in filter(None, take_frames(inbox)):
                     end = self._perform(order_decoder.decode(body))
                     # A function may have restored the default action of SIGPIPE.
-                    self._link.sendall(frame(end), socket.MSG_NOSIGNAL)
+                    self._link.sendall(frame(end), _NO_SIGNAL)
                     if end.is_last:
                         return
         finally:
@@ -168,7 +170,7 @@ class Host:
             self._ask(LOADED)
 
     def _ask(self, number: int) -> None:
-        self._link.sendall(frame(number), socket.MSG_NOSIGNAL)
+        self._link.sendall(frame(number), _NO_SIGNAL)
         self._link.recv(len(SPARE_ANSWER), socket.MSG_WAITALL)
 
     def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:
@@ -341,8 +343,7 @@ _ASYNCIO: Final = os.path.join(os.path.dirname(os.__file__), "asyncio")  # noqa:
 
 
 def _rss_bytes() -> int:
-    with open("/proc/self/statm", "rb") as file:
-        return int(file.read().split()[1]) * _PAGE_BYTES
+    return procfs.resident_bytes(os.getpid())
 
 
 def _serve_as_init() -> None:

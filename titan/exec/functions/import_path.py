@@ -45,6 +45,7 @@ class Lender:
         self._places = {"titan": [root], "titan_sdk": [root]}
         builds = os.path.join(os.path.dirname(__file__), OWN_BUILDS)  # noqa: PTH118, PTH120
         self._places.update({name: [builds, library] for name in _PACKAGES})  # also in Python 3.8
+        self._places["psutil"] = [library]  # Only Titan gets it, and needs it only without `/proc`.
         self._lent: set[str] = set()
         self._import: Any = None
         if pip_folder:
@@ -55,7 +56,7 @@ class Lender:
     ) -> ModuleSpec | None:
         """Where a lent module is; None for every other."""
         place = self._places.get(name)
-        if place is None:
+        if place is None or (name == "psutil" and not _is_imported_by_titan()):
             return None
         is_for_job = name in _PACKAGES and not _is_imported_by_titan()
         if is_for_job and ONLY_DECLARED in os.environ:

@@ -12,6 +12,7 @@ from resource import RUSAGE_CHILDREN, getrusage
 from typing import Final
 
 from titan.exec.warden import procfs
+from titan.system_calls import HAS_PROC, has_children
 
 _GRACE_S: Final = 0.5  # as a job's processes get from the warden
 _PAUSE_S: Final = 0.02
@@ -44,10 +45,11 @@ class LeftProcesses:
 
     def _new(self, attempt: int) -> set[int]:
         faults, self._faults = self._faults, getrusage(RUSAGE_CHILDREN).ru_minflt
-        if faults == self._faults and not _has_children():
+        if faults == self._faults and not has_children():
             return set()
-        # The warden adopts a process whose parent has ended.
-        siblings = (pid for pid in procfs.children(os.getppid()) if pid != self._pid)
+        # On Linux, the warden adopts a process whose parent has ended.
+        orphans = procfs.children(os.getppid()) if HAS_PROC else procfs.in_session(self._pid)
+        siblings = (pid for pid in orphans if pid != self._pid)
         tops = [self._pid, *(pid for pid in siblings if self._is_own(pid, attempt))]
         found = {one for top in tops for one in (top, *procfs.descendants(top))}
         self._known &= found
@@ -62,14 +64,6 @@ class LeftProcesses:
             return True
         mark = procfs.environ_value(pid, b"TITAN_ATTEMPT")
         return mark is not None and mark in (b"%d" % attempt, self._mark)
-
-
-def _has_children() -> bool:
-    try:
-        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
-    except ChildProcessError:
-        return False
-    return True
 
 
 def _is_alive(pid: int) -> bool:

@@ -9,6 +9,8 @@ import os
 from resource import RUSAGE_CHILDREN, RUSAGE_SELF, getrusage
 from typing import Final
 
+from titan.system_calls import MAXRSS_PER_KB
+
 SHORT_US: Final = 1_000
 _FORGET_PEAK: Final = b"5"  # what the kernel takes as the order to begin the peak anew
 
@@ -29,10 +31,10 @@ class Use:
         own = getrusage(RUSAGE_SELF)
         before_s, self._own_s = self._own_s, own.ru_utime + own.ru_stime
         if duration_us < SHORT_US:
-            return duration_us, own.ru_maxrss
+            return duration_us, own.ru_maxrss // MAXRSS_PER_KB
         below = getrusage(RUSAGE_CHILDREN)
         below_s, self._below_s = self._below_s, below.ru_utime + below.ru_stime
         if self._peak_fd >= 0:
             os.write(self._peak_fd, _FORGET_PEAK)
         took_s = self._own_s - before_s + self._below_s - below_s
-        return round(took_s * 1e6), own.ru_maxrss
+        return round(took_s * 1e6), own.ru_maxrss // MAXRSS_PER_KB

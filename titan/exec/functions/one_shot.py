@@ -25,7 +25,8 @@ def run(path: str) -> int:
         order_decoder,
     )
     from titan.project import import_roots
-    from titan.spec.call_marks import FILE_CLOCK, FOLDER_VARIABLE, LOADED_VARIABLE
+    from titan.spec.call_marks import FOLDER_VARIABLE, LOADED_VARIABLE
+    from titan.system_calls import FILE_CLOCK
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import os
 import socket
+import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -23,6 +24,7 @@ from titan.exec.handover.records import Record
 from titan.exec.warden.custody import FORMAT, Ending, now_ms
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.ids import AttemptId
+from titan.system_calls import HAS_PROC
 
 log = logging.getLogger(__name__)
 
@@ -111,7 +113,12 @@ def listen(path: Path) -> socket.socket:
 
 @contextlib.contextmanager
 def address_of(path: Path) -> Iterator[str]:
-    """A short name for the path: socket addresses are limited to 107 bytes."""
+    """A short name for the path: socket addresses are limited to 107 bytes, and on macOS to 103."""
+    if not HAS_PROC:
+        with tempfile.TemporaryDirectory(dir="/tmp") as short:  # TMPDIR may be long too.
+            Path(short, "to").symlink_to(path.parent.absolute())
+            yield f"{short}/to/{path.name}"
+        return
     folder = os.open(path.parent, os.O_PATH | os.O_CLOEXEC)
     try:
         yield f"/proc/self/fd/{folder}/{path.name}"

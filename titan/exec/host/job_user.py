@@ -21,6 +21,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from titan.errors import UserError
 from titan.exec.host import private_view
+from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 T = TypeVar("T")
 
@@ -54,6 +55,8 @@ class JobUser(NamedTuple):
     @classmethod
     def find(cls, name: str) -> JobUser:
         """The user of that name. Raises `UserError` where this process cannot become it."""
+        if not HAS_PROC:
+            raise UserError(f"cannot use --run-as: {NEEDS_LINUX}")
         try:
             known = pwd.getpwnam(name)
         except KeyError:

@@ -12,6 +12,7 @@ from titan.exec.host.gpus import Cards, find_gpus
 from titan.ids import AttemptId
 from titan.limits import MIB
 from titan.spec.gpu_shares import with_parts
+from titan.system_calls import HAS_PROC
 from titan.wire import cgroup_limits
 from titan.wire.messages import CardUse, Heartbeat, OwnTrouble
 from titan.wire.messages.worker import WorkerCounts
@@ -31,7 +32,8 @@ def detect_resources(declared: Mapping[str, int], *, cards: Cards | None = None)
 
 def cpu_milli() -> int:
     """Thousandths of a CPU: those it may be scheduled on, or the quota of its control groups."""
-    mine = len(os.sched_getaffinity(0)) * 1000
+    cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count()
+    mine = (cpus or 1) * 1000
     limit = cgroup_limits.cpu_limit_milli()
     return mine if limit is None else min(mine, limit)
 
@@ -48,6 +50,8 @@ def default_slots() -> int:
 
 def machine_id() -> str:
     """The same for all workers that share this machine's ports: its boot and its network namespace."""
+    if not HAS_PROC:  # The time of the boot would change whenever the clock is set.
+        return os.uname().nodename
     boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
     return f"{boot}/{Path('/proc/self/ns/net').stat().st_ino}"
 

@@ -12,6 +12,7 @@ from typing import Final
 from titan.exec.host.fitness import lack_of_room
 from titan.exec.host.job_user import JobUser
 from titan.limits import MIB
+from titan.system_calls import HAS_PROC, ST_NOEXEC
 
 LIBRARY_PATH: Final = "LD_LIBRARY_PATH"
 # As environment modules and GPU images set them.
@@ -83,7 +84,7 @@ def folder_problem(data_dir: Path) -> str:
     folder = next(one for one in (data_dir, *data_dir.parents) if os.access(one, os.F_OK))
     if not os.access(folder, os.W_OK | os.X_OK):
         return f"cannot write to {folder}"
-    if os.statvfs(folder).f_flag & os.ST_NOEXEC:
+    if os.statvfs(folder).f_flag & ST_NOEXEC:
         return f"{folder} is mounted noexec, so jobs cannot run their programs; change --data"
     why = lack_of_room(folder)
     return why and f"no room for jobs in {folder}: {why}"
@@ -92,16 +93,16 @@ def folder_problem(data_dir: Path) -> str:
 def report(data_dir: Path) -> tuple[list[tuple[str, str, str]], bool]:
     """Rows for `titan worker --check` (what, whether, and why not or how), and whether jobs can run."""
     problem = folder_problem(data_dir)
+    rows = [("data directory", "no" if problem else "yes", problem)]
+    if not HAS_PROC:  # Only Linux keeps shared memory in a folder.
+        return rows, not problem
     of_shared, shared_mb = _shared_memory()
     is_small = shared_mb <= _SMALL_SHARED_MB
     size = f"{_SHARED_MEMORY} has {shared_mb} MiB" + (
         ", too little for data loaders" if is_small else ""
     )
     of_shared = of_shared and f"{_SHARED_MEMORY} {of_shared}, so `multiprocessing` fails"
-    rows = [
-        ("data directory", "no" if problem else "yes", problem),
-        ("shared memory", "no" if of_shared or is_small else "yes", of_shared or size),
-    ]
+    rows.append(("shared memory", "no" if of_shared or is_small else "yes", of_shared or size))
     return rows, not (problem or of_shared)
 
 

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from titan.exec.isolation.limits import Limits
 from titan.limits import MIB
+from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 CONTROLLERS: Final = ("cpu", "memory", "pids")
 _PERIOD_US: Final = 100_000
@@ -167,6 +168,8 @@ def open_cgroups(
 ) -> Cgroups:
     """The control groups that this process may make. `own` and `mounts` are the texts of
     `/proc/self/cgroup` and `/proc/self/mountinfo`."""
+    if not HAS_PROC:
+        return Cgroups({}, dict.fromkeys(CONTROLLERS, NEEDS_LINUX))
     own = Path("/proc/self/cgroup").read_text() if own is None else own
     mounts = Path("/proc/self/mountinfo").read_text() if mounts is None else mounts
     places: dict[str, _Place] = {}

@@ -31,6 +31,7 @@ from titan.exec.volumes.mounts import Mount
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
 from titan.limits import ENGINE_OUTPUT_BYTES_MAX, IMAGES_REMEMBERED_MAX, TOOL_OUTPUT_BYTES_MAX
+from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 log = logging.getLogger(__name__)
 
@@ -359,6 +360,8 @@ def find_engine(command: str) -> tuple[list[str], str]:
     """The engine's program and options, or nothing and why. "" takes the first engine there is."""
     if command == "none":
         return [], "disabled by --container-engine none"
+    if not HAS_PROC:  # The engine would run in a virtual machine, without the worker's sockets.
+        return [], NEEDS_LINUX
     name, *options = shlex.split(command) or [""]
     for candidate in (name,) if name else ENGINES:
         found = shutil.which(candidate)

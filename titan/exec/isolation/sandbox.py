@@ -24,6 +24,7 @@ from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.job_user import JobUser
 from titan.exec.volumes.mounts import Mount
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
+from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 log = logging.getLogger(__name__)
 
@@ -198,6 +199,8 @@ class Sandbox:
 
 def find_sandbox(*, binds: Iterable[Path], data_dir: Path) -> tuple[Sandbox | None, str]:
     """The sandbox of this machine, or None and why there is none."""
+    if not HAS_PROC:
+        return None, NEEDS_LINUX
     program = shutil.which("bwrap")
     if program is None:
         return None, "bubblewrap (bwrap) is not installed"

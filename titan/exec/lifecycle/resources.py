@@ -42,7 +42,7 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.working_copy import Tenant
 from titan.ids import Digest
 from titan.spec import gpu_shares
-from titan.spec.call_marks import FILE_CLOCK
+from titan.system_calls import FILE_CLOCK
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 

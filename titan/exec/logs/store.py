@@ -32,6 +32,7 @@ from titan.limits import (
     LOGS_KEPT,
     LOGS_UNEVICTED_BYTES,
 )
+from titan.system_calls import probe_lease
 from titan.wire.in_threads import remove_file
 from titan.wire.log_text import Sample, read_samples
 from titan.wire.log_times import inline_index, packed, times_from
@@ -432,9 +433,7 @@ def _is_blank(path: Path) -> bool:
         seen = os.fstat(fd)
         if not stat.S_ISREG(seen.st_mode) or stat.S_IMODE(seen.st_mode) & ~_MODE_MAX:
             return False
-        # The kernel gives a lease for writing only where nobody else has the file open.
-        fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-        fcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)
+        probe_lease(fd, fcntl.F_WRLCK)
         return seen.st_size == 0 and seen.st_nlink == 1
     except OSError:
         return False

@@ -182,5 +182,5 @@ class Balancer:
 
 def _has_hung_up(client: SocketType) -> bool:
     poller = select.poll()
-    poller.register(client, select.POLLRDHUP)
+    poller.register(client, getattr(select, "POLLRDHUP", select.POLLHUP))
     return bool(poller.poll(0))

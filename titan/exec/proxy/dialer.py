@@ -16,7 +16,8 @@ from titan.config import split_address
 from titan.exec.proxy.relay import configure
 
 _RESOLVED_S: Final = 5.0  # a host name is looked up again after this long
-_STREAM: Final = int(socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+_NONBLOCK: Final[int] = getattr(socket, "SOCK_NONBLOCK", 0)
+_STREAM: Final = int(socket.SOCK_STREAM | _NONBLOCK)
 
 
 class _Target(NamedTuple):
@@ -84,6 +85,8 @@ def is_connected(server: SocketType) -> bool:
 def _begin(target: _Target) -> SocketType:
     server = SocketType(target.family, _STREAM)
     try:
+        if not _NONBLOCK:
+            server.setblocking(False)
         with contextlib.suppress(BlockingIOError):
             server.connect(target.address)
         configure(server)

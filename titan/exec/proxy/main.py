@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
-import resource
 import select
 import signal
 import socket
@@ -23,13 +22,15 @@ from msgspec.structs import replace
 from titan.exec.proxy import control
 from titan.exec.proxy.balancer import Balancer
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
-from titan.exec.proxy.poller import Poller
+from titan.exec.proxy.poller import new_poller
 from titan.exec.proxy.relay import configure
 from titan.limits import PROXY_CONNECTIONS_MAX, PROXY_CONTROL_BYTES_MAX
+from titan.system_calls import raise_file_limit
 
 _STATUS_PERIOD_S: Final = 0.25
 _ACCEPT_RETRY_S: Final = 0.1
 _FIRST_WORKER_S: Final = 1.0  # it has connected before this process was started
+_FILES_WANTED: Final = 1 << 20  # Linux's usual maximum
 _IP_FREEBIND: Final = 15  # Python 3.11 lacks the name
 
 
@@ -38,7 +39,7 @@ class Proxy:
 
     def __init__(self) -> None:
         self.config = Config()
-        self._poller = Poller()
+        self._poller = new_poller()
         self._balancer = Balancer(self._poller)
         self._peers: frozenset[str] = frozenset()
         self._listeners: dict[ListenerId, tuple[Listener, socket.socket]] = {}
@@ -91,7 +92,7 @@ class Proxy:
     def _watch(self, bound: socket.socket, listener: Listener) -> None:
         if bound.fileno() >= 0:
             accept = partial(self._accept, bound, int(bound.family), listener)
-            self._poller.add(bound, select.EPOLLIN, accept)
+            self._poller.add(bound, select.POLLIN, accept)
 
     def _accept(self, bound: socket.socket, family: int, listener: Listener, _events: int) -> None:
         try:
@@ -164,6 +165,5 @@ def main(fd: int) -> None:
     """Run with the listening control socket `fd`."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2):
         signal.signal(number, signal.SIG_IGN)
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    raise_file_limit(_FILES_WANTED)
     uvloop.run(serve(socket.socket(fileno=fd)))

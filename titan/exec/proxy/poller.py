@@ -1,6 +1,7 @@
 """Readiness callbacks for the proxy's sockets, on an epoll of its own inside the event loop.
 
-Setting up asyncio's tasks and transports takes longer than the rest of a short connection.
+Setting up asyncio's tasks and transports takes longer than the rest of a short connection. Systems without
+epoll use the event loop's callbacks. Events are `select.POLLIN` and the like, which equal epoll's.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ Handler = Callable[[int], None]
 _EVENTS_MAX: Final = 64  # then the event loop has its turn
 
 
-class Poller:
+class _EpollPoller:
     """Calls the handler of each ready socket with its events, also if an earlier one has closed it."""
 
     def __init__(self) -> None:
@@ -49,3 +50,41 @@ class Poller:
         ready = [(self._handlers[fd], events) for fd, events in self._epoll.poll(0, _EVENTS_MAX)]
         for handler, events in ready:
             handler(events)
+
+
+class _LoopPoller:
+    """The same on any event loop. A socket's error shows only at its next read or write."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._handlers: dict[SocketType, Handler] = {}
+
+    def add(self, connection: SocketType, events: int, handler: Handler) -> None:
+        self._handlers[connection] = handler
+        self.change(connection, events)
+
+    def change(self, connection: SocketType, events: int) -> None:
+        fd, handler = connection.fileno(), self._handlers[connection]
+        self._loop.remove_reader(fd)
+        self._loop.remove_writer(fd)
+        if events & select.POLLIN:
+            self._loop.add_reader(fd, handler, select.POLLIN)
+        if events & select.POLLOUT:
+            self._loop.add_writer(fd, handler, select.POLLOUT)
+
+    def remove(self, connection: SocketType) -> None:
+        if connection in self._handlers:
+            self.change(connection, 0)
+            del self._handlers[connection]
+
+    def close(self) -> None:
+        for connection in list(self._handlers):
+            self.remove(connection)
+
+
+Poller = _EpollPoller | _LoopPoller
+
+
+def new_poller() -> Poller:
+    """Return the fastest poller that this system has."""
+    return _EpollPoller() if hasattr(select, "epoll") else _LoopPoller()

@@ -10,7 +10,7 @@ import socket
 import struct
 from collections.abc import Callable
 from functools import partial
-from select import EPOLLERR, EPOLLIN, EPOLLOUT
+from select import POLLERR, POLLIN, POLLOUT
 from socket import SocketType
 from typing import Final
 
@@ -18,10 +18,11 @@ from titan.exec.proxy.poller import Poller
 from titan.limits import PROXY_BUFFER_BYTES
 
 _RESET_ON_CLOSE: Final = (socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-_NO_WAIT: Final = int(socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
+_NO_WAIT: Final = int(socket.MSG_DONTWAIT | getattr(socket, "MSG_NOSIGNAL", 0))
+_KEEP_IDLE: Final[int] = getattr(socket, "TCP_KEEPALIVE", 0) or socket.TCP_KEEPIDLE  # macOS, Linux
 _OPTIONS: Final = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
-    (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 30),
+    (socket.IPPROTO_TCP, _KEEP_IDLE, 30),
     (socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 10),
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
 )
@@ -49,7 +50,7 @@ class _Side:
         self.socket = connection
         self.unsent = b""  # for this side; the other is not read until it is gone
         self.has_eof = False
-        self.events = EPOLLIN
+        self.events = POLLIN
 
 
 class Relay:
@@ -74,8 +75,8 @@ class Relay:
         near, far = self._near, self._far
         try:
             self._read(near, far)
-            self._poller.add(near.socket, EPOLLIN, partial(self._on_ready, near, far))
-            self._poller.add(far.socket, EPOLLIN, partial(self._on_ready, far, near))
+            self._poller.add(near.socket, POLLIN, partial(self._on_ready, near, far))
+            self._poller.add(far.socket, POLLIN, partial(self._on_ready, far, near))
             self._watch()
         except OSError:
             self.cancel()
@@ -88,11 +89,11 @@ class Relay:
         if self._is_closed:
             return
         try:
-            if events & EPOLLERR:
+            if events & POLLERR:
                 raise ConnectionResetError
-            if side.unsent and events & EPOLLOUT:
+            if side.unsent and events & POLLOUT:
                 _send(side, side.unsent)
-            if events & EPOLLIN and not (side.has_eof or other.unsent):
+            if events & POLLIN and not (side.has_eof or other.unsent):
                 self._read(side, other)
             if side.has_eof and other.has_eof:
                 self._close(SocketType.close)
@@ -116,9 +117,9 @@ class Relay:
 
     def _watch(self) -> None:
         for side, other in ((self._near, self._far), (self._far, self._near)):
-            events = 0 if side.has_eof or other.unsent else EPOLLIN
+            events = 0 if side.has_eof or other.unsent else POLLIN
             if side.unsent:
-                events |= EPOLLOUT
+                events |= POLLOUT
             if events != side.events:
                 side.events = events
                 self._poller.change(side.socket, events)

@@ -193,7 +193,7 @@ class Builder:
             message = f"{failure}: {reason_in(output) or f'exit code {code}'}"
             if _PANIC.search(output) and not is_transient(output):
                 raise Crashed(message)
-            if code < 0 or 128 < code <= 128 + signal.SIGRTMAX or is_transient(output):
+            if code < 0 or 128 < code < 128 + signal.NSIG or is_transient(output):
                 raise HelperFailed(message)
             raise BuildFailed(message) if code < 128 else HelperFailed(message)
 

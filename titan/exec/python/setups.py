@@ -45,6 +45,7 @@ from titan.limits import SETUPS_UNTRACEABLE_MAX
 from titan.spec import globs
 from titan.spec.edition_rules import Rule
 from titan.spec.environments import SetupSpec
+from titan.system_calls import HAS_PROC
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
@@ -370,6 +371,8 @@ class Setups:
         )
 
     async def _why_untraceable(self, builder: Builder, setup: SetupSpec, digest: str) -> str:
+        if not HAS_PROC:
+            return "tracing needs Linux"
         if _SUDO.search(setup.run):
             return "it runs sudo"
         probe = (self._python, "-I", "-S", "-c", "import ctypes")

@@ -22,7 +22,13 @@ _LOOKS: Final = 3
 _LOOKS_AT_NOBODY: Final = (
     10  # one that has just closed its descriptors looks as another user's does
 )
-_FAMILIES: Final = ((socket.AF_INET, ""), (socket.AF_INET6, "::"))
+_FAMILIES: Final = (
+    (socket.AF_INET, ""),
+    (socket.AF_INET6, "::"),
+    # macOS lets a socket bind all addresses while another listens on one of them.
+    (socket.AF_INET, "127.0.0.1"),
+    (socket.AF_INET6, "::1"),
+)
 
 
 class PortInUse(CannotStart):
@@ -84,10 +90,9 @@ def _may_bind(family: int, address: str, port: int) -> bool:
 
 def holder(port: int) -> Holder | None:
     """Who listens on the port; None when nobody does. Reads all of `/proc`: for a thread."""
-    inodes = procfs.listening_sockets(port)
-    if not inodes:
+    pid = procfs.listener_on(port)
+    if pid is None:
         return None
-    pid = procfs.holder_of_socket(inodes)
     attempt = procfs.environ_value(pid, b"TITAN_ATTEMPT") if pid else None
     job = procfs.environ_value(pid, b"TITAN_JOB_ID") if attempt else None
     program = procfs.name_of(pid) or "unknown" if pid else ""

@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import shutil
+import tempfile
 import termios
 from collections.abc import Callable, Iterator
 from typing import Final
 
 from titan.limits import MIB
+from titan.system_calls import HAS_PROC
 from titan.wire.exec_stream import PIECE_BYTES, Kind
 from titan.wire.messages.exec import Terminal
 
@@ -22,6 +25,7 @@ class Stdio:
 
     def __init__(self, terminal: Terminal | None) -> None:
         self._open: set[int] = set()
+        self._folder = ""  # It holds named pipes, if the warden cannot open ours through `/proc`.
         self._is_terminal = terminal is not None
         try:
             if terminal is not None:
@@ -29,7 +33,7 @@ class Stdio:
                 self._theirs, self.outputs = [theirs] * 3, {self._input: Kind.STDOUT}
                 self.resize(terminal)
             else:
-                stdin, stdout, stderr = (self._own(os.pipe()) for _ in range(3))
+                stdin, stdout, stderr = map(self._pipe, range(3))
                 self._input, self._theirs = stdin[1], [stdin[0], stdout[1], stderr[1]]
                 self.outputs = {stdout[0]: Kind.STDOUT, stderr[0]: Kind.STDERR}
         except OSError:
@@ -42,10 +46,22 @@ class Stdio:
         self._open.update(pair)
         return pair
 
+    def _pipe(self, number: int) -> tuple[int, int]:
+        if HAS_PROC:
+            return self._own(os.pipe())
+        self._folder = self._folder or tempfile.mkdtemp(prefix="titan-exec-")
+        os.mkfifo(path := f"{self._folder}/{number}", 0o600)
+        self._open.add(reader := os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+        return self._own((reader, os.open(path, os.O_WRONLY)))
+
     @property
     def paths(self) -> list[bytes]:
         """Where the warden opens the process's ends."""
-        return [b"/proc/%d/fd/%d" % (os.getpid(), fd) for fd in self._theirs]
+        if HAS_PROC:
+            return [b"/proc/%d/fd/%d" % (os.getpid(), fd) for fd in self._theirs]
+        if self._is_terminal:
+            return [os.fsencode(os.ttyname(fd)) for fd in self._theirs]
+        return [os.fsencode(f"{self._folder}/{number}") for number in range(3)]
 
     def share(self, group: int) -> None:
         """Let the attempt with this group reopen them. Jobs share their user, so it gets no access."""
@@ -116,6 +132,8 @@ class Stdio:
         """Close all descriptors. Nothing may be waiting for them."""
         for fd in tuple(self._open):
             self._close(fd)
+        if self._folder:
+            shutil.rmtree(self._folder, ignore_errors=True)
 
     def _close(self, fd: int) -> None:
         if fd in self._open:

@@ -19,6 +19,8 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+import psutil
+
 import titan
 from titan.errors import Fatal
 from titan.exec.host.site import loader_variables
@@ -27,6 +29,7 @@ from titan.exec.warden.custody import Exit
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.exec.warden.signals import become_subreaper
 from titan.ids import AttemptId
+from titan.system_calls import HAS_PROC
 
 log = logging.getLogger(__name__)
 
@@ -35,7 +38,7 @@ _EXIT_PATIENCE_S: Final = (
 )
 _PACKAGE_ROOT: Final = str(Path(titan.__file__).parent.parent)
 _PROGRAM: Final = (
-    "import sys; sys.path.insert(0, sys.argv.pop(1)); "
+    "import sys; sys.path.insert(0, sys.argv.pop(1)); sys.path += sys.argv[3:]; "
     "from titan.exec.warden.main import main; main()"
 )
 
@@ -262,7 +265,8 @@ class WardenClient(WardenLink):
     @staticmethod
     def _command(fd: int) -> list[str]:
         program = [sys.executable, "-I", "-S", "-c", _PROGRAM]
-        return [*program, _PACKAGE_ROOT, str(fd), str(os.getpid())]
+        libraries = [] if HAS_PROC else [str(Path(psutil.__file__).parents[1])]
+        return [*program, _PACKAGE_ROOT, str(fd), str(os.getpid()), *libraries]
 
     @property
     def pid(self) -> int:

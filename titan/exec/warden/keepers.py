@@ -16,7 +16,8 @@ from collections.abc import Callable
 from titan.exec.warden import procfs
 from titan.exec.warden.signals import become_subreaper, kill, signal_at_parents_death
 
-_END = signal.SIGRTMIN  # unlike TERM or HUP, nobody sends it to a whole tree
+# Unlike TERM or HUP, nobody sends it to a whole tree. A system without it has no keepers.
+_END: int = getattr(signal, "SIGRTMIN", 0)
 _KILL_PAUSE_S = 0.05
 _KEY_BYTES = 8
 _READ_BYTES = 512 * _KEY_BYTES

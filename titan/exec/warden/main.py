@@ -1,7 +1,7 @@
 """The warden: a small process that starts, reaps and kills every process of a worker.
 
 It is the jobs' parent and their subreaper, so whatever a job leaves behind, daemons included, becomes
-its child, or that of the job's keeper (`keepers.py`).
+its child, or that of the job's keeper (`keepers.py`). Without Linux it polls (`polled_children.py`).
 When its socket ends, which happens however the worker dies, it kills all of them and exits,
 unless the worker has asked it to keep jobs for its successor (`custody.py`). It makes no other decisions.
 
@@ -29,12 +29,13 @@ from titan.exec.warden import keepers, procfs
 from titan.exec.warden.custody import FORMAT, Custody, now_ms
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.exec.warden.masking import MaskedLog, RotatingLog
+from titan.exec.warden.polled_children import PolledChildren
 from titan.exec.warden.process_table import JobProcess, ProcessTable
 from titan.exec.warden.signals import become_subreaper, kill, kill_group, signal_at_parents_death
 from titan.exec.warden.spawn import SpawnOrder, give, spawn
 from titan.exec.warden.standby_queue import StandbyQueue
 from titan.exec.warden.warm_pool import Server, WarmPool, WarmProcess
-from titan.system_calls import spawn_session
+from titan.system_calls import HAS_PROC, MAXRSS_PER_KB, spawn_session
 
 _SHUTDOWN_PATIENCE_S = 10.0  # a process in an uninterruptible wait cannot be killed by anyone
 _FAREWELL_PATIENCE_S = 8.0
@@ -43,7 +44,7 @@ _LEFT_GRACE_MS = 500  # for processes that end with their job, such as the `tee`
 _STOP_SPREAD_MS = 1_000  # as in `core.py`: the signals of one stop arrive within that
 _FD_BYTES = 4
 _DOORS_ROOM = _socket.CMSG_SPACE(_FD_BYTES)  # an order brings one at most
-_MSG_CMSG_CLOEXEC = 0x40000000  # Linux's; the module has no name for it
+_MSG_CMSG_CLOEXEC = 0x40000000 if HAS_PROC else 0  # Linux's; the module has no name for it
 _LOG_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
 
 
@@ -76,7 +77,8 @@ class Warden:
         self._is_worker_gone = False
         self._farewell: tuple[list[bytes], dict[bytes, bytes]] | None = None
         self._own_pid = os.getpid()
-        self._children = procfs.OwnChildren()
+        self._polled = None if HAS_PROC else PolledChildren(self._jobs)
+        self._children = self._polled or procfs.OwnChildren()
 
     # --- the loop ---------------------------------------------------------------------------
 
@@ -99,7 +101,7 @@ class Warden:
         while not self._is_worker_gone:
             wanted = select.POLLIN | (select.POLLOUT if self._outbox else 0)
             poll.register(self._socket, wanted)
-            for fd, _events in poll.poll(self._grace_left_ms()):
+            for fd, _events in poll.poll(self._until_next_poll(self._grace_left_ms())):
                 if fd == wakeup_fd:
                     self._take_signals()
                 elif fd == self._socket:
@@ -119,6 +121,12 @@ class Warden:
                 self._is_worker_gone = True
         while self._receive():  # its last orders say what to keep
             pass
+
+    def _until_next_poll(self, sleep_ms: int | None) -> int | None:
+        """Shorten a sleep if processes can end without a signal to this one."""
+        if self._polled is None or (interval_ms := self._polled.interval_ms()) is None:
+            return sleep_ms
+        return interval_ms if sleep_ms is None else min(sleep_ms, interval_ms)
 
     def _take_signals(self) -> None:
         """TERM was meant for a whole tree or unit: the jobs get it too. Slurm sends CONT to all first.
@@ -151,6 +159,8 @@ class Warden:
         except ConnectionResetError:
             data, extra = b"", []
         self._doors.extend(int.from_bytes(packed, sys.byteorder) for _, _, packed in extra)
+        if extra and not _MSG_CMSG_CLOEXEC:
+            os.set_inheritable(self._doors[-1], False)
         if not data:
             self._is_worker_gone = True
             return False
@@ -231,7 +241,7 @@ class Warden:
             sleep_ms = (
                 min(custody.sleep_ms(), _LEFT_GRACE_MS) if self._graces else custody.sleep_ms()
             )
-            ready = [fd for fd, _events in self._poll.poll(sleep_ms)]
+            ready = [fd for fd, _events in self._poll.poll(self._until_next_poll(sleep_ms))]
             for fd in self._masked.keys() & ready:
                 self._pump(fd)
             if self._keepers.news in ready:
@@ -261,7 +271,7 @@ class Warden:
     # --- starting and ending jobs -----------------------------------------------------------
 
     def _start(self, order: SpawnOrder) -> None:
-        may_be_warm = (order.is_script or order.preload) and not order.has_keeper
+        may_be_warm = HAS_PROC and (order.is_script or order.preload) and not order.has_keeper
         server = self._warm.server_for(order) if may_be_warm else None
         if server is None:
             self._launch(order)
@@ -295,6 +305,8 @@ class Warden:
             self._failed(order, error.errno, f"cannot open the log: {error.strerror}")
             return
         started_ns = time.monotonic_ns()
+        if self._polled is not None:
+            self._polled.tag(order)
         try:
             pid = main = give(order, blank, log_fd) if blank is not None else 0
             is_warm = pid > 0
@@ -319,6 +331,8 @@ class Warden:
             self._masked[pipe.source] = pipe
             self._poll.register(pipe.source, select.POLLIN)
         self._jobs.add(job)
+        if self._polled is not None:
+            self._polled.add(order, pid)
         if order.leaves_background:
             self._jobs.note_guest(order)
         self._say("started", order.key, main, is_warm)
@@ -333,26 +347,24 @@ class Warden:
             del self._masked[fd]
 
     def _reap(self) -> None:
-        ended = must_sweep = False
+        ended = must_sweep = self._polled is not None
         while True:
             try:
-                # Look before reaping: while the leader is a zombie its group number cannot be
-                # given to a stranger, so the group can be killed without a race.
-                seen = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+                pid, code, usage = _next_ended()
             except ChildProcessError:
-                self._end_what_is_gone()
-                return
-            if seen is None:
+                ended = True
+                break
+            if not pid:
                 break
             ended = True
             self._take_signals()  # one that came before this end may be its cause
-            job = self._jobs.by_pid.get(seen.si_pid)
+            job = self._jobs.by_pid.get(pid)
             strays = [] if job is None else self._strays()
             if job is not None and job.is_kept:
                 job.is_kept, job.main = False, 0
-                if seen.si_code != os.CLD_EXITED:
+                if code < 0:
                     self._kill_unkept(job, strays)
-            is_term = seen.si_status in (signal.SIGTERM, 128 + signal.SIGTERM)
+            is_term = abs(code) in (signal.SIGTERM, 128 + signal.SIGTERM)
             may_stay = (
                 job is not None
                 and self._has_left(job, strays)
@@ -365,15 +377,14 @@ class Warden:
                 if not job.leaves_background:  # else its mark ties it to another job
                     kill_group(job.pid, signal.SIGKILL)
             # What nobody below has waited for counts as well, while its job runs.
-            owner = job or (None if self._warm.owns(seen.si_pid) else self._jobs.owner(seen.si_pid))
-            _pid, status, usage = os.wait4(seen.si_pid, 0)
+            owner = job or (None if self._warm.owns(pid) else self._jobs.owner(pid))
+            usage = usage or os.wait4(pid, 0)[2]
             if owner is not None:
                 owner.note_use(*_measured(usage))
             if job is None:
                 must_sweep = True
-                self._warm.forget(seen.si_pid)
+                self._warm.forget(pid)
                 continue
-            code = os.waitstatus_to_exitcode(status)
             if may_stay:
                 job.end = code
                 if job.stops_main and job.is_asked:  # nobody is left to pass it on
@@ -410,9 +421,8 @@ class Warden:
         for pid in strays:
             if self._jobs.owner(pid) is not job:
                 continue
-            reaped, _status, usage = os.wait4(pid, os.WNOHANG)
-            if reaped:
-                job.note_use(*_measured(usage))
+            if self._polled is None and (reaped := os.wait4(pid, os.WNOHANG))[0]:
+                job.note_use(*_measured(reaped[2]))
                 continue
             for one in (pid, *procfs.descendants(pid)):
                 job.note_use(*procfs.used(one))
@@ -500,6 +510,8 @@ class Warden:
         if job is None:
             return  # it ended while the order was on its way
         job.was_signalled = True
+        if self._polled is not None:
+            self._polled.read()  # The signal may end the parents by which others are recognized.
         if signum == signal.SIGTERM:
             signum = job.stop_signal
             self._hold_pipes(job)
@@ -567,11 +579,13 @@ class Warden:
         poll.register(wakeup_fd, select.POLLIN)
         deadline = time.monotonic() + _SHUTDOWN_PATIENCE_S
         while time.monotonic() < deadline:
+            if self._polled is not None:
+                self._polled.read()
             for job in self._jobs.by_pid.values():
                 kill_group(job.pid, signal.SIGKILL)
-            for pid in procfs.descendants(self._own_pid):
+            for pid in (*procfs.descendants(self._own_pid), *self._jobs.polled_marks):
                 kill(pid, signal.SIGKILL)
-            if not self._reap_all():
+            if not self._reap_all() and not self._jobs.polled_marks:
                 break
             for fd, _events in poll.poll(_SWEEP_PAUSE_MS):
                 os.read(fd, 4096)
@@ -603,6 +617,19 @@ class Warden:
             if pid == 0:
                 return True
             self._jobs.by_pid.pop(pid, None)
+
+
+def _next_ended() -> tuple[int, int, struct_rusage | None]:
+    """Return a child that has ended, or 0, with its exit code. It has a usage if it is already reaped."""
+    if not HAS_PROC:
+        pid, status, usage = os.wait4(-1, os.WNOHANG)
+        return pid, os.waitstatus_to_exitcode(status) if pid else 0, usage
+    # Look before reaping: while the leader is a zombie its group number cannot be given to a stranger,
+    # so the group can be killed without a race.
+    seen = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    if seen is None:
+        return 0, 0, None
+    return seen.si_pid, seen.si_status if seen.si_code == os.CLD_EXITED else -seen.si_status, None
 
 
 def _open_log(order: SpawnOrder) -> tuple[int, int, list[MaskedLog]]:
@@ -641,7 +668,7 @@ def _names(strays: list[int]) -> list[str]:
 
 def _measured(usage: struct_rusage) -> tuple[int, int]:
     """Processor time in microseconds, the most memory in KiB."""
-    return round((usage.ru_utime + usage.ru_stime) * 1e6), usage.ru_maxrss
+    return round((usage.ru_utime + usage.ru_stime) * 1e6), usage.ru_maxrss // MAXRSS_PER_KB
 
 
 def _size(path: bytes) -> int:

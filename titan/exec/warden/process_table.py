@@ -89,6 +89,10 @@ class ProcessTable:
     def __init__(self) -> None:
         self.by_pid: dict[int, JobProcess] = {}
         self.by_key: dict[int, JobProcess] = {}
+        self.polled_marks: dict[int, bytes] = {}  # by process; see `polled_children.py`
+
+    def _mark_of(self, pid: int) -> bytes | None:
+        return self.polled_marks.get(pid) or procfs.environ_value(pid, _ATTEMPT_MARK)
 
     def add(self, job: JobProcess) -> None:
         """Its process runs."""
@@ -107,6 +111,8 @@ class ProcessTable:
             return None
         if (job := self.by_pid.get(seen.session)) is not None:
             return job
+        if pid in self.polled_marks:
+            return self.by_key.get(int(self.polled_marks[pid]))
         mark = procfs.environ_value(pid, _ATTEMPT_MARK)
         return self.by_key.get(int(mark)) if mark is not None and mark.isdigit() else None
 
@@ -115,7 +121,7 @@ class ProcessTable:
         seen = procfs.stat(pid)
         if seen is None or seen.state == "Z":
             return False
-        mark = procfs.environ_value(pid, _ATTEMPT_MARK)
+        mark = self._mark_of(pid)
         return seen.session == job.pid or mark == b"%d" % job.key
 
     def may_be_of(self, pid: int, job: JobProcess) -> bool:
@@ -132,7 +138,7 @@ class ProcessTable:
             return True  # reaped in its turn
         if self.owner(pid) is not None:
             return True
-        if procfs.environ_value(pid, _ATTEMPT_MARK) is not None:
+        if self._mark_of(pid) is not None:
             return False
         # It hid its environment. It may belong to any job that is older than itself.
         jobs = self.by_pid.values()

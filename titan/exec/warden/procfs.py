@@ -1,7 +1,7 @@
-"""Who descends from whom, read from `/proc`.
+"""Who descends from whom, read from `/proc`, or with psutil where that is missing.
 
-Owns nothing and keeps nothing. The warden imports it, so it needs the standard library only and stays
-cheap to import. Every function treats a process that is gone as an empty answer.
+Owns nothing and keeps nothing. The warden imports it, so on Linux it needs only the standard library.
+Every function treats a process that is gone as an empty answer.
 """
 
 from __future__ import annotations
@@ -9,11 +9,17 @@ from __future__ import annotations
 import os
 import time
 from functools import lru_cache
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+from titan.system_calls import HAS_PROC
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from ipaddress import IPv4Address, IPv6Address
+
+    import psutil
+
+T = TypeVar("T")
 
 # In the command lines of processes that end by themselves, but on a busy machine not within a grace.
 PYTHON_HELPERS = (b".resource_tracker import main", b"multiprocessing.forkserver import main")
@@ -29,7 +35,7 @@ class Stat(NamedTuple):
     parent: int
     group: int
     session: int
-    started_ticks: int  # since boot; a child never has fewer than its ancestors
+    started_ticks: int  # a child never has fewer than its ancestors
 
 
 def _read(path: str) -> bytes:
@@ -40,8 +46,26 @@ def _read(path: str) -> bytes:
         return b""
 
 
+def _ask(pid: int, question: Callable[[psutil.Process], T], *, default: T) -> T:
+    """Return psutil's answer, or `default` if the process is gone or not open to this user."""
+    import psutil
+
+    try:
+        return question(psutil.Process(pid))
+    except (psutil.Error, OSError, SystemError):  # psutil can raise any of them on macOS.
+        return default
+
+
+def _stat_of(process: psutil.Process) -> Stat:
+    state = "Z" if process.status() == "zombie" else "R"
+    group, session = os.getpgid(process.pid), os.getsid(process.pid)
+    return Stat(state, process.ppid(), group, session, round(process.create_time() * 1e6))
+
+
 def stat(pid: int) -> Stat | None:
     """Where `pid` belongs, or None when it is gone."""
+    if not HAS_PROC:
+        return _ask(pid, _stat_of, default=None)
     # The command name may hold spaces and brackets: the fields begin after the last bracket.
     fields = _read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     if len(fields) < 20:
@@ -51,6 +75,9 @@ def stat(pid: int) -> Stat | None:
 
 def used(pid: int) -> tuple[int, int]:
     """Processor time in microseconds, with that of children it has waited for; the most memory in KiB."""
+    if not HAS_PROC:
+        cpu_s = _ask(pid, lambda process: sum(process.cpu_times()[:4]), default=0.0)
+        return round(cpu_s * 1e6), resident_bytes(pid) // 1024
     fields = _read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     ticks = sum(map(int, fields[11:15]))
     cpu_us = ticks * 1_000_000 // os.sysconf("SC_CLK_TCK")
@@ -59,19 +86,25 @@ def used(pid: int) -> tuple[int, int]:
 
 
 def private_bytes(pid: int) -> int:
-    """Its resident memory, without files and shared memory."""
+    """Its resident memory, without files and shared memory where the system tells them apart."""
+    if not HAS_PROC:
+        return resident_bytes(pid)
     pages = _read(f"/proc/{pid}/statm").split()
     return (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGE_SIZE") if pages else 0
 
 
 def resident_bytes(pid: int) -> int:
     """All its resident memory."""
+    if not HAS_PROC:
+        return _ask(pid, lambda process: process.memory_info().rss, default=0)
     pages = _read(f"/proc/{pid}/statm").split()
     return int(pages[1]) * os.sysconf("SC_PAGE_SIZE") if pages else 0
 
 
 def proportional_bytes(pid: int) -> int:
     """Its private and shared memory without files, each page divided among the processes that have it."""
+    if not HAS_PROC:
+        return resident_bytes(pid)
     rows = [line.split() for line in _read(f"/proc/{pid}/smaps_rollup").splitlines()]
     sizes = {row[0]: int(row[1]) * 1024 for row in rows[1:]}
     if b"Pss_Anon:" in sizes:
@@ -84,7 +117,7 @@ def children(pid: int) -> list[int]:
     path = f"/proc/{pid}/task/{pid}/children"
     if _has_children_files():
         return [int(word) for word in _read(path).split()]
-    return [child for child in _all_pids() if (seen := stat(child)) and seen.parent == pid]
+    return [child for child in all_pids() if (seen := stat(child)) and seen.parent == pid]
 
 
 class OwnChildren:
@@ -105,6 +138,9 @@ class OwnChildren:
 
 def descendants(pid: int) -> list[int]:
     """Every descendant of `pid`, parents before children. Children of its threads count too."""
+    if not HAS_PROC:
+        below = _ask(pid, lambda process: process.children(recursive=True), default=[])
+        return [process.pid for process in below]
     found: list[int] = []
     waiting = [pid]
     while waiting:
@@ -117,6 +153,9 @@ def descendants(pid: int) -> list[int]:
 
 def environ_value(pid: int, name: bytes) -> bytes | None:
     """The value that `name` had when `pid` was executed, or None when it is unset or unreadable."""
+    if not HAS_PROC:
+        value = _ask(pid, lambda process: process.environ().get(name.decode()), default=None)
+        return None if value is None else os.fsencode(value)
     _, found, rest = (b"\0" + _environ(pid)).partition(b"\0%b=" % name)
     return rest.partition(b"\0")[0] if found else None
 
@@ -140,29 +179,30 @@ def _environ(pid: int) -> bytes:
 
 def marked(name: bytes, value: bytes) -> list[int]:
     """Every process that was executed with the environment variable `name` set to `value`."""
-    return [pid for pid in _all_pids() if environ_value(pid, name) == value]
+    return [pid for pid in all_pids() if environ_value(pid, name) == value]
 
 
 def name_of(pid: int) -> str:
     """The program's name as the kernel knows it, "" when the process is gone."""
+    if not HAS_PROC:
+        return _ask(pid, lambda process: process.name(), default="")
     return _read(f"/proc/{pid}/comm").decode(errors="replace").strip()
 
 
 def command_line(pid: int) -> bytes:
     """Its arguments, separated by NUL; no bytes for a zombie."""
+    if not HAS_PROC:
+        return os.fsencode(_ask(pid, lambda process: "\0".join(process.cmdline()), default=""))
     return _read(f"/proc/{pid}/cmdline")
 
 
-def listening_sockets(port: int) -> list[bytes]:
-    """The inodes of the TCP sockets of this network namespace that listen on the port."""
-    return [fields[9] for fields in _listeners(port)]
-
-
 def listening_addresses(port: int) -> list[IPv4Address | IPv6Address]:
-    """The addresses that those sockets are bound to."""
+    """Return the addresses of the TCP sockets that listen on the port."""
     import ipaddress
     import struct
 
+    if not HAS_PROC:
+        return [ipaddress.ip_address(address) for _, address in _own_listeners(port)]
     found = []
     for fields in _listeners(port):
         words = bytes.fromhex(
@@ -183,19 +223,39 @@ def _listeners(port: int) -> list[list[bytes]]:
     return [one for one in rows if len(one) > 9 and one[1].endswith(wanted) and one[3] == _LISTEN]
 
 
-def holder_of_socket(inodes: list[bytes]) -> int:
-    """A process that has one of these sockets open; 0 when none is known to this user."""
-    wanted = {f"socket:[{inode.decode()}]" for inode in inodes}
-    return next((pid for pid in _all_pids() if not wanted.isdisjoint(_held(pid))), 0)
+def _own_listeners(port: int) -> list[tuple[int, str]]:
+    """Return this user's processes that listen on the port, each with its address."""
+    return [
+        (pid, connection.laddr.ip)
+        for pid in all_pids()
+        for connection in _ask(pid, lambda process: process.net_connections("tcp"), default=[])
+        if connection.status == "LISTEN" and connection.laddr.port == port
+    ]
+
+
+def listener_on(port: int) -> int | None:
+    """Return a process that listens on the port: 0 if this user sees none, None if there is none."""
+    if not HAS_PROC:
+        return next((pid for pid, _ in _own_listeners(port)), 0)
+    wanted = {f"socket:[{fields[9].decode()}]" for fields in _listeners(port)}
+    if not wanted:
+        return None
+    return next((pid for pid in all_pids() if not wanted.isdisjoint(_held(pid))), 0)
 
 
 def users_of(folder: str) -> list[int]:
     """The processes known to this user that work in the folder, or have a file of it open."""
     inside = os.path.realpath(folder) + "/"
-    return [pid for pid in _all_pids() if any(f"{one}/".startswith(inside) for one in _held(pid))]
+    return [pid for pid in all_pids() if any(f"{one}/".startswith(inside) for one in _held(pid))]
 
 
 def _held(pid: int) -> Iterator[str]:
+    if not HAS_PROC:
+        yield _ask(pid, lambda process: process.cwd(), default="")
+        yield from (
+            file.path for file in _ask(pid, lambda process: process.open_files(), default=[])
+        )
+        return
     try:
         descriptors = os.listdir(f"/proc/{pid}/fd")  # noqa: PTH208 - as below
     except OSError:
@@ -236,5 +296,15 @@ def _has_children_files() -> bool:
     return os.path.exists(f"/proc/{own}/task/{own}/children")  # noqa: PTH110 - no pathlib in the warden
 
 
-def _all_pids() -> list[int]:
+def in_session(session: int) -> list[int]:
+    """Return the processes of a session."""
+    return [pid for pid in all_pids() if (seen := stat(pid)) and seen.session == session]
+
+
+def all_pids() -> list[int]:
+    """Return the ID of every process."""
+    if not HAS_PROC:
+        import psutil
+
+        return [pid for pid in psutil.pids() if pid]  # To system calls, 0 means the caller.
     return [int(name) for name in os.listdir("/proc") if name.isdigit()]  # noqa: PTH208

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ctypes
 import os
 
+from titan.system_calls import HAS_PROC
+
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
 
@@ -29,6 +31,8 @@ def kill_group(group: int, signum: int) -> bool:
 
 
 def _prctl(option: int, value: int) -> None:
+    if not HAS_PROC:
+        return  # The warden polls instead: see `polled_children.py`.
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(option, value, 0, 0, 0) != 0:
         number = ctypes.get_errno()

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from titan.exec.warden.warm_pool import ORDER_BYTES_MAX, WarmProcess
-from titan.system_calls import spawn_session
+from titan.system_calls import HAS_PROC, spawn_session
 
 _MARSHAL_VERSION = 2  # understood by every Python that a job may have
 
@@ -66,7 +66,7 @@ class SpawnOrder:
         self.is_script: bool = how.get("is_script", False)  # a Python and a script: it may be warm
         self.preload: tuple[bytes, ...] = how.get("preload", ())  # a function process may be too
         self.is_service: bool = how.get("is_service", False)  # told when it leaves others behind
-        self.has_keeper: bool = how.get("has_keeper", False)  # see `keepers.py`
+        self.has_keeper: bool = HAS_PROC and how.get("has_keeper", False)  # see `keepers.py`
         self.tells_left: bool = how.get("tells_left", False)  # name the processes that outlive it
         self.reach: str = how.get("reach", "group")  # whom a signal short of KILL is for
         self.stop_signal: int = how.get("stop_signal", signal.SIGTERM)  # sent in place of TERM
@@ -109,8 +109,10 @@ def spawn(order: SpawnOrder, log_fd: int, err_fd: int, null_fd: int) -> int:
             access = os.O_RDONLY if number == 0 else os.O_WRONLY
             if order.streams[0] == order.streams[1]:  # a terminal
                 access = os.O_RDWR
-            fds[number] = os.open(path, access | os.O_NOCTTY | os.O_CLOEXEC)
+            # Opening a named pipe would wait if its other end is already closed.
+            fds[number] = os.open(path, access | os.O_NOCTTY | os.O_CLOEXEC | os.O_NONBLOCK)
             opened.append(fds[number])
+            os.set_blocking(fds[number], True)
         return spawn_session(order.argv, env=order.env, fds=fds, prepare=_confinement(order))
     finally:
         for fd in opened:

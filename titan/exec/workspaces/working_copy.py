@@ -314,7 +314,7 @@ def _stamp(path: str) -> tuple[int, int]:
 def _identity(folder: str) -> tuple[int, int, int, int, list[str]]:
     seen = os.lstat(folder)
     try:
-        attributes = os.listxattr(folder, follow_symlinks=False)
+        attributes = os.listxattr(folder, follow_symlinks=False) if hasattr(os, "listxattr") else []
     except OSError as error:
         if error.errno != errno.ENOTSUP:
             raise
@@ -327,7 +327,9 @@ def _delete(path: str) -> None:
         os.unlink(path)  # noqa: PTH108 - speed
     except FileNotFoundError:
         pass
-    except IsADirectoryError:
+    except (IsADirectoryError, PermissionError):  # POSIX specifies the latter for a folder.
+        if not stat.S_ISDIR(os.lstat(path).st_mode):
+            raise
         remove_tree(Path(path))
         if os.path.lexists(path):
             raise

@@ -32,6 +32,7 @@ from titan.limits import (
     QUARANTINE_FILES_MAX,
 )
 from titan.master.blobs.direct_io import write_at
+from titan.system_calls import sync_fully
 from titan.wire.in_threads import undisturbed
 
 log = logging.getLogger(__name__)
@@ -123,7 +124,7 @@ class BlobStore:
         for blob in blobs[1:]:
             uncache(blob.fd)  # starts writing it while the first one is synced
         folders: dict[str, list[int]] = {}
-        for step in (lambda blob: os.fsync(blob.fd), self._rename):  # noqa: TID251 - in batches
+        for step in (lambda blob: sync_fully(blob.fd), self._rename):
             for number, blob in enumerate(blobs):
                 try:
                     if errors[number] is None:

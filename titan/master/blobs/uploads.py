@@ -35,6 +35,7 @@ from titan.limits import (
 )
 from titan.master.blobs.direct_io import write_at
 from titan.master.blobs.store import BlobStore, BlockChecksums, Received, seal_of, uncache
+from titan.system_calls import sync_data
 from titan.wire.in_threads import BatchWriter, undisturbed, uninterrupted
 
 log = logging.getLogger(__name__)
@@ -399,7 +400,7 @@ class _Part:
         write_at(self.fd, pieces, offset=self.size)
         self.size += sum(map(len, pieces))
         if self.size - self._synced >= BLOB_UNSYNCED_BYTES:
-            os.fdatasync(self.fd)
+            sync_data(self.fd)
             uncache(self.fd, start=self._synced - BLOB_UNSYNCED_BYTES)
             self._synced = self.size
 

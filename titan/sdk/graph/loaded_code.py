@@ -13,11 +13,12 @@ from typing import Any, Final
 
 from titan.calls.by_value import SCRIPT_MODULE
 from titan.sdk.graph.projects import is_users_file, is_users_module
+from titan.system_calls import HAS_PROC
 
 Place = tuple[str, ...]  # a global, or attributes below it
 SCRIPTS: Final = ("__main__", SCRIPT_MODULE)
 ENV_AT_IMPORT: Final = dict(os.environ)  # of the SDK
-CWD_AT_IMPORT: Final = os.path.realpath("/proc/self/cwd" if sys.platform == "linux" else ".")
+CWD_AT_IMPORT: Final = os.path.realpath("/proc/self/cwd" if HAS_PROC else ".")
 DEFAULTS: Final = ("__defaults__", "__kwdefaults__")
 
 
