@@ -88,6 +88,7 @@ nav:
           - workflows/other-calls.md
           - workflows/streaming.md
           - workflows/load-once.md
+          - workflows/background-tasks.md
           - workflows/executor.md
           - workflows/python-sdk.md
           - workflows/dagster.md
@@ -121,6 +122,8 @@ nav:
           - run/pause-edit-rerun.md
           - run/exec.md
   - Recipes:
+      - recipes/fastapi.md
+      - recipes/django.md
       - recipes/dbt.md
       - recipes/database-load.md
       - recipes/training.md

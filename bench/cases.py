@@ -245,6 +245,23 @@ CASES = (
         note="Temporal is asked for 40 steps and 50 tasks. Its steps are activities.",
     ),
     Case(
+        name="Q1",
+        work="detached calls from 16 request handlers, which then read each result by its ID",
+        target="≥ 1× Celery and DBOS",
+        figures=(
+            Figure(key="per_s", title="to their results", unit="/s", is_rate=True, digits=0),
+            Figure(key="accepted_per_s", title="accepted", unit="/s", is_rate=True, digits=0),
+            Figure(key="cpu_us", title="CPU time per call", unit="µs", digits=0),
+        ),
+        sizes={"jobs": 2000, "handlers": 16},
+        quick={"jobs": 500, "handlers": 16},
+        sides=_sides("Q1", "functions", "celery", "dbos", dbos={"jobs": 1000}),
+        note=(
+            "Here Redis has `appendfsync always`. DBOS is asked for 1,000 calls, polls every 50 ms, and "
+            "runs them in the handlers' process without a limit on concurrency."
+        ),
+    ),
+    Case(
         name="B4-functions",
         work="a chain of functions that do nothing, each given the result before",
         target="≥ 1.1× Ray",

@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -62,6 +63,25 @@ def step_figures(run: Callable[[range, int], list[int]], sizes: Mapping[str, Any
     return {
         "step_ms": seconds(1, sizes["steps"]) * 1e3 / sizes["steps"],
         "per_s": sizes["tasks"] / seconds(sizes["tasks"], 3),
+    }
+
+
+def queue_figures(
+    submit: Callable[[int], str], result: Callable[[str], Any], sizes: Mapping[str, Any]
+) -> Figures:
+    """Time request handlers that submit calls one by one, and then read each result by its ID."""
+    with ThreadPoolExecutor(sizes["handlers"]) as handlers:
+        for count in (50, sizes["jobs"]):  # The first round warms up.
+            cpu_s, start = family_cpu_s(), time.perf_counter()
+            tickets = list(handlers.map(submit, range(count)))
+            accepted_s = time.perf_counter() - start
+            values = list(handlers.map(result, tickets))
+            took_s = time.perf_counter() - start
+            assert values == list(range(count))
+    return {
+        "per_s": count / took_s,
+        "accepted_per_s": count / accepted_s,
+        "cpu_us": (family_cpu_s() - cpu_s) * 1e6 / count,
     }
 
 

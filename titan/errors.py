@@ -69,6 +69,12 @@ class NotFound(UserError):
     exit_code = 4
 
 
+class Expired(NotFound):
+    """A retention limit has deleted the call or its result."""
+
+    code = "expired"
+
+
 class TransientResult(NotFound):
     """The result is transient, so only the jobs that consume it can read it."""
 

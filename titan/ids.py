@@ -23,6 +23,7 @@ DEFAULT_NAMESPACE: Final = "default"  # of everything that names none
 _ALPHABET = "0123456789abcdefghjkmnpqrstvwxyz"  # Crockford's base 32: no i, l, o, u
 _JOB_ID = re.compile(r"[A-Za-z0-9._-]{1,128}\Z")
 _RUN_ID = re.compile(r"r-[0-9a-hjkmnp-tv-z]{20}\Z")
+_CALL_ID = re.compile(r"([^./]+)(?:\.([0-9]{1,15})|/(.+))?\Z")
 _DIGEST = re.compile(r"[0-9a-f]{64}\Z")
 _V1_PREFIX = "DAG-"
 
@@ -51,6 +52,22 @@ def is_drawn_around(run: str, at_ms: int, *, within_ms: int) -> bool:
     """Whether the time in a run id is that close. A derived id has none, and almost never is."""
     first, last = (_base32(max(0, at_ms + by), digits=10) for by in (-within_ms, within_ms))
     return first <= run[2:12] <= last
+
+
+def drawn_at_ms(run: str) -> int:
+    """Return the time in a run ID. It means nothing for a derived ID."""
+    return sum(_ALPHABET.find(digit) * 32**place for place, digit in enumerate(run[11:1:-1]))
+
+
+def split_call_id(text: str) -> tuple[RunId, int, JobId] | None:
+    """Return the run, creation time and job in the ID of a call, or None if it is malformed.
+
+    The forms are `RUN`, `RUN/JOB`, and `RUN.TIME` for a run whose ID an idempotency key can give again.
+    """
+    found = _CALL_ID.match(text)
+    if found is None or not is_run_id(found[1]) or (found[3] and not is_job_id(found[3])):
+        return None
+    return RunId(found[1]), int(found[2] or 0), JobId(found[3] or "")
 
 
 def new_worker_id() -> WorkerId:

@@ -109,6 +109,9 @@ OPEN_RUN_CALLS_MIN: Final = 32  # sent ahead even to a cluster without slots, so
 OPEN_RUN_AHEAD_S: Final = (
     0.5  # short calls are sent ahead by so much work; sent ones cannot be cancelled
 )
+CALL_WAIT_S: Final = 15.0  # a master holds a request for a call's end; then the client asks again
+CALL_WAITS_MAX: Final = 4000  # such requests of one client at once; further ones take turns
+CALL_ID_SKEW_MS: Final = 60_000  # the clock that drew a call's ID may be this far ahead
 CALLS_AWAITED_MAX: Final = 1000  # watched at once by `as_completed`
 IDEMPOTENCY_KEY_CHARS_MAX: Final = 256
 STEPS_PER_JOB_MAX: Final = 10_000

@@ -1,7 +1,7 @@
 """Celery with Redis as broker and store of results: a prefork worker of two, started like a user's.
 
 Redis runs with its built-in defaults: snapshots now and then, no append-only file, so a crash of it loses
-what was written since.
+what was written since. For Q1 it syncs an append-only file before every reply.
 """
 
 from __future__ import annotations
@@ -29,6 +29,12 @@ app = Celery("bench", broker=URL, backend=URL)
 @app.task(name="nothing")
 def nothing(_before: object = None) -> None:
     """Nothing."""
+
+
+@app.task(name="same", acks_late=True)
+def same(item: int) -> int:
+    """Return the argument. The late acknowledgement lets the call survive its worker."""
+    return item
 
 
 @app.task(name="command")
@@ -66,6 +72,12 @@ def one_process(sizes: Mapping[str, Any]) -> program.Figures:
     return _latency(sizes["ones"], lambda: command.delay(None, "true").get())
 
 
+def queued(sizes: Mapping[str, Any]) -> program.Figures:
+    return program.queue_figures(
+        lambda item: same.delay(item).id, lambda ticket: app.AsyncResult(ticket).get(), sizes
+    )
+
+
 def _rate(count: int, one: Any) -> program.Figures:
     start = time.perf_counter()
     group(one for _ in range(count)).apply_async().get()
@@ -77,7 +89,7 @@ def _latency(count: int, action: Any) -> program.Figures:
     return {"p50_ms": program.percentile(took, 0.5), "p99_ms": program.percentile(took, 0.99)}
 
 
-def _inside(measure: program.Measure) -> program.Measure:
+def _inside(measure: program.Measure, *redis_options: str) -> program.Measure:
     """Measure with a Redis and a worker of its own."""
 
     def run(sizes: Mapping[str, Any]) -> program.Figures:
@@ -85,7 +97,9 @@ def _inside(measure: program.Measure) -> program.Measure:
         url = f"redis://127.0.0.1:{port}/0"
         app.conf.update(broker_url=url, result_backend=url)
         with TemporaryDirectory() as folder:
-            redis = _start(["redis-server", "--port", str(port), "--bind", "127.0.0.1"], folder)
+            redis = _start(
+                ["redis-server", "--port", str(port), "--bind", "127.0.0.1", *redis_options], folder
+            )
             argv = [sys.executable, "-P", "-m", "celery", "-A", "bench.peers.celery", "worker"]
             env = os.environ | {"BENCH_REDIS": url}
             worker = _start([*argv, "--concurrency", str(SLOTS)], folder, env=env)
@@ -114,6 +128,7 @@ def _versions() -> Mapping[str, str]:
 if __name__ == "__main__":
     program.main(
         {
+            "Q1": _inside(queued, "--appendonly", "yes", "--appendfsync", "always"),
             "B1": _inside(processes),
             "B2": _inside(scripts),
             "B3": _inside(functions),

@@ -14,6 +14,7 @@ from bench import program
 from bench.peers import postgres
 
 SLOTS = 2
+POLL_S = 0.05  # With the default of one second, the case would measure waiting.
 
 
 @DBOS.step()
@@ -26,6 +27,11 @@ def count_up(number: int, steps: int) -> int:
     for _ in range(steps):
         number = increment(number)
     return number
+
+
+@DBOS.workflow()
+def same(item: int) -> int:
+    return item
 
 
 @contextlib.contextmanager
@@ -49,8 +55,18 @@ def steps(sizes: Mapping[str, Any]) -> program.Figures:
         )
 
 
+def queued(sizes: Mapping[str, Any]) -> program.Figures:
+    with launched():
+        queue = DBOS.register_queue("calls", polling_interval_sec=POLL_S)
+        return program.queue_figures(
+            lambda item: queue.enqueue(same, item).workflow_id,
+            lambda ticket: DBOS.retrieve_workflow(ticket).get_result(polling_interval_sec=POLL_S),
+            sizes,
+        )
+
+
 if __name__ == "__main__":
     program.main(
-        {"steps": steps},
+        {"Q1": queued, "steps": steps},
         versions=lambda: {"dbos": version("dbos"), "postgresql": postgres.version()},
     )

@@ -15,7 +15,7 @@ import uvloop
 from bench import program
 from bench.titan.cluster import bench_cluster, has_workers, versions
 from bench.titan.work import trees
-from titan.sdk import AsyncClient, Pipeline, pipeline
+from titan.sdk import AsyncClient, Pipeline, TitanClient, pipeline
 
 sys.path.insert(0, str(Path(__file__).parent / "work"))  # as a user's project is
 import counting
@@ -102,6 +102,15 @@ def steps(sizes: Sizes) -> program.Figures:
     )
 
 
+def detached(sizes: Sizes) -> program.Figures:
+    with TitanClient() as client:
+        return program.queue_figures(
+            lambda item: noop.same.options(detach=True).submit(item).id,
+            lambda ticket: client.future(ticket).result(),
+            sizes,
+        )
+
+
 def _submitted(measure: program.Measure) -> program.Measure:
     """Through `task.submit`, which finds the cluster by the environment.
 
@@ -136,6 +145,7 @@ if __name__ == "__main__":
     program.main(
         {
             "steps": _submitted(steps),
+            "Q1": _submitted(detached),
             "tree": _submitted(tree),
             "B3": _submitted(mapped),
             "B4-functions": _submitted(chain_of_futures),

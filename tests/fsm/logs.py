@@ -623,6 +623,7 @@ def _submit(state: State, dice: Dice) -> Command:
         agent_run_id=dice.choice(["", "", *AGENTS]),
         labels=dice.choice(LABELS),
         notify=_rules(state, dice),
+        is_detached=state.version >= 10 and run == RUNS[-1],
     )
 
 

@@ -63,6 +63,7 @@ JOB_NEW = (
     "description=None, update=None, stop_signal=None, stop_scope=None, allow_failure=None, fail_fast=False"
 )
 CLIENT = {
+    "future": "call_id, /",
     "put": "value, *, serializer=''",
     "wait_job": "job_id, run=None, timeout=None",
     "__init__": "masters=None, *, deadline=None, who=None, namespace=None, deadline_s=None",

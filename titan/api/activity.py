@@ -91,6 +91,21 @@ class ListPipelineSummaries(Query, frozen=True, kw_only=True, tag="pipeline.summ
     since: ClassVar[int] = 6
 
 
+class ListDetachedTasks(Query, frozen=True, kw_only=True, tag="detached.tasks"):
+    """The detached calls that are not archived yet, by task → list[DetachedTask]."""
+
+    permission = Can.VIEW
+    since: ClassVar[int] = 10
+
+
+class DetachedTask(msgspec.Struct, frozen=True, kw_only=True):
+    """The number of a task's detached calls in each run state, and the time of the newest."""
+
+    name: str
+    calls: dict[str, int]
+    last_ms: int
+
+
 class RunSummary(msgspec.Struct, frozen=True, kw_only=True):
     """A run in a list. `at`: jobs that have failed, else run, else wait; `reason`: of the first."""
 

@@ -8,6 +8,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.api.base import ClientCommand, Query
+from titan.api.jobs import ResultView
 from titan.api.rules import ATTEMPT, RUN, Can, Growth, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.versions import Since8, Since10
@@ -52,6 +53,24 @@ class GetStream(Query, frozen=True, kw_only=True, tag="job.stream"):
     run: RunId
     job: JobId
     start: int | None = None
+
+
+class GetCall(Query, frozen=True, kw_only=True, tag="call"):
+    """One function call → CallView. Without `job`, the run must be that of a single call."""
+
+    permission = Can.VIEW
+    since: ClassVar[int] = 10
+    run: RunId
+    job: JobId = JobId("")
+    created_ms: int = 0  # of the run, if its ID may have been used again
+    wait_ms: int = 0  # how long the master may wait for the call's end before it answers
+
+
+class CallView(msgspec.Struct, frozen=True, kw_only=True):
+    """The state of a call. `author` is the only user who has chosen its code, if there is one."""
+
+    result: ResultView
+    author: str | None
 
 
 class GetEarlierCalls(Query, frozen=True, kw_only=True, tag="job.earlier_calls"):

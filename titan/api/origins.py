@@ -23,6 +23,7 @@ _WORDS: Final = {
     "trigger": "by trigger {name}",
     "parent": "as a sub-run of job {run.parent_job} in run {name}",
     "task": "by job {run.caller_job} of run {name}",
+    "detached": "{by} as a detached call",
     "rerun": "{by} as a rerun of {name}",
 }
 _SHORTEST_DAY_MS: Final = 22 * 3_600_000

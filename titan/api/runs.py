@@ -15,9 +15,19 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.dates import Interval
 from titan.spec.model import Concurrency, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since2, Since4, Since5, Since6, Since7, Since8
+from titan.spec.versions import Since2, Since4, Since5, Since6, Since7, Since8, Since10
 
-ORIGINS: Final = ("manual", "schedule", "backfill", "trigger", "parent", "task", "rerun")
+ORIGINS: Final = (
+    "manual",
+    "schedule",
+    "backfill",
+    "trigger",
+    "parent",
+    "task",
+    "rerun",
+    "detached",
+)
+NOT_DETACHED: Final = "not-detached"  # as a filter by origin, it selects all the others
 
 
 class StageJobs(ClientCommand, frozen=True, kw_only=True, tag="run.stage"):
@@ -60,6 +70,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
     is_command: Since8[bool] = False  # see `RunView`
     date: Since8[str] = ""  # that the run is for
     interval: Since8[Interval | None] = None
+    is_detached: Since10[bool] = False  # its first job is a detached call
 
 
 class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):

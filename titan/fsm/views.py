@@ -18,6 +18,7 @@ from titan.api.activity import (
     GetDecisions,
     GetPipelineHistory,
     GetTimeline,
+    ListDetachedTasks,
     ListPipelineSummaries,
     SearchJobs,
     SearchRuns,
@@ -28,7 +29,7 @@ from titan.api.backups import ListBackupPlans
 from titan.api.base import Query
 from titan.api.blockers import ListDeadlocks
 from titan.api.budgets import GetAgentRun, GetBudget, ListAgentRuns, ListBudgets
-from titan.api.calls import GetEarlierCalls, GetStream
+from titan.api.calls import CallView, GetCall, GetEarlierCalls, GetStream
 from titan.api.channels import ListChannels, ListNotices
 from titan.api.cluster import GetRetention, ListOrders
 from titan.api.code import GetCode
@@ -70,6 +71,7 @@ from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
 from titan.errors import NotFound
 from titan.fsm.activity.attention import get_attention
 from titan.fsm.activity.current import ActivityScan, DecisionsScan
+from titan.fsm.activity.detached import DetachedScan
 from titan.fsm.activity.history import SummariesScan, get_pipeline_history
 from titan.fsm.activity.names import match_name
 from titan.fsm.activity.scan import Scan
@@ -108,6 +110,7 @@ from titan.fsm.pipelines.plan import plan_changes
 from titan.fsm.pipelines.views import get_pipeline, list_pipelines
 from titan.fsm.repairs.views import latest_version, plan_repair
 from titan.fsm.runs.added import earlier_calls
+from titan.fsm.runs.call_lookup import find_call, sole_author
 from titan.fsm.runs.durations import took_ms
 from titan.fsm.runs.notes import note_views
 from titan.fsm.runs.origin import origin_of, started_as
@@ -452,6 +455,12 @@ def _get_results(state: State, query: GetResults) -> list[ResultView]:
     return found
 
 
+def _get_call(state: State, query: GetCall) -> CallView:
+    run, job = find_call(state, query)
+    (result,) = _get_results(state, GetResults(run=run.id, jobs=(job.id,)))
+    return CallView(result=result, author=sole_author(state, run, job))
+
+
 def _list_workers(state: State, _query: ListWorkers) -> list[WorkerView]:
     return [worker_view(state, state.workers[worker]) for worker in sorted(state.workers)]
 
@@ -480,6 +489,7 @@ def _get_blob(state: State, query: GetBlob) -> BlobView | None:
 SCANS: Final[dict[type[Query], type[Scan[Any, Any]]]] = {
     GetActivity: ActivityScan,
     GetDecisions: DecisionsScan,
+    ListDetachedTasks: DetachedScan,
     GetTimeline: TimelineScan,
     ListPipelineSummaries: SummariesScan,
 }
@@ -497,6 +507,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetCode: lambda state, query: get_code(state, _run(state, query.run), query),
     GetJobSpec: _get_job_spec,
     GetOutput: _get_output,
+    GetCall: _get_call,
     GetResults: _get_results,
     GetEarlierCalls: lambda state, query: earlier_calls(
         state, _run(state, query.run), _job(_run(state, query.run), query.job)

@@ -18,6 +18,7 @@ import msgspec
 from titan.api.attention import GetAttention
 from titan.api.backups import ListBackupPlans
 from titan.api.base import Query
+from titan.api.calls import GetCall
 from titan.api.files import GetArtifact
 from titan.api.fleet import FleetStatus
 from titan.api.jobs import GetJob
@@ -136,6 +137,10 @@ class Reads:
             report = await self.usage_report(query, caller.by)
             done = self._done(message, _encode(report), index=self.replica.state.index)
             return msgspec.structs.replace(done, deleted=report.incomplete)
+        if isinstance(query, GetCall) and query.wait_ms > 0 and not forwarded:
+            if self.watches.job_of(query, namespace=message.namespace) is None:
+                await self.forwarding.catch_up()
+            await self.watches.until_over(query, namespace=message.namespace)
         if message.stale:
             return await self._answer(query, message, age_ms=self.forwarding.age_ms)
         answer = await self.forwarding.at_leader(

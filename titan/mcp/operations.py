@@ -46,7 +46,7 @@ class OverviewTools(Tools):
         `run` defaults to the latest run with that job. `offset` continues a long value.
         """
         view = await self.client.get_job(job, run or None)
-        value = await self.client.get_output(view.id, view.run)
+        value = await self.client._stored_output(view.id, view.run)
         text, start = _output_text(value), max(0, offset)
         end = start + answers.ANSWER_CHARS_MAX // 2
         parts = [f"job {view.id} of {view.run} is {view.state}"]

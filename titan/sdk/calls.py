@@ -7,6 +7,7 @@ import contextlib
 import functools
 import os
 import re
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
 from itertools import islice
@@ -24,6 +25,7 @@ from titan.calls.exceptions import read_error
 from titan.errors import Conflict, ConnectionLost, InvalidSpec, TimedOut, TitanError, UserError
 from titan.ids import Digest, JobId, RunId, is_digest, new_run_id
 from titan.limits import (
+    BLOB_LEASE_MS_MIN,
     CALLS_AWAITED_MAX,
     LIST_PAGE_MAX,
     PROJECT_PACK_TRIES_MAX,
@@ -44,13 +46,14 @@ from titan.sdk.graph.projects import bundle_here, script_of
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.hints import log_hint
-from titan.sdk.runs import RunsApi, checked
+from titan.sdk.runs import RunsApi, checked, without_task
 from titan.sdk.streams import items_of
 from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.task.folder import changed_project
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.values import ValuesApi
+from titan.spec.call_marks import PICKLED
 from titan.spec.dates import Day
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
@@ -70,7 +73,9 @@ from titan.wire.messages import Read, ReadDone
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
+    from titan.sdk.futures.future import TaskFuture
     from titan.sdk.graph.moments import Moment
+    from titan.sdk.sync_client import TitanClient
     from titan.sdk.task.waiting import Waiting
 
 P = ParamSpec("P")
@@ -138,6 +143,8 @@ class _Found(dict[str, Any]):
 class CallsApi(RunsApi, ValuesApi):
     """Calls of a client."""
 
+    _uploads_checked_s = 0.0
+
     async def submit(
         self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
     ) -> AsyncCallHandle[R]:
@@ -149,6 +156,28 @@ class CallsApi(RunsApi, ValuesApi):
         graph, node = call_graph(task, args, kwargs, snapshots=self._snapshots)
         handle = await self.submit_pipeline(graph)
         return AsyncCallHandle(cast("AsyncClient", self), handle.id, node)
+
+    def future(self, call_id: str, /) -> TaskFuture[Any]:
+        """Returns the future of the call with this `TaskFuture.id`, also if its run is archived.
+
+        This does not contact the cluster. Using the future raises `NotFound` for an unknown ID, and
+        `Expired` for a call that retention has deleted. Values are unpickled only if this client's user
+        has submitted the call and nobody else has changed it. Otherwise they must be plain data.
+        """
+        return self._for_futures.future(call_id)
+
+    @functools.cached_property
+    def _for_futures(self) -> TitanClient:
+        """A future also has blocking methods, so it needs a client outside of this event loop.
+
+        That client closes itself once this one and all its futures are gone.
+        """
+        from titan.sdk.sync_client import TitanClient
+
+        own = self._transport
+        return TitanClient(
+            own._masters, deadline=own.deadline_s, who=self._who, namespace=own.namespace
+        )
 
     async def map(
         self,
@@ -427,6 +456,13 @@ class CallsApi(RunsApi, ValuesApi):
                     raise
                 await asyncio.to_thread(project.discard)
 
+    def _forget_old_uploads(self) -> None:
+        """A server may outlive all runs that hold its project, so it renews the project's lease."""
+        if time.monotonic() - self._uploads_checked_s > BLOB_LEASE_MS_MIN / 1000 / 2:
+            self._uploads_checked_s = time.monotonic()
+            self._stored.clear()
+            self._travelled.clear()
+
     async def _store_project(self, bundle: Bundle) -> tuple[Digest, Digest]:
         if bundle in self._travelling:
             await self._travelling[bundle].wait()  # only for the first: time-outs must not add up
@@ -484,7 +520,8 @@ class CallsApi(RunsApi, ValuesApi):
     async def get_result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node or job and returns its result.
 
-        A node's result has its task's return type. For a job id, the result is the job's output.
+        A node's result has its task's return type. For a job id, the result is the job's output,
+        which is unpickled as in `future`.
         Raises `NotFound`, `TransientResult`, `CallFailed` if the job finishes without a result, and
         `TimedOut` after `timeout` seconds.
         """
@@ -624,7 +661,7 @@ class CallsApi(RunsApi, ValuesApi):
                 if view.has_log and isinstance(job, Node) and not attempt_id(os.environ):
                     self._warn_of_output(run, [view])
                 if not (view.transient and view.blob is not None):
-                    found[view.id] = await self._value(view, job)
+                    found[view.id] = await self._value(run, view, job)
                 elif not found.skips_transient:
                     raise unreadable(view.id)
 
@@ -750,7 +787,7 @@ class CallsApi(RunsApi, ValuesApi):
             raise unreadable(view.id)
         return await self._fetched_value(view.blob.digest)
 
-    async def _value(self, view: ResultView, job: Any) -> Any:
+    async def _value(self, run: str, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
         from titan.calls.arrival import unannotated
 
@@ -759,26 +796,11 @@ class CallsApi(RunsApi, ValuesApi):
         if isinstance(job, Node):
             return job.task.typed_result(data, view.notes)
         await self._has_notes()  # this client need not have submitted it
+        if data.startswith(PICKLED):
+            return await self._unpickled(data, run=run, job=view.id)
         if isinstance(job, _Call):
-            return _without_task(data, view)
+            return without_task(data, view.notes, where=f"the result of {view.id}", unpickles=False)
         return unannotated(data, view.notes, where=f"the result of {view.id}")
-
-
-def _without_task(data: bytes | bytearray, view: ResultView) -> Any:
-    """Unpickling would run the code of whoever has saved the pipeline. Raises `UserError`, `TypeError`."""
-    from titan.calls.arrival import received
-    from titan.calls.pickles import load_plain
-    from titan.calls.values import PICKLED
-
-    if not data.startswith(PICKLED):
-        return received(data, view.notes, None, where=f"the result of {view.id}")
-    try:
-        return load_plain(bytes(data))
-    except ValueError as error:
-        raise UserError(
-            f"the result of {view.id} is pickled, and {error}",
-            hint="return plain data, or save the task with this client's pipelines.set first",
-        ) from None
 
 
 def _check_guard(graph: Pipeline) -> None:

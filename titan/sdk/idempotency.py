@@ -24,7 +24,7 @@ from titan.spec.model import SCHEDULED_TIME, JobSpec
 from titan.user_log import warn
 
 C = TypeVar("C", SubmitRun, SubmitSaved)
-_LABEL: Final = "titan/submission"
+LABEL: Final = "titan/submission"
 _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
@@ -43,44 +43,54 @@ async def submit_once(
     if key is None:
         await send(command)
         return command.run
-    if not isinstance(key, str) or not 0 < len(key) <= IDEMPOTENCY_KEY_CHARS_MAX:
-        raise UserError(
-            f"an idempotency key must be text of 1 to {IDEMPOTENCY_KEY_CHARS_MAX} characters"
-        )
-    await client._transport.cluster_version()  # a master tells the user's default namespace
-    named = hashlib.sha256(f"{client.namespace}\0{key}".encode(errors="surrogatepass")).digest()
-    run = run_id_of(int.from_bytes(named, "big"))
+    run = await run_of_key(client, key)
     digest = await asyncio.to_thread(_digest_of, command, has_default_time=has_default_time)
     files = command.bundle[:16] if isinstance(command, SubmitRun) else ""
     found = None
     with contextlib.suppress(NotFound):
         found = await client._read(GetRun(run=run), RunView)
     if found is None:
-        labels = {**command.labels, _LABEL: digest + files}
+        labels = {**command.labels, LABEL: digest + files}
         # Parts staged under the shared id could be mixed with those of another submission.
         own = {"stage": command.run} if isinstance(command, SubmitRun) else {}
         await send(msgspec.structs.replace(command, run=run, labels=labels, **own))
         found = await client._read(GetRun(run=run), RunView)  # another client may have been first
-    label = found.labels.get(_LABEL, "")
-    if not label.startswith(digest):
-        raise Conflict(
-            f"the idempotency key {key!r} belongs to run {run}, which has other jobs or arguments",
-            hint="use another key for other work",
-            reason="idempotency_key_reused",
-        )
+    check_work(found, key=key, digest=digest)
     if found.files_expired:
         warn(
             "reused_run",
             f"the idempotency key {key!r} returns the old run {run}; nothing runs",
             once=False,
         )
-    elif label != digest + files:
+    elif found.labels[LABEL] != digest + files:
         warn(
             "reused_run",
             f"the idempotency key {key!r} returns run {run}, whose project had other files",
             once=False,
         )
     return run
+
+
+async def run_of_key(client: ClientCore, key: str) -> RunId:
+    """Return the ID of the run that a key names. Raises `UserError` for an invalid key."""
+    if not isinstance(key, str) or not 0 < len(key) <= IDEMPOTENCY_KEY_CHARS_MAX:
+        raise UserError(
+            f"an idempotency key must be text of 1 to {IDEMPOTENCY_KEY_CHARS_MAX} characters"
+        )
+    await client._transport.cluster_version()  # a master tells the user's default namespace
+    named = hashlib.sha256(f"{client.namespace}\0{key}".encode(errors="surrogatepass")).digest()
+    return run_id_of(int.from_bytes(named, "big"))
+
+
+def check_work(found: RunView, *, key: str, digest: str) -> None:
+    """Raise `Conflict` if the key's run was submitted for other work."""
+    label = found.labels.get(LABEL, "")
+    if not label.startswith(digest):
+        raise Conflict(
+            f"the idempotency key {key!r} belongs to run {found.id}, which has other jobs or arguments",
+            hint="use another key for other work",
+            reason="idempotency_key_reused",
+        )
 
 
 def _as_declared(jobs: Sequence[JobSpec]) -> list[JobSpec]:

@@ -22,7 +22,7 @@ from titan.api.namespaces import ListNamespaces, NamespaceView
 from titan.api.origins import date_words, given_words
 from titan.api.runs import RunView
 from titan.errors import Conflict, NotFound, TitanError, UserError
-from titan.ids import is_run_id, strip_v1_prefix
+from titan.ids import is_run_id, split_call_id, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, NAME_CANDIDATES_MAX
 from titan.spec.gates import gate_id
 
@@ -91,6 +91,8 @@ async def resolve_run(client: ViewsApi, text: str, *, pick: Pick = Pick.NEWEST) 
     """The id of the run. Raises `Conflict` with the candidates if the text is ambiguous."""
     if not text or is_run_id(text):
         return text
+    if run := _run_of_call(text):
+        return run
     found = await _matches(client, text)
     return await _run_of(client, text, found, pick=pick) or text
 
@@ -111,11 +113,19 @@ async def resolve(
         if not (may_be_run and target.job):
             return target
     text = str(target)  # a pipeline's name may contain a slash
+    if run := _run_of_call(text):
+        return Target(run, "")
     found = await _matches(client, text)
     if found.by_job:
         return target
     run = await _run_of(client, text, found, pick=pick)
     return Target(run, "") if run else target
+
+
+def _run_of_call(text: str) -> str:
+    """Return the run in the ID of a detached call, or ""."""
+    run, _, job = split_call_id(text) or ("", 0, "")
+    return "" if job else run
 
 
 async def active_runs_named(client: ViewsApi, name: str) -> list[str]:

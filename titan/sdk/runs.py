@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
+import math
 import os
 import time
 from collections import deque
@@ -13,8 +15,10 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, cast
 
+import msgspec
 from msgspec.structs import replace
 
+from titan.api.calls import CallView, GetCall
 from titan.api.files import GetOutputs, OutputsView
 from titan.api.jobs import GetOutput, GetResults, ResultView
 from titan.api.pipeline_commands import run_command
@@ -24,7 +28,7 @@ from titan.api.transient import unreadable
 from titan.concurrently import together
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, is_run_id, new_run_id
-from titan.limits import STAGES_IN_FLIGHT_MAX
+from titan.limits import CALL_WAIT_S, CALL_WAITS_MAX, STAGES_IN_FLIGHT_MAX
 from titan.project.bundle import Bundle
 from titan.sdk.artifacts import UPLOADS, ArtifactsApi
 from titan.sdk.budgets import Budget, budget_of
@@ -39,7 +43,11 @@ from titan.sdk.jobs.packing import Packed, Project, pack
 from titan.sdk.logs import LogsApi
 from titan.sdk.payloads import blob_of, plain_value
 from titan.sdk.signals import SignalsApi
+from titan.sdk.task.context import identity
+from titan.sdk.transport.session import _expect
 from titan.spec import ancestry, conditions, graph, job_texts
+from titan.spec.call_buffers import Readable, has_prefix
+from titan.spec.call_marks import PICKLED
 from titan.spec.dates import Day, Parameter, as_texts
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.file_names import to_text
@@ -49,6 +57,7 @@ from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.problems import Problems
 from titan.spec.version_gates import Since
 from titan.user_log import is_silenced, warn_caller
+from titan.wire.messages import Read, ReadDone, WhoAmI, YouAre
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
@@ -61,6 +70,8 @@ _log = logging.getLogger(__name__)
 
 class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     """Runs of a client. Arguments named `run` take a run id or a handle."""
+
+    _user: tuple[object, str] | None = None  # its name, with the credentials that it was asked for
 
     # --- submitting -----------------------------------------------------------------------------
 
@@ -402,8 +413,24 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         """Returns a job's output, or None if it has none.
 
         For a running job, returns the output set so far. Output that is not JSON is returned as text
-        or bytes. Large outputs are downloaded.
+        or bytes. Large outputs are downloaded. A function's result is decoded, and unpickled as in
+        `future`.
         """
+        from titan.calls.plain_outputs import is_encoded
+        from titan.calls.values import decode_result
+
+        value = await self._stored_output(job_id, run)
+        if not isinstance(value, bytes) or not is_encoded(value):
+            return value
+        if not value.startswith(PICKLED):
+            return decode_result(bytearray(value))
+        job = await self.get_job(str(job_id), run)
+        if run is None:  # The bytes and the author must be those of one run.
+            return await self.get_output(job.id, job.run)
+        return await self._unpickled(value, run=job.run, job=job.id)
+
+    async def _stored_output(self, job_id: object, run: object | None) -> Any:
+        """Return the same, but leave a function's result encoded unless it is JSON."""
         query = GetOutput(job=str(job_id), run="" if run is None else str(run))
         data = await self._read(query, bytes | None)  # type: ignore[arg-type]
         digest = blob_of(data or b"")
@@ -439,6 +466,41 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 warn_of_losses(data, view.notes, where=f"the result of {view.id}")
         return without_notes(data)
 
+    async def _unpickled(self, data: Readable, *, run: str, job: JobId) -> Any:
+        """Return a pickled result as far as this client may load it. Raises `UserError`."""
+        is_own = False
+        if await self._has_version(Since.DETACHED_CALLS):
+            with suppress(NotFound):  # The job is no call.
+                is_own = await self._is_own(await self._get_call(GetCall(run=RunId(run), job=job)))
+        return without_task(data, b"", where=f"the result of {job}", unpickles=is_own)
+
+    async def _get_call(self, query: GetCall, *, wait_s: float = 0) -> CallView:
+        """Return a call's state. The master waits for its end for up to `wait_s`, or less."""
+        if not await self._has_version(Since.DETACHED_CALLS):
+            await self._need_version(Since.DETACHED_CALLS, what="a future for an ID")
+        if (wait_s := min(wait_s, CALL_WAIT_S)) <= 0:
+            return await self._read(query, CallView)
+        asked = Read(query=msgspec.msgpack.encode(replace(query, wait_ms=math.ceil(wait_s * 1000))))
+        async with self._call_waits:
+            timeout_s = self._transport.deadline_s + wait_s
+            reply = await self._transport.call(asked, timeout_s=timeout_s, slow_s=wait_s)
+        return msgspec.msgpack.decode(_expect(reply, ReadDone).value, type=CallView)
+
+    @functools.cached_property
+    def _call_waits(self) -> asyncio.Semaphore:
+        return asyncio.Semaphore(CALL_WAITS_MAX)
+
+    async def _is_own(self, call: CallView) -> bool:
+        """Return whether only this client's user has chosen the call's code."""
+        if not self.is_safe:
+            return call.author == owner() or bool(
+                self._attempt and call.author == (await self.get_run(identity().run)).owner
+            )
+        credentials = self._attempt, self._transport._tls
+        if self._user is None or self._user[0] != credentials:
+            self._user = credentials, (await self._ask(WhoAmI(), YouAre)).name
+        return call.author == self._user[1]
+
     # --- changing -------------------------------------------------------------------------------
 
     async def cancel(self, target: object, run: object | None = None, *, reason: str = "") -> None:
@@ -470,6 +532,29 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         await self._write(
             RetryJob(run=found.run, job=found.id, reason=await self._recordable(reason))
         )
+
+
+def without_task(data: Readable, notes: bytes, *, where: str, unpickles: bool) -> Any:
+    """Decode a value for a reader that does not have its task. Raises `UserError` or `TypeError`.
+
+    Unpickling runs code of the call's author, so without `unpickles` a pickle must be plain data.
+    """
+    from titan.calls.arrival import received
+    from titan.calls.pickles import load_plain, load_result
+    from titan.sdk.graph.projects import modules_here
+
+    if not has_prefix(data, PICKLED):
+        return received(data, notes, None, where=where)
+    if unpickles:
+        return load_result(data, modules=modules_here())
+    try:
+        return load_plain(bytes(data))
+    except ValueError as error:
+        raise UserError(
+            f"{where} is pickled, and {error}",
+            hint="return plain data; a client unpickles only calls that its own user alone has "
+            "submitted and changed, and tasks that it has saved with pipelines.set",
+        ) from None
 
 
 def _as_bytes(item: object) -> bytes:

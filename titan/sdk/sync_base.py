@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from typing import Self
 
     from titan.sdk.async_client import AsyncClient
+    from titan.sdk.futures.future import TaskFuture
     from titan.sdk.graph.node import Node
     from titan.sdk.locks import AsyncLock
     from titan.sdk.sync_client import RunHandle, TitanClient
@@ -72,10 +73,10 @@ class ClientBase(Nouns):
     def _open(self) -> None:
         from titan.sdk.transport.thread_loop import ThreadLoop
 
-        self._pid = os.getpid()
         self._thread_loop = ThreadLoop()
         self._client = self._new_async_client()
-        self._closer = weakref.finalize(self, _close, self._thread_loop, self._client, self._pid)
+        self._closer = weakref.finalize(self, _close, self._thread_loop, self._client, os.getpid())
+        self._pid = os.getpid()  # Last, because other threads then use the client without a lock.
 
     def _new_async_client(self) -> AsyncClient:
         from titan.sdk.async_client import AsyncClient
@@ -87,8 +88,10 @@ class ClientBase(Nouns):
     def _there(self) -> AsyncClient:
         """The client of this process: two processes must never number requests alike."""
         if os.getpid() != self._pid:
-            self._closer.detach()
-            self._open()
+            with _CREATING:
+                if os.getpid() != self._pid:
+                    self._closer.detach()
+                    self._open()
         return self._client
 
     def _call(self, work: Coroutine[Any, Any, T]) -> T:
@@ -97,6 +100,17 @@ class ClientBase(Nouns):
     def _iterate(self, source: AsyncIterator[T]) -> Iterator[T]:
         """The items of `source`. It holds this client, which would close itself when nobody does."""
         yield from self._thread_loop.iterate(source)
+
+    def future(self, call_id: str, /) -> TaskFuture[Any]:
+        """Returns the future of the call with this `TaskFuture.id`, also if its run is archived.
+
+        This does not contact the cluster. Using the future raises `NotFound` for an unknown ID, and
+        `Expired` for a call that retention has deleted. Values are unpickled only if this client's user
+        has submitted the call and nobody else has changed it. Otherwise they must be plain data.
+        """
+        from titan.sdk.futures.by_id import FutureById
+
+        return FutureById(cast("TitanClient", self), str(call_id))
 
     def close(self) -> None:
         """Closes the connection and stops the background thread. Safe to call more than once."""

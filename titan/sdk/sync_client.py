@@ -788,7 +788,8 @@ class TitanClient(ClientBase):
     def get_result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node or job and returns its result.
 
-        A node's result has its task's return type. For a job id, the result is the job's output.
+        A node's result has its task's return type. For a job id, the result is the job's output,
+        which is unpickled as in `future`.
         Raises `NotFound`, `TransientResult`, `CallFailed` if the job finishes without a result, and
         `TimedOut` after `timeout` seconds.
         """
@@ -1276,7 +1277,8 @@ class TitanClient(ClientBase):
         """Returns a job's output, or None if it has none.
 
         For a running job, returns the output set so far. Output that is not JSON is returned as text
-        or bytes. Large outputs are downloaded.
+        or bytes. Large outputs are downloaded. A function's result is decoded, and unpickled as in
+        `future`.
         """
         return self._call(self._there().get_output(job_id, run))
 
@@ -1660,8 +1662,9 @@ class TitanClient(ClientBase):
 
         Runs must match all `labels`: `{"team": "data"}`, where None matches any value, or
         `["team=data", "nightly"]`. `parameters` works the same way. `origin` is "manual", "schedule",
-        "backfill", "trigger", "parent", "task" or "rerun", optionally with a name, as in
-        "schedule:nightly". `owner` matches by substring, and `version` is that of the saved pipeline.
+        "backfill", "trigger", "parent", "task", "rerun", "detached" or "not-detached", optionally with
+        a name, as in "schedule:nightly".
+        `owner` matches by substring, and `version` is that of the saved pipeline.
         `since` and `until` bound the time of submission. `state="paused"` selects the unfinished
         runs that a pause holds, whatever their state. `dates` are those that the runs are for, such as
         `"2026-12-01..2026-12-07"`.

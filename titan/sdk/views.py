@@ -91,8 +91,9 @@ class ViewsApi(ClientCore):
 
         Runs must match all `labels`: `{"team": "data"}`, where None matches any value, or
         `["team=data", "nightly"]`. `parameters` works the same way. `origin` is "manual", "schedule",
-        "backfill", "trigger", "parent", "task" or "rerun", optionally with a name, as in
-        "schedule:nightly". `owner` matches by substring, and `version` is that of the saved pipeline.
+        "backfill", "trigger", "parent", "task", "rerun", "detached" or "not-detached", optionally with
+        a name, as in "schedule:nightly".
+        `owner` matches by substring, and `version` is that of the saved pipeline.
         `since` and `until` bound the time of submission. `state="paused"` selects the unfinished
         runs that a pause holds, whatever their state. `dates` are those that the runs are for, such as
         `"2026-12-01..2026-12-07"`.

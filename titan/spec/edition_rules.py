@@ -330,6 +330,13 @@ class Rule:
         now="The default keeps the value that it had when the task was saved",
         before="Saving is refused",
     )
+    SETUP_BEFORE_IMPORT: Final = EditionRule(
+        3,
+        "Calls",
+        case="A task's `setup` function is in another module, as `django.setup` is",
+        now="It runs before the task's module is imported",
+        before="It runs after that import",
+    )
     CAUGHT_CALL_ERRORS: Final = EditionRule(
         3,
         "Calls",

@@ -186,6 +186,7 @@ class Since:
     OUTSIDE_PATHS: Final = 9  # a path from a parameter or a file trigger can bypass the cache
     EDITION_3: Final = 10  # older masters and workers would treat such a job as one of edition 2
     LARGE_SITES: Final = 10  # higher limits; versions share equal jobs, and old ones make room
+    DETACHED_CALLS: Final = 10  # a run can be one detached call, and calls are found by their ID
     CONFINED_CALLS: Final = 10  # calls share processes of job users, sandboxes and containers
     QUEUED_CPUS: Final = 10  # a job that waits for a slot on its worker may wait for its CPUs too
     PICKLED_TRUTH: Final = 10  # before edition 3, a condition can test a pickled output's truth

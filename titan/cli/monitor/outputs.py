@@ -87,7 +87,7 @@ def _line(found: dict[str, Any]) -> tuple[str, str, str]:
 
 async def _output(client: AsyncClient, job: JobView) -> Any:
     try:
-        value = await client.get_output(job.id, job.run)
+        value = await client._stored_output(job.id, job.run)
     except TransientResult as error:
         output.say(str(error), err=True)
         return None

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from titan.api.activity import DetachedTask, ListDetachedTasks
 from titan.api.origins import date_words, given_words
 from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
-from titan.api.runs import ORIGINS, RunView
+from titan.api.runs import NOT_DETACHED, ORIGINS, RunView
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.moments import moment
@@ -82,6 +83,8 @@ def list_runs(
 ) -> None:
     """List runs, newest first.
 
+    Without a filter or --json, detached calls are counted by task instead of listed.
+
     \b
     Examples:
       titan runs --pipeline etl --state FAILED
@@ -112,6 +115,13 @@ def list_runs(
     is_filtered = any(
         (name, state, labels, parameters, origin, owner, version, since, until, dates)
     )
+    if not is_filtered and any(run.origin == "detached" for run in found):
+        tasks, others = ask.look(lambda client: _grouped(client, limit))
+        if tasks:  # Archived calls are not counted, so they stay in the list.
+            _print_tasks(tasks)
+            if not (found := others):
+                return
+            output.say("")
     extra = ("parameters",) if any(map(given_words, found)) else ()
     dated = ("date",) if any(run.date for run in found) else ()
     output.print_table(
@@ -134,6 +144,20 @@ def list_runs(
         if is_filtered
         else "no runs; submit one with: titan run pipeline.yaml",
     )
+
+
+async def _grouped(client: ReadingClient, limit: int) -> tuple[list[DetachedTask], list[RunView]]:
+    tasks = await client._read(ListDetachedTasks(), list[DetachedTask])
+    return tasks[:limit], await client.list_runs(limit, origin=NOT_DETACHED)
+
+
+def _print_tasks(tasks: list[DetachedTask]) -> None:
+    def calls(task: DetachedTask) -> str:
+        states = (state for state in RUN_STATES if state in task.calls)
+        return ", ".join(f"{task.calls[state]} {state.lower()}" for state in states)
+
+    rows = [(task.name, output.ago(task.last_ms), calls(task)) for task in tasks]
+    output.print_table(("task", "age", "recent detached calls"), rows, empty="")
 
 
 def shown_state(run: RunView) -> Text:

@@ -41,9 +41,11 @@ from titan.limits import (
     OUTPUT_BLOB_BYTES_MAX,
     OUTPUT_BYTES_MAX,
 )
+from titan.project.edition import current_edition
 from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import BY_VALUE, EMPTY_NOTES, FOLDER_VARIABLE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel
+from titan.spec.edition_rules import Rule
 
 if TYPE_CHECKING:
     import asyncio
@@ -109,10 +111,11 @@ class Functions:
         module, name, path = order.setup
         if order.module != BY_VALUE:
             plain = msgspec.structs.replace(order, setup=())
-            target = self.find(plain)
+            if not Rule.SETUP_BEFORE_IMPORT.applies(current_edition()):
+                self.find(plain)
             named = msgspec.structs.replace(plain, module=module, name=name, path=path)
             run_once(self.find(named).function)
-            return target
+            return self.find(plain)
         key = (order.blobs[0], BY_VALUE, order.name)
         if key not in self._known:
             function, setup = self._unpickled(order)

@@ -371,6 +371,8 @@ def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
     recent = (view.runs.get(event.run) for event in (trigger.events if trigger else ()))
     if newer_successes([run], among=filter(None, recent)):
         return "repair", run.id, "--dry-run"  # which names the newer run
+    if run.is_detached and len(runs) > 1:
+        return "repair", "--pipeline", run.name
     if not run.date or len(dates) < 2:
         return "rerun", run.id
     saved = view.pipelines.get(run.pipeline)
@@ -556,7 +558,7 @@ def open_failures(
 
 def _unresolved(state: State, newest_first: list[Run], *, since_ms: int) -> Iterator[Run]:
     """A later success with the same date and parameters resolves a failure: `eu` says nothing of `apac`.
-    A later deploy resolves a failed one.
+    A later deploy resolves a failed one. Each detached call is work of its own.
 
     An old failure expires, except in a saved pipeline that has not completed since.
     """
@@ -568,9 +570,9 @@ def _unresolved(state: State, newest_first: list[Run], *, since_ms: int) -> Iter
             continue
         if run.rollout is not None and run.rollout.action == "deploy":
             is_deployed |= not (run.rollout.failure or run.rollout.phase == OPEN)
-        if run.state is RunState.COMPLETED:
+        if run.state is RunState.COMPLETED and not run.is_detached:
             completed.add(work)
-        elif run.state is RunState.FAILED and work not in completed:
+        elif run.state is RunState.FAILED and (run.is_detached or work not in completed):
             is_old = 0 < run.ended_ms < since_ms
             if not is_old or (not completed and _is_saved(state, run)):
                 yield run

@@ -33,6 +33,7 @@ class ActivityScan(Scan[GetActivity, Activity]):
         self._running: deque[Run] = deque(maxlen=ACTIVITY_ROWS_MAX)  # the oldest so far
         self._waiting: deque[Run] = deque(maxlen=ACTIVITY_ROWS_MAX)
         self._live_total = 0
+        self._detached: set[tuple[str, RunState]] = set()  # One call stands for those of its task.
         self._completed: dict[str, list[Run]] = defaultdict(list)  # by pipeline, as the following
         self._last_failed: dict[str, Run] = {}
         self._failures: Counter[str] = Counter()
@@ -45,13 +46,22 @@ class ActivityScan(Scan[GetActivity, Activity]):
                 continue
             if not run.ended_ms and not only_serves(run):
                 self._live_total += 1
-                (self._running if JobState.RUNNING in run.counts else self._waiting).appendleft(run)
+                self._add_live(run)
             if run.state is RunState.COMPLETED:
                 self._completed[run.name].append(run)
             elif run.state is RunState.FAILED and not 0 < run.ended_ms < self._since_ms:
                 self._failures[run.name] += 1
                 self._last_failed.setdefault(run.name, run)
-                self._has_recovered.setdefault(run.name, run.name in self._completed)
+                self._has_recovered.setdefault(
+                    run.name, run.name in self._completed and not run.is_detached
+                )
+
+    def _add_live(self, run: Run) -> None:
+        if run.is_detached:
+            if (run.name, run.state) in self._detached:
+                return
+            self._detached.add((run.name, run.state))
+        (self._running if JobState.RUNNING in run.counts else self._waiting).appendleft(run)
 
     def answer(self, state: State) -> Activity:
         """Describe the listed runs as they are now."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from titan.api.activity import SearchRuns
-from titan.api.runs import ORIGINS, ListRuns
+from titan.api.runs import NOT_DETACHED, ORIGINS, ListRuns
 from titan.errors import UserError
 from titan.fsm.state.model import Run
 from titan.spec.dates import ranges_of
@@ -15,6 +15,8 @@ from titan.spec.shown_values import has_parameter, read_parameter_filters
 
 def origin_of(run: Run) -> tuple[str, str]:
     """One of `ORIGINS`, and the name of the schedule or trigger, or the id of the other run."""
+    if run.is_detached:
+        return "detached", ""
     if run.parent_run:
         return "parent", run.parent_run
     if run.rerun_of:
@@ -43,7 +45,9 @@ def started_as(runs: Iterable[Run], query: ListRuns | SearchRuns) -> Iterator[Ru
     """The runs with the query's parameters, origin, owner, version and date. Raises `UserError`."""
     if query.parameters:
         runs = with_parameters(runs, wanted_parameters(query.parameters))
-    if query.origin:
+    if query.origin == NOT_DETACHED:
+        runs = (run for run in runs if not run.is_detached)
+    elif query.origin:
         kind, _, name = query.origin.partition(":")
         if (kind := kind.lower()) not in ORIGINS:
             raise UserError(f"unknown origin {kind[:50]!r}", hint=f"use {', '.join(ORIGINS)}")

@@ -118,6 +118,9 @@ def submit_run(state: State, cmd: SubmitRun, at: Stamp) -> Outcome:
     run.no_cache = cmd.no_cache
     run.date, run.interval = cmd.date, cmd.interval
     run.is_command = cmd.is_command and state.version >= Since.COMMAND_RUNS
+    run.is_detached = cmd.is_detached and state.version >= Since.DETACHED_CALLS
+    if run.is_detached and caller is not None and not state.trust.issuer:
+        run.owner = caller.owner  # Without TLS, a task knows only the Unix user of its worker.
     if cmd.rerun_of and state.version >= Since.RERUN_ORIGIN:
         run.rerun_of = RunId(cmd.rerun_of[:NAME_CHARS_MAX])
         if (original := state.runs.get(run.rerun_of)) is not None:

@@ -84,7 +84,7 @@ from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
 from titan.spec.objects import StoredObject
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since10
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -257,6 +257,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
         False  # it builds on an exception in another run: see `inputs/cache.py`
     )
     spells: Since8[dict[int, Spell] | None] = None  # of attempts that their jobs have dropped
+    is_detached: Since10[bool] = False  # its first job is a detached call
 
 
 class Attempt(msgspec.Struct, kw_only=True):

@@ -14,6 +14,7 @@ from titan.api.activity import (
 )
 from titan.api.base import Query
 from titan.api.budgets import GetAgentRun, ListAgentRuns
+from titan.api.calls import GetCall
 from titan.api.cluster import ListOrders
 from titan.api.filters import may_be_about
 from titan.api.mutations import CountDead, ListDead
@@ -28,7 +29,8 @@ from titan.fsm.repairs.views import search_of
 from titan.fsm.runs.cuts import REMOVED, concerns
 from titan.fsm.runs.retention import ages_in
 from titan.fsm.state.model import State
-from titan.ids import is_run_id
+from titan.ids import drawn_at_ms, is_run_id
+from titan.limits import CALL_ID_SKEW_MS
 from titan.spec.namespaces import namespace_of, plain, qualified
 
 _NAMED_MAX: Final = 3
@@ -101,6 +103,13 @@ def of_runs(state: State, namespace: str, *, name: str, since_ms: int) -> str:
     """Of the runs with this name, or all, that had not ended before then."""
     cuts = (cut.words for cut in _since(state, namespace, since_ms) if concerns(cut, name))
     return _said("history", [*cuts, *_if_removed(state, namespace, since_ms)])
+
+
+def of_call(state: State, namespace: str, query: GetCall) -> str:
+    """Name the limit that has deleted the runs of the time in a missing call's ID."""
+    created_ms = query.created_ms or drawn_at_ms(query.run) - CALL_ID_SKEW_MS
+    cuts = _since(state, namespace, created_ms) if created_ms > 0 else []
+    return next((cut.words for cut in cuts if cut.runs), "")
 
 
 def of_usage(state: State, namespaces: Iterable[str], *, since_ms: int) -> str:

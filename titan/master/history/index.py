@@ -24,6 +24,7 @@ import msgspec
 from titan.api.activity import SearchRuns
 from titan.api.history import Segment
 from titan.api.names import SHORT_ID_CHARS
+from titan.api.runs import NOT_DETACHED
 from titan.api.states import JobState
 from titan.fsm.activity.search import wanted_labels
 from titan.fsm.repairs.superseded import span_of
@@ -465,6 +466,8 @@ def matching(namespace: str, query: SearchRuns) -> Where:
         "version": query.version,
     }
     columns = {name: Where("{} = ?", (value,)) for name, value in plain.items() if value}
+    if query.origin == NOT_DETACHED:
+        columns["origin"] = Where("{} != ?", ("detached",))
     if query.owner:
         columns["owner"] = Where("instr({}, ?)", (query.owner.casefold(),))
     if query.date:

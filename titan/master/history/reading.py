@@ -31,6 +31,7 @@ from titan.api.activity import (
 )
 from titan.api.base import Query
 from titan.api.budgets import GetAgentRun, ListAgentRuns
+from titan.api.calls import GetCall
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.files import GetOutputs
 from titan.api.jobs import GetJob, GetOutput
@@ -41,7 +42,7 @@ from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetScheduledRuns
 from titan.api.services import ListServiceRevisions
 from titan.api.states import JobState
-from titan.errors import NotFound, TitanError, Unavailable
+from titan.errors import Expired, NotFound, TitanError, Unavailable
 from titan.fsm.activity.cells import Cells
 from titan.fsm.activity.history import job_names, pipeline_history
 from titan.fsm.activity.search import found_runs, narrowed
@@ -213,7 +214,8 @@ class Reading:
         has_cuts = (
             self.namespace in state.history_cuts or self.namespace in state.deleted_namespaces
         )
-        return (has_cuts and type(query) in deleted.PERIODS) or self._needs_archive(query)
+        tells_cuts = type(query) in deleted.PERIODS or type(query) is GetCall
+        return (has_cuts and tells_cuts) or self._needs_archive(query)
 
     def _needs_archive(self, query: Query) -> bool:
         if type(query) is ListOrders:
@@ -229,6 +231,12 @@ class Reading:
         try:
             found = await self._answer(query)
         except NotFound as error:  # a name is unknown once all its runs are deleted
+            if (
+                type(query) is GetCall
+                and query.run not in self.state.runs
+                and (why := deleted.of_call(self._store.replica.state, self.namespace, query))
+            ):
+                raise Expired(f"call {query.run} has expired: {why}") from None
             if type(query) in deleted.PERIODS:
                 self.note_period(
                     query.repair.pipeline if type(query) is PlanRepair else "", since_ms=0

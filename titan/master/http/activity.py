@@ -14,10 +14,12 @@ import msgspec
 from titan.api.activity import (
     Activity,
     Decisions,
+    DetachedTask,
     GetActivity,
     GetDecisions,
     GetPipelineHistory,
     GetTimeline,
+    ListDetachedTasks,
     ListPipelineSummaries,
     PipelineHistory,
     PipelineSummary,
@@ -187,6 +189,12 @@ async def list_pipeline_summaries(api: Api, _call: Call) -> Page[PipelineSummary
 
 
 @_shared
+async def list_detached_tasks(api: Api, _call: Call) -> Page[DetachedTask]:
+    """Count the calls that are not archived yet. The task that was called last comes first."""
+    return Page(await api.history.answer(ListDetachedTasks()))
+
+
+@_shared
 async def get_timeline(api: Api, call: Call) -> Timeline:
     """Past and live runs as bars, and the coming firings of schedules."""
     now_ms, back_ms = time.time_ns() // 1_000_000, call.query.back_ms
@@ -245,6 +253,8 @@ ENDPOINTS: Final = (
              TimelineQuery),
     Endpoint("GET", f"{_ACTIVITY}/pipelines", Can.VIEW, list_pipeline_summaries,
              "List pipelines with their recent runs", Page[PipelineSummary], ReadQuery),
+    Endpoint("GET", f"{_ACTIVITY}/detached", Can.VIEW, list_detached_tasks,
+             "Count recent detached calls by task", Page[DetachedTask], ReadQuery),
     Endpoint("GET", "/api/v1/pipelines/{name}/history", Can.VIEW, get_pipeline_history,
              "Get job states of a pipeline's recent runs", PipelineHistory, LastRunsQuery),
 )  # fmt: skip

@@ -7,10 +7,12 @@ a set of ids, read when the watcher is ready.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable, Sequence
 
 import msgspec
 
+from titan.api.calls import GetCall
 from titan.api.jobs import GetJob, GetResults
 from titan.api.paging import first_part
 from titan.api.runs import GetRun
@@ -25,10 +27,10 @@ from titan.fsm.kernel.events import (
     RunSubmitted,
     StateReplaced,
 )
-from titan.fsm.state.model import State
+from titan.fsm.state.model import Job, State
 from titan.fsm.views import read
-from titan.ids import JobId, RunId
-from titan.limits import CHUNK_BYTES, LIST_PAGE_MAX, RESULTS_WATCHED_MAX
+from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
+from titan.limits import CALL_WAIT_S, CHUNK_BYTES, LIST_PAGE_MAX, RESULTS_WATCHED_MAX
 from titan.master.history.reading import Reading
 from titan.master.state.replica import Replica
 from titan.master.watch.keys import KeyWatches
@@ -98,6 +100,30 @@ class RunWatches:
         for watchers in (*self._runs.values(), *self._narrow.values()):
             for watcher in watchers:
                 watcher.touch("")
+
+    # --- calls --------------------------------------------------------------------------------
+
+    def job_of(self, query: GetCall, *, namespace: str) -> Job | None:
+        """Return the job of a call, if this master has it in memory."""
+        run = self._replica.state.runs.get(query.run)
+        if run is None or run.namespace != (namespace or DEFAULT_NAMESPACE):
+            return None
+        return run.jobs.get(query.job or next(iter(run.jobs)))
+
+    async def until_over(self, query: GetCall, *, namespace: str) -> None:
+        """Wait until the call has ended here, or for as long as the query allows."""
+        job = self.job_of(query, namespace=namespace)
+        if job is None or job.state.is_over:
+            return
+        with (
+            self._admission.enter() as watcher,
+            watcher.listed(self._narrow, [(query.run, ""), (query.run, job.id)]),
+            contextlib.suppress(TimeoutError),
+        ):
+            async with asyncio.timeout(min(query.wait_ms / 1000, CALL_WAIT_S)):
+                while job is not None and not job.state.is_over:
+                    await watcher.next_changes(is_deaf=self._admission.is_deaf)
+                    job = self.job_of(query, namespace=namespace)
 
     # --- runs ---------------------------------------------------------------------------------
 

@@ -25,7 +25,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
 
 from titan.api.jobs import ResultView
-from titan.errors import TitanError
+from titan.errors import TitanError, UserError
 from titan.ids import JobId
 from titan.sdk.call_failed import CallFailed
 from titan.sdk.futures.signatures import no_attribute
@@ -50,7 +50,7 @@ _SCALARS: Final = (type(None), bool, int, float, str, bytes)
 _ELSEWHERE: Final = {
     **dict.fromkeys(("get", "compute", "value"), ".result()"),
     "wait": ".exception(), or concurrent.futures.wait(futures)",
-    **dict.fromkeys(("ready", "state", "status"), ".done(), .cancelled() or .exception()"),
+    **dict.fromkeys(("ready", "status"), ".done(), .cancelled() or .exception()"),
 }
 
 live_futures: weakref.WeakSet[TaskFuture[Any]] = (
@@ -105,6 +105,26 @@ class TaskFuture(AskedFuture[R]):
             if self._given is None:
                 self._given = (self._new_value(),)
         return self._given[0]
+
+    @property
+    def id(self) -> str:
+        """The ID for `client.future`. Waits until the cluster has the call.
+
+        Raises `UserError` for a part of a result, or the future of several calls.
+        """
+        raise _not_one_call(self)
+
+    def state(self) -> str:
+        """Asks the cluster for the state of the call's job, such as "RUNNING". Raises as `id`."""
+        raise _not_one_call(self)
+
+    async def state_async(self) -> str:
+        """Returns `state()` without blocking the event loop."""
+        return await asyncio.to_thread(self.state)
+
+    async def cancel_async(self) -> bool:
+        """Does what `cancel` does without blocking the event loop."""
+        return await asyncio.to_thread(self.cancel)
 
     def _await_success(self, timeout: float | None = None) -> None:
         if (error := TaskFuture.exception(self, timeout)) is not None:
@@ -343,6 +363,19 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
     def run_id(self) -> str:
         """The run of its job. Waits until the cluster has the job; "" if it was never sent."""
         return self._await_run()
+
+    @property
+    def id(self) -> str:
+        """See `TaskFuture.id`."""
+        if not self.run_id:
+            self._await_success()  # It raises why the call was never sent.
+        return f"{self.run_id}/{self.job_id}"
+
+    def state(self) -> str:
+        """See `TaskFuture.state`."""
+        if not self.run_id:
+            return "CANCELLED" if self.cancelled() else "FAILED"
+        return self._client.get_job(self.job_id, self.run_id).state
 
     def running(self) -> bool:
         """Whether the call is in the cluster, where it runs or waits."""
@@ -721,6 +754,10 @@ class _Item(PartFuture):
 
     def _job_ids(self) -> Iterable[str]:
         return self._whole._job_ids()
+
+
+def _not_one_call(future: TaskFuture[Any]) -> UserError:
+    return UserError(f"{future!r} is not the future of one call, so it has no ID or state")
 
 
 def _handed_out(items: Sequence[TaskFuture[Any]], use: MapUse | None) -> Iterator[TaskFuture[Any]]:

@@ -18,6 +18,7 @@ from titan.errors import LimitExceeded
 from titan.limits import CALL_RUNS_TRIED_MAX, CALLBACK_ROUNDS_MAX
 from titan.sdk.edition import current_edition
 from titan.sdk.futures import temporary_cluster, unread_maps
+from titan.sdk.futures.detached import DetachedCall
 from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen_failures
 from titan.sdk.futures.holders import Resolved
 from titan.sdk.graph import main_guard
@@ -25,6 +26,7 @@ from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
 from titan.sdk.task.context import attempt_id, current_step
+from titan.singletons import singleton
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
 from titan.user_log import warn
@@ -66,9 +68,14 @@ def submit(
     future: NewFuture = JobFuture,
     revise: Revise | None = None,
 ) -> JobFuture[Any]:
-    """Add a call."""
+    """Add a call. A detached one is only serialized: see `DetachedCall.send`."""
     if isinstance(graph := _graph.get(), Pipeline):
         graph._submitted = graph._submitted or task.job_name
+    if task.task_options.get("detach"):
+        main_guard.refuse_while_importing()
+        client = _reader(_key())
+        temporary_cluster.require_lasting(is_connected=client._there()._transport.known_version > 0)
+        return DetachedCall(client, task, args, kwargs, revise=revise)
     for _ in range(CALL_RUNS_TRIED_MAX):
         run = _current()
         made = future(task, run.reader, cancel=run._thread.cancel_call)
@@ -90,9 +97,9 @@ def _key() -> tuple[object, ...]:
     return (os.getpid(), *map(os.environ.get, variables))
 
 
-@functools.lru_cache(maxsize=1)
+@singleton
 def _reader(_key: tuple[object, ...]) -> TitanClient:
-    """Downloads large results from the cluster and namespace of this moment."""
+    """Return the client for large results and detached calls, in the current cluster and namespace."""
     from titan.sdk.sync_client import TitanClient
 
     return TitanClient()

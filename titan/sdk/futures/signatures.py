@@ -39,8 +39,9 @@ R_co = TypeVar("R_co", covariant=True)
 
 # What Ray, Modal, Celery and Airflow call a method.
 _ELSEWHERE: Final = {
+    "remote": ".submit(…), which returns a future",
     **dict.fromkeys(
-        ("remote", "spawn", "delay", "apply_async"), ".submit(…), which returns a future"
+        ("spawn", "delay", "apply_async"), ".submit(…), with detach=True if it outlives its caller"
     ),
     **dict.fromkeys(("expand", "for_each", "spawn_map"), ".map(items)"),
     **dict.fromkeys(("serve", "deploy"), "`titan deploy FILE.py:TASK --cron …`"),
@@ -89,6 +90,16 @@ class _Begins1(Protocol[A_contra, R_co]):
 
 class _Begins2(Protocol[A_contra, B_contra, R_co]):
     def __call__(self, a: A_contra, b: B_contra, /, *args: Any, **kwargs: Any) -> R_co: ...
+
+
+_is_submitting_loaded = False
+
+
+def _load_submitting() -> None:
+    global _is_submitting_loaded
+    import titan.sdk.futures.submitting  # noqa: F401
+
+    _is_submitting_loaded = True
 
 
 def no_attribute(kind: str, name: str, *, instead: Mapping[str, str]) -> AttributeError:
@@ -155,11 +166,32 @@ class Submits(Generic[P, R]):
         A future among the arguments, at any depth, makes the call wait for it and receive its value.
         Functions and values travel by cloudpickle. An exception is not retried unless the task sets
         `retries` or `retry_on`. Raises `TypeError` if the arguments do not match or cannot be pickled.
+
+        With the option `detach`, it returns once the call is durable. It then raises `Unavailable`
+        without a cluster, and `UnknownOutcome` if an outage leaves open whether the call was accepted.
         """
         from titan.sdk.futures.submitting import submit
 
         task, first = self._unbound()
         return submit(task, (*first, *args), kwargs)
+
+    @overload
+    async def submit_async(
+        self: _Takes[Q, _Async[T]], /, *args: Q.args, **kwargs: Q.kwargs
+    ) -> TaskFuture[T]: ...
+    @overload
+    async def submit_async(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskFuture[R]: ...
+
+    async def submit_async(self: Any, /, *args: Any, **kwargs: Any) -> TaskFuture[Any]:
+        """Does what `submit` does without blocking the event loop, and returns the call's future."""
+        import asyncio
+
+        if not _is_submitting_loaded:  # Importing the client takes tenths of a second.
+            await asyncio.to_thread(_load_submitting)
+        from titan.sdk.futures.submitting import submit_async
+
+        task, first = self._unbound()
+        return await submit_async(task, (*first, *args), kwargs)
 
     @overload
     def map(

@@ -6,6 +6,7 @@ sent by name if workers can import it, and otherwise by value.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import copy
 import functools
@@ -16,16 +17,19 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Sized
+from concurrent.futures import Future
 from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
 from titan.calls import maps
+from titan.errors import UserError
 from titan.lazy_annotations import read_signature
 from titan.project.edition import follows_contract
 from titan.sdk.futures import session
 from titan.sdk.futures.cache_key import as_one_call, key_of
 from titan.sdk.futures.chained_maps import EarlierMap, Failed
+from titan.sdk.futures.detached import DetachedCall
 from titan.sdk.futures.fixed_code import FixedCode, unpickled
 from titan.sdk.futures.future import (
     ItemsFailed,
@@ -109,7 +113,9 @@ def sent_form(task: Task[..., Any]) -> Sent:
         if given and not options["after"]:  # an empty map does not say what `after=[]` does
             del options["after"]
     function = _portable(task)
-    if task.is_pickled or task.setup is not None or "python" in options:
+    # A repair can give new code only to a call that names its function.
+    is_repairable = options.get("detach") and isinstance(function, _ByName) and follows_contract()
+    if task.is_pickled or task.setup is not None or "python" in options or is_repairable:
         # Bytecode is specific to a version of Python, and a setup function shares the task's globals.
         has_file = hasattr(sys.modules.get(task.__module__), "__file__")
         is_named = "<" not in task.__qualname__ and has_file
@@ -187,6 +193,44 @@ def _portable(task: Task[..., Any]) -> Callable[..., Any]:
 
 def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> JobFuture[Any]:
     """See `Task.submit`."""
+    future, sending = _start(task, args, kwargs)
+    if sending is not None:
+        sending.result()
+    return future
+
+
+async def submit_async(
+    task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> JobFuture[Any]:
+    """See `Task.submit_async`. Only serializing takes a thread, so an outage cannot use up the pool."""
+    future, sending = await asyncio.to_thread(_start, task, args, kwargs)
+    if sending is not None:
+        await asyncio.wrap_future(sending)
+    return future
+
+
+def _start(
+    task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> tuple[JobFuture[Any], Future[None] | None]:
+    """Return the future of a new call and, if it is detached, the future of its submission."""
+    future = _new_call(task, args, kwargs)
+    return future, future.send(task, args, kwargs) if isinstance(future, DetachedCall) else None
+
+
+def _submit_all(
+    task: Task[..., Any], rows: Iterable[Sequence[Any]], kwargs: Mapping[str, Any]
+) -> list[JobFuture[Any]]:
+    """Submit the calls of a map. Detached ones share their durable writes."""
+    started = [_start(task, row, kwargs) for row in rows]
+    for _, sending in started:
+        if sending is not None:
+            sending.result()
+    return [future for future, _ in started]
+
+
+def _new_call(
+    task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> JobFuture[Any]:
     _check(task, args, kwargs)
     args, kwargs = _values_if_kept(task, args, kwargs)
     if task.task_options.get("cache"):
@@ -198,7 +242,7 @@ def submit(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any])
         entry.check_function(task, is_by_name=is_by_name)
     if code is None:
         return session.submit(sent, args, kwargs)
-    if sent._key_of is not None:
+    if sent._key_of is not None and not task.task_options.get("detach"):
         args, kwargs = _with_parts_selected(task, args, kwargs)
     if follows_contract():
         return session.submit(sent, (code.now(), *args), kwargs)
@@ -327,6 +371,8 @@ def map_over(
     first: Sequence[Any] = (),
 ) -> TaskFuture[list[Any]]:
     """See `Task.map`. `first`: arguments that precede the items."""
+    if task.task_options.get("detach") and "idempotency_key" in task.task_options:
+        raise UserError("an idempotency key names one call", hint="submit each with its own key")
     if not iterables:
         first, iterables, kwargs = _by_position(task, first, kwargs)
     if any(map(_has_items, iterables)):
@@ -354,6 +400,11 @@ def map_over(
     if any(isinstance(one, TaskFuture) for one in iterables):
         iterables, kwargs = _values_if_kept(task, iterables, kwargs)
     if any(isinstance(one, TaskFuture) and not isinstance(one, ListFuture) for one in iterables):
+        if task.task_options.get("detach"):
+            raise UserError(
+                f"{task.__qualname__}.map: detached calls need their items now",
+                hint="map over the future's result()",
+            )
         _check(task, (*first, *iterables), kwargs)
         options = {key: one for key, one in task.task_options.items() if key != "after"}
         after = task._sent_form.task.task_options.get("after", ())
@@ -377,7 +428,7 @@ def map_over(
     rows = _rows(task, iterables) if iterables[1:] else zip(*iterables, strict=False)
     shared = (task._sent_form.task, task.__wrapped__, *first, *kwargs.values())
     with maps.sharing(shared, iterables=iterables):
-        made = ListFuture(task, [submit(task, (*first, *row), kwargs) for row in rows])
+        made = ListFuture(task, _submit_all(task, ((*first, *row) for row in rows), kwargs))
     if len(iterables) > 1 and sizes and len(made) < sizes[0]:  # an iterator was too short
         made.cancel()
         _check_lengths(task, (len(made), sizes[0]))

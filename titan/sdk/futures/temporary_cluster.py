@@ -18,6 +18,16 @@ from titan.sdk.transport.discovery import first_masters
 _CHOICES: Final = ("TITAN_MASTERS", "TITAN_HOST", "TITAN_PORT")
 _CONNECT_S: Final = 2.0
 _STOP_S: Final = 20.0
+_started: list[str] = []  # the addresses of those that this process has started
+
+
+def require_lasting(*, is_connected: bool) -> None:
+    """Raise `Unavailable` if there is no cluster, or only one that ends with this process."""
+    if os.environ.get("TITAN_MASTERS") in _started or not (is_connected or _has_cluster()):
+        raise Unavailable(
+            "a detached call needs a cluster that outlives this process, and there is none",
+            hint="start one with `titan up`, or set TITAN_MASTERS",
+        )
 
 
 def start_if_needed() -> None:
@@ -25,7 +35,7 @@ def start_if_needed() -> None:
 
     `TITAN_MASTERS` is set, so that clients and child processes use it too.
     """
-    if any(os.environ.get(name, "").strip(" ,") for name in _CHOICES) or _is_default_up():
+    if _has_cluster():
         return
     # It stops when its standard input closes, so also if this process is killed.
     process = subprocess.Popen(
@@ -46,11 +56,16 @@ def start_if_needed() -> None:
             hint="start one with `titan up`, or set TITAN_MASTERS",
         )
     os.environ["TITAN_MASTERS"] = masters
+    _started.append(masters)
     default_client.cache_clear()
     sys.stderr.write(
         f"titan: no cluster is reachable, so a temporary one runs at {masters} until this process "
         "ends. Start a lasting one with `titan up`\n"
     )
+
+
+def _has_cluster() -> bool:
+    return any(os.environ.get(name, "").strip(" ,") for name in _CHOICES) or _is_default_up()
 
 
 def _is_default_up() -> bool:

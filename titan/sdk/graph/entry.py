@@ -51,6 +51,7 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     inputs = inputs_of(function)
     if Rule.TYPED_COLLECTIONS.applies(current_edition()):
         inputs = with_json_types(function, inputs)
+    options.pop("detach", None)  # Each run of a saved task is independent already.
     if options.get("after"):
         raise UserError(f"{task.__qualname__}: a pipeline cannot run `after` another call")
     options["serializer"] = "" if _is_importable(task) else "cloudpickle"

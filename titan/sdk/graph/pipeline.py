@@ -131,6 +131,7 @@ class Pipeline:
         self._homes: dict[FunctionHome, None] = {}
         self._files = b""  # inside a task: the key of its changes to the project
         self._numbers: dict[str, int] = {}
+        self._is_detached = False
         self._number = 0  # of its only call, in an open run
         self._attempt = attempt_id(os.environ)  # whose children these are; 0 outside of tasks
         self._edges: Callable[[Any], Node[Any]] | None = None  # in an open run: of a future
@@ -225,6 +226,11 @@ class Pipeline:
         return _Function(home_by_value(function), code, content)
 
     def _add(self, task: Task[..., R], function: _Function, args: Any, kwargs: Any) -> Node[R]:
+        if task.task_options.get("detach") and not self._is_detached:
+            raise UserError(
+                f"{task.__qualname__} has detach=True, which only its own submit and map support",
+                hint="use task.submit(…), or task.options(detach=False) here",
+            )
         where = _Placeholders(task, self._own)
         token, reducing = placing.set(where if self._edges else None), reductions.of_call.set({})
         try:
@@ -494,16 +500,21 @@ def numbered_call(
     args: tuple[Any, ...],
     kwargs: Mapping[str, Any],
     *,
-    number: int,
+    number: int | None,
     snapshots: Snapshots,
     uses: Iterable[FunctionHome],
     edges: Callable[[Any], Node[Any]],
     namer: Callable[[str], str] | None = None,
     revise: Revise | None = None,
 ) -> tuple[Pipeline, Node[R]]:
-    """A pipeline of one call that joins a run as its `number`th. `uses`: functions in its arguments."""
+    """A pipeline of one call that joins a run as its `number`th. `uses`: functions in its arguments.
+
+    Without a number, the call is detached and starts its own run, also inside a task.
+    """
     graph = Pipeline(task.job_name)
-    graph._snapshots, graph._number, graph._edges = snapshots, number, edges
+    graph._snapshots, graph._number, graph._edges = snapshots, number or 0, edges
+    if number is None:
+        graph._attempt, graph._is_detached = 0, True
     graph._namer, graph._revise = namer, revise
     function = graph._function(task)
     if task.is_by_value and (script := next((one.path for one in uses if one.path), "")):

@@ -64,7 +64,7 @@ _CONTAINERS: Final = frozenset((list, tuple, dict))
 _SHAPES_MAX: Final = 64
 _WALKED: Final = _CONTAINERS | {Node, ValueRef}
 
-_DERIVED: Final = ("_parameters", "_sent_form", "_shapes")
+_DERIVED: Final = ("_detached", "_parameters", "_sent_form", "_shapes")
 _OF_A_JOB: Final = (
     "env",
     "secrets",
@@ -81,6 +81,8 @@ OPTIONS_ELSEWHERE: Final = {
     **dict.fromkeys(("num_gpus", "gpus", "gpu"), "resources={'gpus': 1}"),
     "memory": "resources={'memory': '4GiB'}",
     "max_retries": "retries=3",
+    **dict.fromkeys(("countdown", "eta"), "delay='10m'"),
+    "autoretry_for": "retry_on=[ConnectionError]",
     **dict.fromkeys(("retry_exceptions", "retry_condition_fn"), "retry_on=[ConnectionError]"),
     "retry_delay": "retry_backoff='10s'",
     "retry_delay_seconds": "retry_backoff='10s'",
@@ -128,6 +130,7 @@ class TaskOptions(_OlderOptions, total=False):
     serializer: str
     isolated: bool
     workspace: bool
+    detach: bool
     detached: bool
     idempotency_key: str
     retries: int
@@ -176,6 +179,7 @@ _OWN: Final = (
     "serializer",
     "isolated",
     "workspace",
+    "detach",
     "detached",
     "keep_warm",
     "retry_on",
@@ -334,11 +338,18 @@ class Task(Submits[P, R]):
                 "setup_result() would still return the original's result",
                 hint="define another task",
             )
+        if changes == {"detach": True}:
+            return self._detached
         kept = dict(self.task_options)
         for pair in OLDER_NAMES.items():
             if not changes.keys().isdisjoint(pair):
                 kept = {name: value for name, value in kept.items() if name not in pair}
         return Task(self.__wrapped__, cast("TaskOptions", {**kept, **changes}))
+
+    @functools.cached_property
+    def _detached(self) -> Task[P, R]:
+        """Request handlers ask for this copy with every call."""
+        return Task(self.__wrapped__, {**self.task_options, "detach": True})
 
     # --- for the graph --------------------------------------------------------------------------
 
@@ -645,8 +656,12 @@ def task(function: Any = None, /, **options: Any) -> Any:
     - `keep_warm`: how long an idle process waits for the next call, such as `"10m"`. With this or a
       `setup` function, calls reuse a process even if they have secrets or resource limits.
     - `workspace`: gives each call its own empty directory.
-    - `detached`: keeps a call running if the task that submitted it is cancelled or times out.
-    - `idempotency_key`: as in `client.runs.submit`, for the run that `submit` or `map` starts.
+    - `detach`: makes each call a run of its own, which is durable when `submit` returns and outlives
+      its caller. Any process can get its future with `client.future(future.id)`.
+    - `detached`: keeps a call running, in the same run, if the task that submitted it is cancelled
+      or times out.
+    - `idempotency_key`: as in `client.runs.submit`, for a call with `detach`, or for the run that
+      `client.submit` or `client.map` starts.
 
     `submit` and `map` also work for a partial, a built-in function or a callable object.
     The function may be `async`. The result of a generator is the list of its items, which a call's

@@ -155,7 +155,7 @@ class RunResults:
         inherited: BaseException | None = None
         try:
             if view.state == "COMPLETED" and self._decodes:
-                value = await self._client._value(view, call.node)
+                value = await self._client._value(self.run, view, call.node)
             elif view.state == "COMPLETED":
                 self._client._warn_of_findings(value := view)
             elif (inherited := await self._parents_error(call, view)) is None:

@@ -152,7 +152,9 @@ class OpenRun:
         self._thread.check()
         known, given, named = opened(task, args, kwargs)
         if "idempotency_key" in known.task_options:
-            raise UserError("an idempotency key names a whole run", hint="use client.submit")
+            raise UserError(
+                "an idempotency key names a whole run", hint="add detach=True, or use client.submit"
+            )
         edges, namer = Edges(self._sender), None
         if (order := current_order()) is not None:
             is_independent = known.task_options.get("after") == []
@@ -369,9 +371,9 @@ _TITAN: Final = Path(titan.__file__).resolve().parent
 class CallerProject:
     """Create it on the caller's stack. `project` overrides the choice of the folder."""
 
-    def __init__(self, project: str | os.PathLike[str] | None) -> None:
+    def __init__(self, project: str | os.PathLike[str] | None, *, caller: str = "") -> None:
         self._project = project
-        self._caller = _calling_module()
+        self._caller = caller or _calling_module()
         self._modules = 0
         self._path: list[str] = []
         self._homes: dict[str, FunctionHome] = {}

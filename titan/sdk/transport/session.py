@@ -75,7 +75,7 @@ class ClientCore:
         deadline_s: float | None = None,
     ) -> None:
         self._who = caller.who("sdk") if who is None else who
-        self._session = ClientSession()
+        self._session, self._session_pid = ClientSession(), os.getpid()
         self._transport = Transport(
             first_masters(masters),
             client_id=self._session.client,
@@ -135,6 +135,8 @@ class ClientCore:
         `attempt` is whose effect it is, if not that of the task which this process is.
         `needs`: see `Write`.
         """
+        if self._session_pid != os.getpid():  # A server has forked, and its workers number alike.
+            self._session, self._session_pid = ClientSession(), os.getpid()
         payload = encode_command(command)
         # An older master refuses a field that it does not know, but accepts any number as an edition.
         if b"edition" in payload and await self._transport.greeted_version() < Since.EDITION_3:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Coroutine, Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar
@@ -45,16 +45,22 @@ class ThreadLoop:
         self._is_closing = False
         self._thread.start()
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine to its end; an interrupt here cancels it there."""
+    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+        """Start a coroutine without waiting for it."""
         if self._is_closing:
             work.close()
             raise ProtocolError("this client has been closed")
+        return asyncio.run_coroutine_threadsafe(work, self._loop)
+
+    def call(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine to its end; an interrupt here cancels it there."""
         notes: list[str] = []
         _NOTES.set(notes)  # the coroutine gets a copy of this context
         token = BLOCKS_MAIN.set(threading.current_thread() is threading.main_thread())
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
-        BLOCKS_MAIN.reset(token)
+        try:
+            future = self.start(work)
+        finally:
+            BLOCKS_MAIN.reset(token)
         try:
             return future.result()
         except BaseException as error:

@@ -3,6 +3,7 @@ Request errors:
   user_error: The request is invalid.
   invalid_spec: The pipeline is invalid. `problems` lists each error.
   not_found: The object does not exist.
+  expired: A [retention limit](../operate/history.md) has deleted the call or its result.
   transient_result: The result is [transient](../workflows/transient-results.md), so clients cannot read it.
   conflict: The cluster's state does not allow the request. See `reason`.
   limit_exceeded: The request exceeds a [limit](limits.md).

@@ -55,6 +55,9 @@ Runs:
   STREAM_BATCH_BYTES: Batch of streamed items
   STREAM_PAUSE_S: Pause between two batches of a stream
   OPEN_RUN_JOBS_MAX: Calls of an executor before it starts a new run
+  CALL_WAIT_S: How long a master holds one request for the end of a detached call
+  CALL_WAITS_MAX: Futures by ID that one client waits for at once; further ones take turns
+  CALL_ID_SKEW_MS: Clock difference that is allowed for in telling an expired ID from an unknown one
   CALLS_AWAITED_MAX: Calls that `as_completed` watches at once
   IDEMPOTENCY_KEY_CHARS_MAX: Idempotency key in the SDK
   STEP_PREVIEW_BYTES_MAX: Preview of a step's input or result

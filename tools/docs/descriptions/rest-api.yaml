@@ -31,7 +31,7 @@ Query parameters:
   number: Filter by notification number.
   object: Filter by object name.
   offset: Position to start from.
-  origin: "`manual`, `schedule`, `backfill`, `trigger`, `parent`, `task` or `rerun`, optionally followed by `:NAME`."
+  origin: "`manual`, `schedule`, `backfill`, `trigger`, `parent`, `task` or `rerun`, optionally followed by `:NAME`; or `detached` or `not-detached`."
   only: Restrict the result to this namespace; may be repeated.
   owner: Filter by owner.
   param: Filter by parameter, as `name` or `name=value`. Repeat to require several.

@@ -21,3 +21,4 @@ export type JobHistory = Schemas["JobHistory"];
 export type ParameterGrid = Schemas["ParameterGrid"];
 export type GridColumn = Schemas["GridColumn"];
 export type PipelineSummary = Schemas["PipelineSummary"];
+export type DetachedTask = Schemas["DetachedTask"];

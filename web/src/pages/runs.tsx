@@ -2,17 +2,22 @@
 
 import type { ChangeEvent } from "react";
 import { Link } from "wouter";
+import type { DetachedTask } from "../api/activity";
+import { DetachedTasks } from "../runs/detached";
 import { PERIODS, filterOf } from "../runs/filter";
 import { ORIGINS } from "../runs/origin";
 import { SavedFilters } from "../runs/saved";
 import { RunTable } from "../runs/table";
 import { setParams, useParams } from "../state/params";
+import { useRefetched } from "../state/refetched";
 
 const STATES = ["running", "waiting", "pending", "completed", "failed", "cancelled"];
 
 export function Runs() {
   const params = useParams();
   const filter = filterOf(params);
+  const tasks = useRefetched<DetachedTask>("/api/v1/activity/detached") ?? [];
+  const isGrouped = filter === "" && tasks.length > 0;
   const field = (name: string, cleared: Readonly<Record<string, string>> = {}) => ({
     value: params.get(name) ?? "",
     onChange: (event: ChangeEvent<HTMLInputElement | HTMLSelectElement>) => setParams({ ...cleared, [name]: event.target.value }),
@@ -53,7 +58,8 @@ export function Runs() {
           <input type="date" aria-label="Start date" {...field("from", { within: "" })} /> to <input type="date" aria-label="End date" {...field("to", { within: "" })} />
         </span>
       </form>
-      <RunTable filter={filter} />
+      {isGrouped && <DetachedTasks tasks={tasks} />}
+      <RunTable filter={filter} hidesDetached={isGrouped} />
     </div>
   );
 }

@@ -10,7 +10,7 @@ import { Dialog } from "../ui/dialog";
 import { sortableTime } from "../ui/time";
 import { labelTerm, runsPath } from "./filter";
 
-export const ORIGINS = { manual: "manual", schedule: "schedule", backfill: "backfill", trigger: "trigger", parent: "sub-run", task: "task", rerun: "rerun" };
+export const ORIGINS = { manual: "manual", schedule: "schedule", backfill: "backfill", trigger: "trigger", parent: "sub-run", task: "task", rerun: "rerun", detached: "detached call" };
 export const SCHEDULED_TIME = "scheduled_time_ms";
 
 /** For a narrow column. */
@@ -41,6 +41,8 @@ export function StartedBy({ view }: { readonly view: RunView }) {
       return link(" by job", runPath(name, view.caller_job), `${view.caller_job} in ${name}`);
     case "rerun":
       return link(`${by} as a rerun of`, runPath(name));
+    case "detached":
+      return link(`${by} as a detached call of`, runsPath({ name: view.name, origin }), view.name);
     default:
       return by;
   }

@@ -42,11 +42,11 @@ function useRunsAround(filter: string, first: number) {
   return held;
 }
 
-export function RunTable({ filter }: { readonly filter: string }) {
+export function RunTable({ filter, hidesDetached = false }: { readonly filter: string; readonly hidesDetached?: boolean }) {
   const box = useRef<HTMLDivElement>(null);
   const height = useSyncExternalStore(onResize, () => (window.matchMedia(NARROW).matches ? 60 : 40));
   const [first, setFirst] = useState(0);
-  const { answer, problem } = useRunsAround(filter, first);
+  const { answer, problem } = useRunsAround(hidesDetached ? "origin=not-detached" : filter, first);
   const count = answer?.total ?? 0;
   const rows = useVirtualizer({ count, getScrollElement: () => box.current, estimateSize: () => height, overscan: 5 });
   useEffect(() => rows.measure(), [rows, height]);
@@ -80,7 +80,7 @@ export function RunTable({ filter }: { readonly filter: string }) {
             })}
           </tbody>
         </table>
-        {answer?.total === 0 && <Empty>{filter === "" ? "No runs yet. Start one in the editor or with titan run FILE." : "No runs match this filter."}</Empty>}
+        {answer?.total === 0 && <Empty>{hidesDetached ? "No other runs." : filter === "" ? "No runs yet. Start one in the editor or with titan run FILE." : "No runs match this filter."}</Empty>}
       </div>
       <small className="run-count">{answer === null ? "…" : countOf(count, "run")}</small>
     </>

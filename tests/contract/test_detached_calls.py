@@ -1,0 +1,210 @@
+"""Detached calls outlive their caller, and any process finds them by their ID."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.cluster.cluster import Cluster, wait_until
+from tests.contract.programs import PYPROJECT, run_main, write_files
+from titan.sdk import AsyncClient
+
+pytestmark = pytest.mark.cluster
+
+TASKS = """
+import dataclasses, os, time
+from titan.sdk import current, task
+
+@dataclasses.dataclass
+class Reply:
+    text: str
+
+class Refused(Exception):
+    pass
+
+@task(detach=True)
+def answer(text, times=1):
+    if not text:
+        raise Refused(7)
+    return Reply(text * times)
+
+@task(detach=True)
+def same(value):
+    return value
+
+@task(detach=True)
+def words():
+    yield Reply("first")
+    while not current().client.store.get("read"):
+        time.sleep(0.05)
+    yield Reply("second")
+
+@task(detach=True)
+def hand_on():
+    follower = answer.submit("later")
+    return follower.id, follower.result()
+
+@task(detach=True, retries=1, retry_backoff=0.01, cache="1h")
+def second_try():
+    assert current().number == 2
+    return current().run
+
+@task(detach=True, lost_after=0)
+def held(number, gate):
+    while number >= 10 and not os.path.exists(gate):
+        time.sleep(0.05)
+    return [number, current().attempt]
+"""
+HEAD = """
+import asyncio, concurrent.futures, json, os, sys
+from pathlib import Path
+from tasks import *
+from titan.sdk import AsyncClient, TitanClient
+client = TitanClient()
+
+def error_of(action, *args):
+    try:
+        action(*args)
+    except Exception as error:
+        return type(error).__name__
+"""
+
+
+async def run(cluster: Cluster, folder: Path, main: str, *arguments: str, edition: int = 3) -> Any:
+    files = {"tasks.py": TASKS, "main.py": HEAD + main} | (PYPROJECT if edition == 3 else {})
+    outcome = await run_main(cluster, folder / "project", files, *arguments)
+    assert outcome.stderr == ""
+    return outcome.value
+
+
+@pytest.mark.parametrize("edition", [3])  # tests/cluster runs it in edition 1.
+async def test_another_process_gets_the_whole_future(
+    shared: Cluster, tmp_path: Path, edition: int
+) -> None:
+    submitting = """
+attached = answer.options(detach=False).submit("a", 70_000)
+attached.result()
+good = answer.submit("a", 70_000)
+calls = [attached, good, answer.submit(""), words.submit(), same.options(delay="1h").submit(1)]
+calls += [same.submit([good]), task(lambda: (1, b"x"), detach=True).submit()]
+print(json.dumps([call.id for call in calls]), flush=True)
+os._exit(0)
+"""
+    reading = """
+attached, good, bad, streamed, delayed, chained, by_value = sys.argv[1:]
+future, large = client.future, Reply("a" * 70_000)
+items = future(streamed).stream()
+assert next(items) == Reply("first") and future(streamed).state() == "RUNNING"
+client.store.set("read", "1")
+assert list(items) == [Reply("second")] == list(future(streamed).stream())[1:]
+assert future(good).result() == future(attached).result() == future(chained)[0].result() == large
+assert client.jobs.output(*attached.split("/")) == client.get_result(good, "answer") == large
+assert future(by_value).result() == (1, b"x")
+assert list(client.jobs.output(by_value, "lambda")) == [1, b"x"]
+assert not concurrent.futures.wait([future(good), future(bad)]).not_done
+error = future(bad).exception()
+assert (type(error), error.args) == (Refused, (7,))
+assert error_of(future(delayed).result, 0.01) == "TimeoutError" and not future(delayed).done()
+assert future(delayed).cancel() and future(delayed).cancelled() and not future(good).cancel()
+
+async def handler():
+    async with AsyncClient() as own:
+        assert await own.future((await answer.submit_async("b")).id) == Reply("b")
+        assert await own.future(delayed).state_async() == "CANCELLED"
+        assert (await asyncio.wait([own.future(good)]))[0].pop().result() == large
+asyncio.run(handler())
+
+for unknown in ("r-" + "0" * 20, good + "/other", "../x"):
+    assert error_of(lambda: future(unknown).done()) == "NotFound"
+os.environ["LOGNAME"] = "somebody-else"
+assert error_of(future(good).result) == error_of(client.get_result, good, "answer") == "UserError"
+assert error_of(client.jobs.output, good, "answer") == "UserError"
+assert error_of(list, future(streamed).stream()) == "UserError"
+assert error_of(same.submit, future(good)) and future(by_value).result() == (1, b"x")
+print(json.dumps([client.runs.get(run).state for run in (good, bad, delayed)]))
+"""
+    tickets = await run(shared, tmp_path, submitting, edition=edition)
+    states = await run(shared, tmp_path, reading, *tickets, edition=edition)
+    assert states == ["COMPLETED", "FAILED", "CANCELLED"]
+
+
+async def test_keys_forks_maps_and_nested_calls(shared: Cluster, tmp_path: Path) -> None:
+    main = """
+keyed = same.options(idempotency_key="order-1")
+first = keyed.submit({"a", "b"})
+assert keyed.options(delay=5).submit(value={"b", "a"}).id == first.id
+assert client.future(first.id).result() == {"a", "b"} and client.runs.get(first.id).id == first.run_id
+assert error_of(keyed.submit, {"c"}) == "Conflict"
+assert error_of(client.submit, same, 1) == error_of(same.map, first) == "UserError"
+assert second_try.submit().result() == second_try.submit().result()
+ticket, seen = hand_on.submit().result()
+assert client.future(ticket).result() == seen == Reply("later")
+
+import warnings
+warnings.simplefilter("ignore", DeprecationWarning)  # about forking with threads
+inherited = same.submit("parent")
+if not (child := os.fork()):
+    with concurrent.futures.ThreadPoolExecutor(8) as threads:
+        found = list(threads.map(lambda n: client.future(same.submit(n).id).result(), range(8)))
+    os._exit(found != list(range(8)) or inherited.result() != "parent")
+calls = same.map(range(3))
+print(json.dumps([os.waitpid(child, 0)[1], calls.result(), len({call.run_id for call in calls})]))
+"""
+    assert await run(shared, tmp_path, main) == [0, [0, 1, 2], 3]
+
+
+APPLICATION = """
+for number in range(40):
+    call = held.options(idempotency_key=f"request-{number}").submit(number, sys.argv[1])
+    print(call.id, flush=True)
+sys.stdin.read()
+"""
+
+
+async def test_every_acknowledged_call_has_one_result_through_kills(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    folder, gate = tmp_path / "project", tmp_path / "gate"
+    write_files(folder, PYPROJECT | {"tasks.py": TASKS, "main.py": HEAD + APPLICATION})
+
+    async def serve(count: int, *, kills_leader_at: int = -1) -> list[str]:
+        """Start the application, and kill it once it has acknowledged so many requests."""
+        env = {**os.environ, "TITAN_MASTERS": ",".join(cluster.addresses)}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        tickets = []
+        with subprocess.Popen(  # noqa: ASYNC220
+            [sys.executable, "main.py", gate], cwd=folder, env=env, **pipes
+        ) as app:
+            try:
+                for number in range(count):
+                    tickets.append((await asyncio.to_thread(app.stdout.readline)).decode().strip())
+                    if number == kills_leader_at:
+                        assert not (await cluster.kill_leader()).is_alive
+            finally:
+                app.kill()
+        assert app.returncode == -signal.SIGKILL
+        return tickets
+
+    async with AsyncClient(cluster.addresses) as client:
+        before = await serve(25)
+        awaited = asyncio.gather(*map(client.future, before))
+        await wait_until(
+            cluster.list_workers, lambda found: all(it.running for it in found), timeout_s=60
+        )
+        assert not (await cluster.kill_worker()).is_alive
+        tickets = await serve(40, kills_leader_at=20)
+        gate.touch()
+        results = await asyncio.gather(*map(client.future, tickets))
+        assert (tickets[:25], results[:25]) == (before, await awaited)
+        assert len(await client.list_runs(origin="detached")) == len(set(tickets)) == 40
+        jobs = [await client.get_job("held", client.future(it).run_id) for it in tickets]
+    successes = [[it.attempt for it in job.history if it.exit_code == 0] for job in jobs]
+    assert results == [[number, *attempts] for number, attempts in enumerate(successes)]
+    assert any(len(job.history) > 1 for job in jobs)

@@ -1,0 +1,139 @@
+"""Submits detached calls. Each is a run of its own, so it needs no caller and fails alone."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from msgspec.structs import replace
+
+from titan.api.runs import SubmitRun
+from titan.errors import UserError
+from titan.ids import new_run_id
+from titan.sdk import idempotency
+from titan.sdk.caller import owner
+from titan.sdk.fingerprint import digest, name_of, of_whole_content
+from titan.sdk.futures.by_id import FutureById, _unknown_task
+from titan.sdk.futures.cache_key import as_one_call
+from titan.sdk.graph.node import placing
+from titan.sdk.graph.pipeline import numbered_call
+from titan.sdk.graph.project_layout import settle_in
+from titan.sdk.graph.task import _marked
+from titan.sdk.graph.values import Snapshots
+from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of
+from titan.sdk.open_runs.run import CallerProject
+from titan.singletons import fork_safe_lock
+from titan.spec.call_marks import DETACHED_PREFIX
+from titan.spec.isolation import needs_provisioning
+from titan.spec.version_gates import Since
+
+if TYPE_CHECKING:
+    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.graph.pipeline import Revise
+    from titan.sdk.graph.task import Task
+    from titan.sdk.sync_client import TitanClient
+
+R = TypeVar("R")
+_choosing_project = fork_safe_lock()
+
+
+class DetachedCall(FutureById[R]):
+    """A serialized call. Users get it only after `send` has succeeded."""
+
+    def __init__(
+        self,
+        client: TitanClient,
+        sent: Task[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        *,
+        revise: Revise | None,
+    ) -> None:
+        super().__init__(client, new_run_id())
+        project = _project_of((args[0] if sent._carries_globals else sent).__module__)
+        edges = Edges(self)
+        with _choosing_project:
+            homes = project.homes_of(args)
+        self._graph, node = numbered_call(
+            sent,
+            tuple(args),
+            kwargs,
+            number=None,
+            snapshots=Snapshots(),
+            uses=homes,
+            edges=edges.node_of,
+            revise=revise,
+        )
+        is_needed = any(map(needs_provisioning, self._graph.specs()))
+        with _choosing_project:
+            self._layout = project.layout((*self._graph.roots(), *homes), is_needed=is_needed)
+        settle_in(self._layout, self._graph, is_given=False)
+        for source in edges.sources.values():
+            if isinstance(source, CallFuture) and not source._run:
+                source.result()  # It raises why that call was never sent.
+        self._copies = [copy_spec(name, place_of(it)) for name, it in edges.sources.items()]
+        self.job_id, self._made_by = node.id, _unknown_task(is_own=True)
+
+    def send(
+        self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> Future[None]:
+        """Start to submit the call as the user wrote it. The future ends once the call is durable."""
+        key = task.task_options.get("idempotency_key")
+        work = "" if key is None else _digest_of(task, args, kwargs)
+        sending = self._send(self._client._there(), key=key, work=work)
+        return self._client._thread_loop.start(sending)
+
+    async def _send(self, client: AsyncClient, *, key: str | None, work: str) -> None:
+        graph = self._graph
+        del self._graph  # The future must not keep large arguments in memory.
+        if not await client._has_version(Since.DETACHED_CALLS):
+            await client._need_version(Since.DETACHED_CALLS, what="a detached call")
+        client._forget_old_uploads()
+        bundle, times = await client._bundle_of(self._layout)
+        await client._store_arguments([graph])
+        specs = await client._readable((*graph.specs(), *self._copies), bundle=bundle)
+        command = SubmitRun(
+            run=self._query.run,
+            name=graph.name,
+            jobs=await client._of_program(specs, DETACHED_PREFIX + graph.name),
+            bundle=bundle,
+            bundle_times=times,
+            owner=owner(),
+            is_detached=True,
+        )
+        if key is None:
+            await client._send_run(command)
+            return
+        run = await idempotency.run_of_key(client, key)
+        await client._send_run(replace(command, run=run, labels={idempotency.LABEL: work}))
+        found = await client.get_run(run)
+        idempotency.check_work(found, key=key, digest=work)
+        self._set_id(f"{run}.{found.created_ms}")
+
+
+@functools.lru_cache(maxsize=256)
+def _project_of(module: str) -> CallerProject:
+    """The task's module chooses the project, because the caller's stack is that of a server."""
+    return CallerProject(None, caller=module)
+
+
+def _digest_of(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
+    """Identify the work behind an idempotency key by the task's name and the arguments' content.
+
+    A repeated request may reach another process or release of the application, with another delay.
+    """
+    args, kwargs = as_one_call(task.__wrapped__, task._signature, args, kwargs, known=())
+    given = _marked((list(args), sorted(kwargs.items())), lambda stored: stored.digest)
+    token = placing.set(lambda future: future.id)
+    try:
+        content = of_whole_content(given)
+    finally:
+        placing.reset(token)
+    if content is None:
+        raise UserError(
+            f"the arguments of {task.__qualname__} cannot be compared for its idempotency key",
+            hint="pass plain data, or objects that pickle can serialize",
+        )
+    return digest(name_of(task).encode(), content).hex()[:16]
