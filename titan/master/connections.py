@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from titan.errors import AccessDenied, Unavailable
+from titan.errors import AccessDenied, TitanError, Unavailable
 from titan.fsm.kernel.events import AnyEvent, StateReplaced, TrustChanged
 from titan.fsm.new_age import age_of
 from titan.master.blobs.access import BlobAccess
@@ -23,7 +23,7 @@ from titan.master.worker_access import WorkerGuard
 from titan.master.worker_relay import WorkerRelay
 from titan.security.permissions import EVERYBODY, Principal
 from titan.wire.connection import Connection
-from titan.wire.endpoint import Listener, listen
+from titan.wire.endpoint import Listener, OnHello, listen
 from titan.wire.handler import Handler
 from titan.wire.messages import (
     ROLE_CLIENT,
@@ -33,11 +33,34 @@ from titan.wire.messages import (
     ROLE_WORKER,
     Hello,
     MasterInfo,
+    Message,
     Welcome,
 )
 
 if TYPE_CHECKING:
     from titan.master.security import Security
+
+
+class _JobHandler(ClientHandler):
+    """Serves a job, and lets its process continue on the same connection as its next attempt."""
+
+    def __init__(self, gateway: Gateway, caller: Caller, *, on_hello: OnHello) -> None:
+        super().__init__(gateway, caller)
+        self._on_hello = on_hello
+
+    def on_note(self, connection: Connection, message: Message) -> None:
+        """Admit another token. No stream may stay open, because it has the earlier attempt's rights."""
+        if not (isinstance(message, Hello) and connection.is_idle):
+            super().on_note(connection, message)
+            return
+        hello = msgspec.structs.replace(connection.hello, token=message.token)
+        try:
+            _, handler = self._on_hello(connection, hello)
+        except TitanError as error:
+            connection.close(error)  # The job learns the reason when it connects again.
+        else:
+            connection.hello = hello
+            connection.start(handler)
 
 
 @dataclass(eq=False)
@@ -118,6 +141,8 @@ class Connections:
         return principal
 
     def _handler_for(self, connection: Connection, hello: Hello, principal: Principal) -> Handler:
+        if hello.role == ROLE_CLIENT and principal.job is not None:
+            return _JobHandler(self.gateway, Caller(principal), on_hello=self._on_hello)
         if hello.role == ROLE_CLIENT:
             return ClientHandler(self.gateway, Caller(principal, listens_at=hello.address))
         if hello.role == ROLE_MASTER:

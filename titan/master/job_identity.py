@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable
+from titan.errors import AccessDenied, Conflict, NotSignedIn, TitanError, Unavailable
 from titan.fsm.kernel.events import AnyEvent, AttemptFinished, AttemptRevoked
 from titan.fsm.security import authors, former
 from titan.fsm.state.model import Attempt, State
@@ -77,7 +77,13 @@ class JobIdentities:
                     loop = asyncio.get_running_loop()
                     may_return = adoption.is_undecided(self._state(), event.attempt)
                     error = Unavailable(_UNDECIDED) if may_return else _over()
-                    loop.call_later(_LAST_ANSWER_S, connection.close, error)
+                    loop.call_later(_LAST_ANSWER_S, _close, connection, event.attempt, error)
+
+
+def _close(connection: Connection, attempt: AttemptId, error: TitanError) -> None:
+    """Close the connection, unless it has been admitted with another attempt's token since."""
+    if JobToken.parse(connection.hello.token).attempt == attempt:
+        connection.close(error)
 
 
 def refuse_undecided(state: State, attempt: AttemptId) -> None:

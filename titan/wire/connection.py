@@ -156,6 +156,11 @@ class Connection(asyncio.Protocol):
         )
 
     @property
+    def is_idle(self) -> bool:
+        """Whether it is open, and this side neither awaits nor serves a request."""
+        return not (self.is_closed or self._calls or self._opened or self._answering.is_busy)
+
+    @property
     def is_backed_up(self) -> bool:
         """Whether data on the link is known not to have arrived yet."""
         return self._marks > 0
@@ -561,6 +566,11 @@ class Answering:
         connection = self._owner()
         assert connection is not None
         return connection
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a task is serving a request."""
+        return bool(self._tasks)
 
     def close(self, error: TitanError) -> None:
         """The connection is gone: nobody waits for an answer."""

@@ -54,6 +54,7 @@ from titan.polling import Poll
 from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import namespace_of_process
 from titan.spec.namespaces import checked_namespace
+from titan.spec.version_gates import Since
 from titan.user_log import warn
 from titan.wire import mixed_clusters
 from titan.wire.connection import Connection
@@ -433,6 +434,12 @@ class Transport:
         """This process is another job now: a function's process is one after the other."""
         if self._token and _job_token():
             self._token = _job_token()
+            kept = self._connection
+            if kept is not None and kept.is_idle and self.known_version >= Since.SECOND_HELLO:
+                # A TLS handshake costs more than several writes.
+                kept.hello = msgspec.structs.replace(kept.hello, token=self._token)
+                kept.note(kept.hello)
+                return
         else:
             self._identify()
         known, self._connection = self._connection, None

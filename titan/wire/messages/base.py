@@ -39,7 +39,10 @@ class Scoped(Message, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Hello(Message, frozen=True, kw_only=True, tag="hello"):
-    """The first frame, from the side that dialled: who it is. Answered by `Welcome` or an error."""
+    """The first frame, from the side that dialled: who it is. Answered by `Welcome` or an error.
+
+    A job may send it again as a note, with another token. If that is refused, the connection is closed.
+    """
 
     role: str
     id: str = ""  # client, worker or member id
