@@ -110,7 +110,7 @@ async def test_a_result_waits_until_its_files_are_stored_or_else_fails(
     waited = []
 
     class FullAtFirst:
-        async def keep_stream(self, *_, uploader):
+        async def keep_small(self, *_, uploader):
             waited.append(list(results.waits))
             if len(waited) == 1:
                 raise DiskFull("no room")

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster import Cluster, kill, running, titan, wait_until
+from tests.master.stored_blobs import damage_packed, digests_in
 from tests.sizes import LONG
 from titan.cli.local import Member
 from titan.sdk import AsyncClient, TitanJob
@@ -22,10 +23,6 @@ pytestmark = pytest.mark.cluster
 
 MIB = 1024 * 1024
 REUSED = {"masters": 3, "workers": 1, "slots": 4}
-
-
-def blob_path(cluster: Cluster, master: int, digest: str) -> Path:
-    return cluster.data / cluster.masters[master].name / "blobs" / digest[:2] / digest
 
 
 CHECKPOINTED = """
@@ -164,13 +161,14 @@ async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none
     digest = files["dist/a.whl"].digest
 
     async def everywhere() -> list[bool]:
-        return [blob_path(reused, number, digest).exists() for number in range(3)]
+        return [digest in digests_in(reused.data / master.name) for master in reused.masters]
 
     await wait_until(everywhere, all, timeout_s=20)
     for number in (0, 1):
-        blob_path(reused, number, digest).write_bytes(b"wheeL\n")
+        damage_packed(reused.data / reused.masters[number].name, digest)
     for number, master in enumerate(reused.masters):
         async with AsyncClient(master.address) as client:
+            client._transport._prefer_leader = lambda connection, _: asyncio.sleep(0, connection)
             back = await client.fetch_artifact("build:dist/a.whl", tmp_path / f"{number}", run)
             assert back is not None
             assert back.read_bytes() == b"wheel\n"

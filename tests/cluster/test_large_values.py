@@ -14,6 +14,7 @@ import pytest
 
 from tests.cluster.cluster import Cluster, running
 from tests.cluster.test_functions import many  # noqa: F401  a fixture
+from tests.master.stored_blobs import digests_in
 from tests.sizes import LONG
 from titan.errors import NotFound
 from titan.ids import Digest
@@ -65,8 +66,9 @@ async def test_megabytes_and_many_small_calls_outlive_their_leader(
         assert await run.result(node, timeout=60) == large.turned(DATA[:200_000], n)
     assert await narrow.client.get_output(first.id, run.id) is not None
     assert await run.wait(30) == "COMPLETED"
+    held = {master.name: digests_in(narrow.data / master.name) for master in narrow.masters}
     for digest in [*p.blobs(), *await _blobs(narrow, run.id)]:
-        holders = [m.name for m in narrow.masters if _blob(narrow, m.name, digest).exists()]
+        holders = [name for name, digests in held.items() if digest in digests]
         assert len(holders) >= 2, f"{digest} is on {holders}"
 
 
@@ -112,10 +114,6 @@ async def _blobs(cluster: Cluster, run: str) -> list[str]:
     """The blobs that stand for results of the run."""
     found = await cluster.client._ask_results(run, list(await cluster.jobs(run)), stale=False)
     return [view.blob.digest for view in found if view.blob is not None]
-
-
-def _blob(cluster: Cluster, master: str, digest: str) -> Path:
-    return cluster.data / master / "blobs" / digest[:2] / digest
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ from tests.cluster.cluster import NO_ENGINE, titan, wait_until
 from tests.fsm.driver import job
 from tests.master.archives import as_in_memory
 from tests.master.one_master import OneMaster, one_master
+from tests.master.stored_blobs import damage_packed, digests_in
 from titan import limits
 from titan.api.namespaces import RemoveNamespace
 from titan.api.retention import SetPipelineRetention
@@ -31,6 +32,7 @@ from titan.cli.monitor import outputs
 from titan.errors import Conflict, NotFound, Unavailable
 from titan.fsm import audit
 from titan.ids import new_run_id
+from titan.master.blobs.packs import Packs
 from titan.master.history.archiver import Archiver
 from titan.master.state.restoring import restore
 from titan.mcp.operations import OverviewTools
@@ -203,22 +205,23 @@ async def others_hear_of_the_expiry(master: OneMaster, client: AsyncClient, run:
 
 async def a_lost_segment_is_named(old: Path, *, address: str, run: str) -> None:
     shutil.rmtree(old / "history")
-    (segment,) = (one for one in old.glob("blobs/??/*") if one.read_bytes().startswith(b"TITANSEG"))
-    segment.write_bytes(segment.read_bytes()[:-30] + bytes(30))
+    packs = Packs(old / "blobs", is_read_only=True)
+    (segment,) = (key for key in digests_in(old) if (packs.read(key) or b"")[:8] == b"TITANSEG")
+    damage_packed(old, segment)
     async with one_master(old, listen=address), AsyncClient(address, deadline_s=3) as client:
-        with pytest.raises(Unavailable, match=segment.name[:16]):
+        with pytest.raises(Unavailable, match=segment[:16]):
             await client.get_run(run)
         (item,) = (one for one in (await client.get_attention()).items if one.kind == "storage")
-        assert (item.subject, segment.name[:16] in item.cause) == ("history of default", True)
-        assert segment.name[:16] in (await titan("doctor", "--masters", address, timeout_s=120))[1]
+        assert (item.subject, segment[:16] in item.cause) == ("history of default", True)
+        assert segment[:16] in (await titan("doctor", "--masters", address, timeout_s=120))[1]
         place = str(old.with_name("backups"))
         code, _, err = await titan(
             "cluster", "backups", "create", "--to", place, "--masters", address, timeout_s=120
         )
-        assert (code, segment.name[:16] in err) == (69, True)
+        assert (code, segment[:16] in err) == (69, True)
     restoring = ("cluster", "restore", place, "--data", str(old.with_name("last")))
     code, out, _ = await titan(*restoring, timeout_s=120)
-    assert (code, segment.name[:16] in out) == (0, True)
+    assert (code, segment[:16] in out) == (0, True)
 
 
 async def whole_history(master: OneMaster) -> list[Any]:

@@ -20,6 +20,7 @@ from tests.cluster.test_safe_cluster import Machines
 from tests.cluster.test_transient import lineage  # noqa: F401 - a fixture
 from tests.cluster.test_upgrade import RELEASED, checkout
 from tests.integrations.s3_server import ACCESS_KEY, SECRET_KEY, Minio
+from tests.master.stored_blobs import digests_in
 from titan.cli.local import quiet_ports
 from titan.errors import AccessDenied, Conflict, NotFound, Unavailable, UserError
 from titan.ids import Digest
@@ -79,8 +80,8 @@ def metric(cluster: Cluster, name: str) -> int:
     return sum(int(re.search(rf"^{name} (\d+)", page.decode(), re.M)[1]) for page in pages)
 
 
-def on_masters(cluster: Cluster) -> list[Path]:
-    return [path for path in cluster.data.glob("*/blobs/??/*") if not path.suffix]
+def on_masters(cluster: Cluster) -> list[str]:
+    return [digest for data in cluster.data.glob("*/blobs") for digest in digests_in(data.parent)]
 
 
 async def until(look, wanted) -> None:
@@ -360,7 +361,7 @@ async def test_with_tls_a_caller_gets_urls_only_for_its_own_blobs(
             assert code == 0, said
             code, said = await machines.titan("run", str(project), *at)
             assert code == 0, said
-            assert not list(tmp_path.glob("m1/blobs/??/*"))
+            assert not digests_in(tmp_path / "m1")
             job = TitanJob("job", command="true", secrets=["S3_KEY"])
             with pytest.raises(Conflict, match="reserved for object storage") as refused:
                 await admin.submit_dag("refused", [job])

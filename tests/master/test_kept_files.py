@@ -68,7 +68,8 @@ class Alone:
         return outcome.value
 
     async def _publish(self, message: BlobStored) -> Message:
-        self.do(PublishBlob(digest=message.digest, size=message.size, holders=message.holders))
+        for digest, size in ((message.digest, message.size), *message.more):
+            self.do(PublishBlob(digest=digest, size=size, holders=message.holders))
         return Ok()
 
     def need(self) -> Alone:

@@ -37,6 +37,7 @@ from titan.fsm.kernel.handlers import HANDLERS, Stamp, Turn
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Lock
+from titan.master.blobs import packs
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.leader.clock import LeaderClock
 from titan.master.leader.leadership import Leadership
@@ -183,6 +184,16 @@ def uncommitted_members() -> None:
         return self._address in (*status.voters, *status.learners)
 
     Joining.is_over = property(is_over)  # type: ignore[method-assign, assignment]
+
+
+def unsynced_packs() -> None:
+    """Masters acknowledge small blobs without syncing their pack."""
+
+    def append(pack: packs._Pack, data: bytes) -> None:
+        with pack.path.open("ab") as file:
+            file.write(data)
+
+    packs._append_durably = append
 
 
 def files_once() -> None:
@@ -338,6 +349,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         blind_checksums,
         uncommitted_members,
         files_once,
+        unsynced_packs,
         unfenced_writes,
         crowded_locks,
         crowded_keys,
@@ -363,6 +375,7 @@ FAULTS: Final[dict[str, tuple[str, ...]]] = {
     "foreign-dispatch": ("estrange_leader",),
     "wall-clock": ("jump_clock", "kill_leader"),
     "no-pause": ("full_disk",),
+    "unsynced-packs": ("cut_all_power",),
 }
 
 # What needs a sequence that no draw of faults makes in time: these tests make it, and go red.

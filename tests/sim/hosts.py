@@ -10,6 +10,7 @@ import time
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any
 
+from tests.sim import packs
 from tests.sim.children import SimWarden
 from tests.sim.disk import HostDisk
 from tests.sim.loop import Life, ProcessGone
@@ -228,6 +229,7 @@ class MasterHost(Host):
         self.disk.disarm()
         if power:
             self.disk.power_cut(self.world.disk_rng)
+            packs.power_cut(self.folder / "blobs")
 
     def start(self) -> None:
         if self.is_in_use and not self.refused and not self.is_held:

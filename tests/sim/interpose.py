@@ -34,6 +34,7 @@ import titan.master.watch.watcher
 import titan.sdk.graph.projects
 import titan.sdk.transport.retry
 import titan.wire.endpoint
+from tests.sim import packs
 from tests.sim.children import Executions, SimWarden
 from tests.sim.loop import LIFE, SimLoop
 from tests.sim.rollouts import probe
@@ -99,6 +100,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     titan.sdk.graph.projects.is_installed = lambda _path: True
     titan.sdk.graph.projects._is_users_folder.cache_clear()  # imports have asked already
 
+    packs.interpose()
     _Threads.loop = SimWarden.loop = loop
     SimWarden.executions = executions
     titan.consensus.raft.ThreadPoolExecutor = _Threads  # type: ignore[assignment, misc]

@@ -103,6 +103,7 @@ NOTICED_BY = {
     "foreign-dispatch": "I5",
     "stale-results": "I3",
     "lost-futures": "unexpected TypeError",
+    "unsynced-packs": r"I\d+",
     "no-sync": r"(I\d+|ended by itself)",  # it depends on what the power cut took
 }
 # These test the simulation, not the product. The short list has a check that runs during a seed, and

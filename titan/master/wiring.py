@@ -75,6 +75,7 @@ from titan.master.watch.runs import RunWatches
 from titan.master.writes import Writes
 from titan.providers import ProviderContext
 from titan.security.keyring import Keyring
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.master.http.server import Http
@@ -159,7 +160,9 @@ class Master:
         raft.on_status(lambda status: leadership.masters_changed(status.voters))
 
         self.ledger = BlobLedger(replica, leadership)
-        store = BlobStore(config.data_dir / "blobs")
+        store = BlobStore(
+            config.data_dir / "blobs", may_pack=lambda: replica.state.version >= Since.BLOB_PACKS
+        )
         self.storage = storage = StorageMonitor(
             replica, memory_bytes=runtime.memory_bytes, free_disk_bytes=store.free_bytes
         )

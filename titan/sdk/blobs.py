@@ -71,32 +71,9 @@ class _PartsTarget:
     async def put(self, blobs: Mapping[Digest, bytes]) -> None:
         """Store blobs, in one upload where the cluster takes that."""
         is_large = any(len(data) > CHANNEL_WINDOW_BYTES for data in blobs.values())
-        if is_large or not await self._put_group(blobs):
+        if is_large or not await self._client._put_group(blobs, are_missing=True):
             for digest, data in blobs.items():
                 await self._client._put(digest, len(data), partial(io.BytesIO, data), shared=True)
-
-    async def _put_group(self, blobs: Mapping[Digest, bytes]) -> bool:
-        transport = self._client._transport
-        files = {digest: (data, len(data)) for digest, data in blobs.items()}
-
-        async def put(connection: Connection, left_s: float) -> Collection[Digest] | None:
-            return await upload_group(
-                connection,
-                files,
-                timeout_s=left_s,
-                question_s=transport.try_s(left_s),
-                objects=self._client._objects,
-                are_missing=True,
-            )
-
-        size = sum(map(len, blobs.values()))
-        time_s = self._client._upload_s(size, shared=True)
-        sent = await transport.retry(put, timeout_s=time_s, uploads=True)
-        if sent is not None:
-            self._client.bytes_uploaded += sum(len(blobs[one]) for one in sent)
-            with progress.shown("Uploading", total_bytes=size) as line:
-                line.advance(size)
-        return sent is not None
 
     async def link(self, indexes: tuple[BlobIndex, ...]) -> Sequence[Digest]:
         """Returns the indexes that are incomplete."""
@@ -203,6 +180,30 @@ class BlobsApi(ClientCore):
         with progress.shown("Uploading", total_bytes=size) as line:
             await self._transport.retry(put, timeout_s=time_s, uploads=True)
 
+    async def _put_group(self, blobs: Mapping[Digest, bytes], *, are_missing: bool = False) -> bool:
+        """Store small blobs in one upload. Return False if the cluster needs them one by one."""
+        transport = self._transport
+        files = {digest: (data, len(data)) for digest, data in blobs.items()}
+
+        async def put(connection: Connection, left_s: float) -> Collection[Digest] | None:
+            return await upload_group(
+                connection,
+                files,
+                timeout_s=left_s,
+                question_s=transport.try_s(left_s),
+                objects=self._objects,
+                are_missing=are_missing,
+            )
+
+        size = sum(map(len, blobs.values()))
+        time_s = self._upload_s(size, shared=True)
+        sent = await transport.retry(put, timeout_s=time_s, uploads=True)
+        if sent is not None:
+            self.bytes_uploaded += sum(len(blobs[one]) for one in sent)
+            with progress.shown("Uploading", total_bytes=size) as line:
+                line.advance(size)
+        return sent is not None
+
     async def _get(
         self,
         digest: Digest,
@@ -239,12 +240,13 @@ class BlobsApi(ClientCore):
         offset: int,
         length: int,
         gives_up: bool = False,
+        blocks: bool = True,
     ) -> None:
         asked = GetBlob(digest=digest, offset=offset, length=length, direct=True, gives_up=gives_up)
         with progress.shown("Downloading", total_bytes=length) as line:
             async with aclosing(self._pieces(asked)) as pieces:
                 async for piece in pieces:
-                    await asyncio.to_thread(write, piece)
+                    await asyncio.to_thread(write, piece) if blocks else write(piece)
                     line.advance(len(piece))
 
     async def _pieces(self, asked: GetBlob) -> AsyncGenerator[bytes, None]:
@@ -267,7 +269,7 @@ class BlobsApi(ClientCore):
     async def _bytes(self, digest: Digest, *, offset: int = 0, length: int = 0) -> bytes:
         """A blob, or a piece of one, that fits into memory."""
         pieces: list[bytes] = []
-        await self._download(digest, pieces.append, offset=offset, length=length)
+        await self._download(digest, pieces.append, offset=offset, length=length, blocks=False)
         return b"".join(pieces)
 
     async def _fetched(self, digest: Digest) -> bytes:

@@ -11,9 +11,12 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
+from titan.concurrently import each
 from titan.errors import NotFound, ProtocolError, UserError
 from titan.ids import Digest
 from titan.limits import (
+    BLOB_CACHED_BYTES_MAX,
+    BLOB_GROUPS_AT_ONCE,
     CALL_SNAPSHOTS_BYTES_MAX,
     CALL_UPLOADS_AT_ONCE,
     LIST_PAGE_MAX,
@@ -26,6 +29,7 @@ from titan.spec.call_buffers import Buffers
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 from titan.user_log import warn
+from titan.wire.blob_transfer import in_groups
 from titan.wire.messages import BlobList, BlobMissing
 
 T = TypeVar("T")
@@ -114,22 +118,21 @@ class ValuesApi(BlobsApi):
         """Large arguments, before anything refers to them. What the cluster has is not sent."""
         if not blobs:
             return
-        left = iter(blobs.items())
+        alone = dict(blobs)
+        small = {key: data for key, data in blobs.items() if len(data) <= BLOB_CACHED_BYTES_MAX}
 
-        async def store() -> None:
-            for digest, data in left:
-                await self._put(digest, len(data), functools.partial(io.BytesIO, data))
+        async def store_group(group: Mapping[Digest, bytes]) -> None:
+            if len(group) > 1 and await self._put_group(group):
+                for digest in group:
+                    del alone[digest]
 
-        tasks = [
-            asyncio.create_task(store(), name=f"store arguments {n}")
-            for n in range(min(len(blobs), CALL_UPLOADS_AT_ONCE))
-        ]
-        try:
-            await asyncio.gather(*tasks)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+        async def store(digest: Digest) -> None:
+            await self._put(
+                digest, len(blobs[digest]), functools.partial(io.BytesIO, blobs[digest])
+            )
+
+        await each(list(in_groups(small)), store_group, at_once=BLOB_GROUPS_AT_ONCE)
+        await each(alone, store, at_once=CALL_UPLOADS_AT_ONCE)
 
 
 def _with_project_in_alias(spec: JobSpec, bundle: Digest) -> JobSpec:

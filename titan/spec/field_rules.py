@@ -25,9 +25,7 @@ class Fast(enum.Flag):
     SHARED_PROCESS = enum.auto()  # a call reuses the process and folder of earlier calls
     STANDBY = enum.auto()  # prepared early, and spawned by the warden when another job ends
     WARM_PYTHON = enum.auto()  # a script, or a task that waits, is forked from a warm Python
-    CARRIED_RESULT = (
-        enum.auto()
-    )  # a distant worker sends small files with the result, not before it
+    CARRIED_RESULT = enum.auto()  # a worker sends small files with the result, not before it
 
 
 NONE: Final = Fast(0)

@@ -7,7 +7,7 @@ another one, is the caller's.
 from __future__ import annotations
 
 import io
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -124,6 +124,19 @@ def is_group(blobs: Sequence[tuple[Digest, int]]) -> bool:
         and all(0 <= size <= BLOB_SMALL_BYTES for _, size in blobs)
         and sum(size for _, size in blobs) <= BLOB_GROUP_BYTES_MAX
     )
+
+
+def in_groups(blobs: Mapping[Digest, bytes]) -> Iterator[dict[Digest, bytes]]:
+    """Split small blobs into groups that can share an upload."""
+    group: dict[Digest, bytes] = {}
+    for digest, data in blobs.items():
+        size = len(data) + sum(map(len, group.values()))
+        if len(group) == BLOB_GROUP_BLOBS_MAX or size > BLOB_GROUP_BYTES_MAX:
+            yield group
+            group = {}
+        group[digest] = data
+    if group:
+        yield group
 
 
 async def upload_group(

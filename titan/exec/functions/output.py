@@ -19,6 +19,7 @@ from titan.calls.values import Noted
 from titan.exec.functions.codec import CallFailed
 from titan.files.fast_digests import Hasher, new_hasher
 from titan.limits import (
+    BLOB_SMALL_BYTES,
     FAST_DIGEST_BYTES_MIN,
     HASH_PIECE_BYTES,
     OUTPUT_BLOB_BYTES_MAX,
@@ -93,8 +94,9 @@ def _allocated(path: str, size: int) -> BinaryIO:
     file = os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT, 0o666), "r+b")
     if os.fstat(file.fileno()).st_size > size:
         file.truncate(size)
-    with contextlib.suppress(OSError, AttributeError):  # faster than page by page
-        os.posix_fallocate(file.fileno(), 0, size)
+    if size > BLOB_SMALL_BYTES:  # A smaller file is often deleted before it needs any blocks.
+        with contextlib.suppress(OSError, AttributeError):  # faster than page by page
+            os.posix_fallocate(file.fileno(), 0, size)
     return file
 
 

@@ -205,15 +205,17 @@ class ResultWriter:
         if is_fast_digest(digest):
             self._stored_as[digest] = await asyncio.to_thread(_sha256_of, path, fast=digest)
         digest = self._stored_as.get(digest, digest)
-        if self._order.may_carry and self._has_room(path.stat().st_size):
+        if self._has_room(path):
             self.carried += (path.read_bytes(),)
             await self._results.cache.adopt(digest, path)
         else:
             await self._upload(digest, path)
 
-    def _has_room(self, size: int) -> bool:
-        total = size + sum(map(len, self.carried))
-        return total <= CARRIED_BYTES_MAX and len(self.carried) < CARRIED_FILES_MAX
+    def _has_room(self, path: Path) -> bool:
+        bytes_max = CARRIED_BYTES_MAX if self._order.may_carry else self._order.carries_bytes
+        if not bytes_max or len(self.carried) >= CARRIED_FILES_MAX:
+            return False
+        return path.stat().st_size + sum(map(len, self.carried)) <= bytes_max
 
 
 def _sha256_of(path: Path, *, fast: Digest) -> Digest:

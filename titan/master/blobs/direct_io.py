@@ -24,7 +24,7 @@ _free_buffers: list[mmap.mmap] = []  # page-aligned; as many as threads have wri
 def write_at(fd: int, pieces: Sequence[bytes], *, offset: int) -> None:
     """Write all pieces, one after another. Blocks. Raises `OSError`."""
     if not _DIRECT or sum(map(len, pieces)) <= BLOB_CACHED_BYTES_MAX:
-        _write_all(fd, memoryview(b"".join(pieces)), offset)
+        write_all(fd, memoryview(b"".join(pieces)), offset)
         return
     try:
         buffer = _free_buffers.pop()
@@ -66,9 +66,9 @@ def _write_span(fd: int, buffer: memoryview, *, start: int, end: int, offset: in
     """`offset` is aligned, and is where the buffer's first byte belongs."""
     first = min(end, start + -start % _ALIGNMENT)
     last = max(first, end - end % _ALIGNMENT)
-    _write_all(fd, buffer[start:first], offset + start)
+    write_all(fd, buffer[start:first], offset + start)
     done = first + _write_direct(fd, buffer[first:last], offset + first)
-    _write_all(fd, buffer[done:end], offset + done)
+    write_all(fd, buffer[done:end], offset + done)
 
 
 def _write_direct(fd: int, data: memoryview, offset: int) -> int:
@@ -87,7 +87,8 @@ def _write_direct(fd: int, data: memoryview, offset: int) -> int:
         fcntl.fcntl(fd, fcntl.F_SETFL, flags)
 
 
-def _write_all(fd: int, data: memoryview, offset: int) -> None:
+def write_all(fd: int, data: memoryview, offset: int) -> None:
+    """Write all of `data` through the page cache. Blocks. Raises `OSError`."""
     while data:
         written = os.pwrite(fd, data, offset)
         data, offset = data[written:], offset + written

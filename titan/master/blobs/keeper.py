@@ -12,7 +12,15 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing
 from itertools import filterfalse
 
@@ -24,6 +32,7 @@ from titan.fsm.state.model import Blob
 from titan.ids import Digest
 from titan.limits import (
     BLOB_LEASE_MS,
+    BLOB_PACKS_PER_SWEEP,
     BLOB_SWEEP_PERIOD_S,
     BLOB_WINDOW_BYTES,
     BLOBS_FETCHED_AT_ONCE,
@@ -40,7 +49,7 @@ from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.spec.manifest import Manifest
 from titan.spec.version_gates import Since
-from titan.wire.blob_transfer import is_group
+from titan.wire.blob_transfer import in_groups, is_group
 from titan.wire.channel import Channel, Stream
 from titan.wire.messages import (
     BlobAt,
@@ -85,6 +94,7 @@ class BlobKeeper:
         self.store = store
         self.uploads = Uploads(store)
         self.objects = objects
+        self.packs_in_place = asyncio.Lock()  # held while the process of a backup reads them
         self._replica = replica
         self._peers = peers
         self._address = address
@@ -170,13 +180,20 @@ class BlobKeeper:
 
         `is_exempt` from storage budgets: it lets the cluster free more than it takes.
         """
-        await self._take(digest, len(data), _one(data), offset=0, is_exempt=is_exempt)
+        await self._take(digest, len(data), _pieces(data), offset=0, is_exempt=is_exempt)
 
     async def keep_stream(
         self, digest: Digest, size: int, pieces: AsyncIterator[bytes], *, uploader: str
     ) -> None:
         """The same for one that does not fit into memory."""
         await self._take(digest, size, pieces, offset=0, uploader=uploader)
+
+    async def keep_small(self, blobs: Mapping[Digest, bytes], *, uploader: str) -> None:
+        """Store and publish small blobs in as few groups as possible."""
+        for group in in_groups(blobs):
+            first, *more = ((digest, len(data)) for digest, data in group.items())
+            pieces = _pieces(*group.values())
+            await self._take(*first, pieces, offset=0, uploader=uploader, more=tuple(more))
 
     async def _take(
         self,
@@ -387,13 +404,18 @@ class BlobKeeper:
                 async with asyncio.timeout(patience_s):
                     await self._news.wait()
             self._news.clear()
-            if loop.time() >= sweep_at_s:
+            if is_sweep := loop.time() >= sweep_at_s:
                 sweep_at_s = loop.time() + BLOB_SWEEP_PERIOD_S
                 await self._sweep()
+            deletes = any(map(self._is_unwanted, self._wanted))
             for digest in tuple(self._wanted):
                 del self._wanted[digest]  # first: it may change again meanwhile
                 if not await self._is_up_to_date(digest):
                     self._wanted[digest] = None
+            if (deletes or is_sweep) and not self.packs_in_place.locked():
+                async with self.packs_in_place:
+                    extra = BLOB_PACKS_PER_SWEEP if is_sweep else 0
+                    await asyncio.to_thread(self.store.packs.compact, extra=extra)
 
     async def _is_up_to_date(self, digest: Digest) -> bool:
         """Fetch or delete one; whether that is done with."""
@@ -425,5 +447,6 @@ class BlobKeeper:
                 self._want(digest)
 
 
-async def _one(data: bytes) -> AsyncIterator[bytes]:
-    yield data
+async def _pieces(*contents: bytes) -> AsyncIterator[bytes]:
+    for data in contents:
+        yield data

@@ -3,7 +3,8 @@
 Nothing leaves this module that is not what its digest says: each block is checked against its CRC-32 as
 it is read, and when one differs, the SHA-256 of the whole file decides. A damaged file is put aside and
 counts as missing from then on. The receiver checks the SHA-256 once more. Missing checksums are made on
-the first read. The smallest blobs have none: their SHA-256 costs less than a second file.
+the first read. The smallest blobs are in `packs.py`, or in files without checksums if the cluster could
+still be rolled back when they came.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import hashlib
 import logging
 import os
 import struct
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -32,6 +33,7 @@ from titan.limits import (
     QUARANTINE_FILES_MAX,
 )
 from titan.master.blobs.direct_io import write_at
+from titan.master.blobs.packs import Packs
 from titan.system_calls import sync_fully
 from titan.wire.in_threads import undisturbed
 
@@ -60,7 +62,9 @@ class Received(NamedTuple):
 class BlobStore:
     """The files: `blobs/ab/abcdef…` and its checksums in `blobs/ab/abcdef….sums`."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, may_pack: Callable[[], bool] = lambda: False) -> None:
+        self.packs = Packs(folder)
+        self._may_pack = may_pack
         self.folder = self._folder = folder
         self.partials = folder / "partial"  # uploads that are not complete
         self.sent_bytes = 0  # since the process began
@@ -74,7 +78,7 @@ class BlobStore:
         return self.partials / digest
 
     def path(self, digest: Digest) -> Path:
-        """Where the blob is, or would be."""
+        """Return the path that the blob has, unless it is in a pack."""
         return Path(self._name(digest))
 
     def _name(self, digest: Digest) -> str:
@@ -84,6 +88,8 @@ class BlobStore:
 
     def has(self, digest: Digest) -> bool:
         """Whether this master holds it."""
+        if self.packs.size_of(digest) is not None:
+            return True
         return os.path.isfile(self._name(digest))  # noqa: PTH113 - hot path: no `Path` objects
 
     def free_bytes(self) -> int:
@@ -102,7 +108,24 @@ class BlobStore:
     # --- writing ------------------------------------------------------------------------------
 
     def settle(self, blobs: Sequence[Received]) -> list[OSError | None]:
-        """Make files durable under their digests; the error of each. Blocks; for a thread.
+        """Make distinct blobs durable under their digests, and return the error of each. Blocks."""
+        may_pack = self._may_pack()
+        small = {
+            blob.digest: b"".join(blob.content)
+            for blob in blobs
+            if may_pack and blob.fd < 0 and sum(map(len, blob.content)) <= BLOB_CACHED_BYTES_MAX
+        }
+        failure = None
+        try:
+            if small:
+                self.packs.append(small)
+        except OSError as error:
+            failure = error
+        errors = iter(self._settle_files([blob for blob in blobs if blob.digest not in small]))
+        return [failure if blob.digest in small else next(errors) for blob in blobs]
+
+    def _settle_files(self, blobs: Sequence[Received]) -> list[OSError | None]:
+        """Give each blob a file of its own.
 
         Each step is done for all files before the next, so that one commit of the file system's journal
         covers them. A file gets its name only when its content is durable.
@@ -154,11 +177,13 @@ class BlobStore:
     def delete(self, digest: Digest) -> None:
         """Remove a blob, if it is there. Blocks a little."""
         path = self.path(digest)
+        self.packs.drop(digest)
         path.unlink(missing_ok=True)
         _sums_of(path).unlink(missing_ok=True)
 
     def all_older_than(self, at_s: float) -> Iterator[Digest]:
         """Blobs whose files were last written before `at_s`. Blocks; for a thread."""
+        yield from self.packs.older_than(at_s)
         for folder in self._folder.iterdir():
             if len(folder.name) == 2 and folder.is_dir():
                 for path in folder.iterdir():
@@ -174,6 +199,11 @@ class BlobStore:
 
         Raises `NotFound`, and `BlobDamaged` in front of the first byte that is not as it was stored.
         """
+        if (content := await self.read_packed(digest)) is not None:
+            if piece := content[max(offset, 0) : max(offset + length, 0) if length else None]:
+                self.sent_bytes += len(piece)
+                yield piece
+            return
         path = self.path(digest)
         try:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -205,6 +235,15 @@ class BlobStore:
                 at = start + len(block)
         finally:
             os.close(fd)
+
+    async def read_packed(self, digest: Digest) -> bytes | None:
+        """Return the verified content of a blob, or None if it is in no pack. Raises `BlobDamaged`."""
+        if self.packs.size_of(digest) is None:
+            return None
+        content = self.packs.read_cached(digest) or await undisturbed(self.packs.read, digest)
+        if content is None:
+            raise BlobDamaged(f"this master's copy of the blob {digest[:12]}… is damaged")
+        return content
 
     def _sums(self, path: Path) -> bytes:
         try:

@@ -34,7 +34,14 @@ from titan.limits import (
     PARTIALS_MAX,
 )
 from titan.master.blobs.direct_io import write_at
-from titan.master.blobs.store import BlobStore, BlockChecksums, Received, seal_of, uncache
+from titan.master.blobs.store import (
+    BlobDamaged,
+    BlobStore,
+    BlockChecksums,
+    Received,
+    seal_of,
+    uncache,
+)
 from titan.system_calls import sync_data
 from titan.wire.in_threads import BatchWriter, undisturbed, uninterrupted
 
@@ -136,6 +143,8 @@ class Uploads:
 
     def offset(self, digest: Digest) -> int:
         """How many bytes of the blob are here."""
+        if (size := self._store.packs.size_of(digest)) is not None:
+            return size
         for path in (self._store.path(digest), self.path(digest)):
             with contextlib.suppress(FileNotFoundError):
                 return path.stat().st_size
@@ -168,10 +177,18 @@ class Uploads:
         `digest`; `DiskFull`. When the stream is cut off, what has come stays.
         """
         async with self._alone(digest):
+            packed = None
+            with contextlib.suppress(BlobDamaged):  # This upload then replaces it.
+                packed = await self._store.read_packed(digest)
+            if packed is not None and len(packed) != size:
+                raise _mismatch(len(packed), size)
             if self._store.has(digest):  # the sender before this one was faster
                 if growth is not None:
                     growth.is_stored = True
-                    growth.begin(self._store.path(digest), size)
+                    if packed is None:
+                        growth.begin(self._store.path(digest), size)
+                    else:
+                        growth.set_content([packed])
                 return
             self._store.check_room(size - offset)
             if not offset and size <= BLOB_SMALL_BYTES:

@@ -1,19 +1,19 @@
-"""Small files that a distant worker sends with its result, which saves it the round trip of an upload.
+"""Small files that a worker sends with its result, which saves it the round trip of an upload.
 
 The result is proposed only once its files are stored and published, as after an upload. Until it is
-confirmed, the worker keeps both in its outbox and repeats them on every connection.
+confirmed, the worker keeps both in its outbox and repeats them on every connection. Files that arrive
+together, or while others are being stored, share their syncs and their log entry.
 """
 
 from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from titan.concurrently import together
 from titan.errors import TitanError
 from titan.fsm.files.objects import store_for
 from titan.fsm.state.model import State, Worker
@@ -46,6 +46,8 @@ class CarriedResults:
     def __init__(self, blobs: BlobKeeper) -> None:
         self._blobs = blobs
         self._storing: dict[AttemptId, asyncio.Task[None]] = {}
+        self._unstored: dict[Digest, bytes] = {}
+        self._turn = asyncio.Lock()
         self.waits: dict[AttemptId, str] = {}  # as in `Heartbeat.waits`
 
     def store(
@@ -86,7 +88,7 @@ class CarriedResults:
         until_s, problem = loop.time() + OUTPUTS_TIMEOUT_S, "the attempt has ended"
         while is_live() and loop.time() < until_s:
             try:
-                await together(*(self._keep(data, uploader=uploader) for data in files))
+                await self._keep(files, uploader=uploader)
             except (TitanError, OSError) as error:
                 problem = str(error) or type(error).__name__
                 self.waits[result.attempt] = (
@@ -97,9 +99,16 @@ class CarriedResults:
                 return ""
         return problem
 
-    async def _keep(self, data: bytes, *, uploader: str) -> None:
-        async def pieces() -> AsyncIterator[bytes]:
-            yield data
-
-        digest = Digest(hashlib.sha256(data).hexdigest())
-        await self._blobs.keep_stream(digest, len(data), pieces(), uploader=uploader)
+    async def _keep(self, files: Sequence[bytes], *, uploader: str) -> None:
+        """Add the files to the next batch. The first of its results to get a turn stores all of it."""
+        batch = self._unstored
+        own = {Digest(hashlib.sha256(data).hexdigest()): data for data in files}
+        batch.update(own)
+        await asyncio.sleep(0)  # The other results of the same read join it.
+        async with self._turn:
+            if batch is self._unstored:
+                self._unstored = {}
+                await self._blobs.keep_small(batch, uploader=uploader)
+                batch.clear()
+        if batch:  # It has failed, so each result finds its own error.
+            await self._blobs.keep_small(own, uploader=uploader)

@@ -143,7 +143,9 @@ class BackupScheduler(LeaderService):
             if answer.lacking:
                 for digest in answer.lacking:
                     await self._mend(digest)
-                answer = await self._order(msgspec.structs.replace(order, is_last_try=True), values)
+                order = msgspec.structs.replace(order, is_last_try=True)
+                async with self.blobs.packs_in_place:  # The first try may have missed moved blobs.
+                    answer = await self._order(order, values)
         finally:
             await asyncio.to_thread(state.unlink, missing_ok=True)
         return len(files), answer

@@ -45,6 +45,7 @@ from titan.fsm.workers.policies import traits_of
 from titan.ids import AttemptId, Digest, WorkerId
 from titan.limits import (
     BUILD_TEXT_CHARS_MAX,
+    CARRIED_NEAR_BYTES_MAX,
     DISTANT_WORKER_S,
     DURATION_MS_MAX,
     RESTART_TIMEOUT_S_MAX,
@@ -472,6 +473,8 @@ class WorkerSessions:
         order = with_last_inputs(state, order)
         if session.is_distant and may_carry(state, order, state.workers[attempt.worker]):
             order = msgspec.structs.replace(order, may_carry=True)
+        elif order.spec.artifacts_out and may_carry(state, order, state.workers[attempt.worker]):
+            order = msgspec.structs.replace(order, carries_bytes=CARRIED_NEAR_BYTES_MAX)
         if self._trace_of is not None and (trace := self._trace_of(attempt)):
             env = {**order.env, traceparent.VARIABLE: trace}
             order = msgspec.structs.replace(order, env=env)

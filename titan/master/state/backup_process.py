@@ -21,6 +21,7 @@ import msgspec
 
 from titan.errors import TitanError
 from titan.ids import Digest
+from titan.master.blobs.packs import Packs
 from titan.master.objects.bucket import Bucket, Credentials, ambient_credentials
 from titan.master.state.backup_place import BackupPlace
 from titan.spec.objects import BucketSettings, StoredObject
@@ -73,6 +74,7 @@ def back_up(order: Order) -> Answer:
     known = place.files()
     wanted = [digest for digest, size in order.files.items() if known.get(digest) != size]
     connections = Connections()
+    packs = Packs(Path(order.blobs), is_read_only=True)
 
     def bring(digest: Digest) -> bool:
         file = Path(order.blobs, digest[:2], digest)
@@ -83,6 +85,8 @@ def back_up(order: Order) -> Answer:
                 return False
         elif _is_sound(file, digest):
             place.add_file(digest, file)
+        elif (content := packs.read(digest)) is not None:
+            place.add_stream(digest, [content])
         else:
             return False
         _say(BROUGHT)

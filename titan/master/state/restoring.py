@@ -24,6 +24,7 @@ from titan.files.data_folders import KEYRING
 from titan.fsm import new_age
 from titan.fsm.volumes.views import backup_gaps
 from titan.ids import Digest
+from titan.master.blobs.packs import PACK_FILES, Packs
 from titan.master.history.names import all_described
 from titan.master.membership.identity import IDENTITY_FILE, load_identity, save_identity
 from titan.master.state.replica import Replica
@@ -136,6 +137,8 @@ def restore(
             backup_index=backup_index,
         )
         files = _take_files(source / "blobs", data / "blobs") if is_whole else 0
+        packs = Packs(data / "blobs")
+        files += len(packs)
         for digest, blob in sorted(replica.state.blobs.items()):
             is_left = leaves_objects and blob.stored is not None and not blob.is_damaged
             if bring is not None and not is_left and _brought(bring, digest, data / "blobs"):
@@ -164,6 +167,7 @@ def restore(
         digest
         for digest, blob in replica.state.blobs.items()
         if not (blob.stored or (data / "blobs" / digest[:2] / digest).is_file())
+        and packs.size_of(digest) is None
     }
     return Restored(
         index=index,
@@ -201,9 +205,9 @@ def _brought(bring: Bring, digest: Digest, target: Path) -> bool:
 
 
 def _take_files(source: Path, target: Path) -> int:
-    """Bundles and artifacts never change, so both directories may share them."""
+    """Link the files of blobs and packs, which the new master never changes. Count the former."""
     count = 0
-    for path in sorted(source.glob("??/*")):
+    for path in sorted([*source.glob("??/*"), *source.glob(PACK_FILES)]):
         place = target / path.parent.name / path.name
         place.parent.mkdir(parents=True, exist_ok=True)
         try:

@@ -6,6 +6,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import copy
+import functools
 import operator
 import os
 import sys
@@ -25,8 +26,10 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
 
 from titan.api.jobs import ResultView
+from titan.concurrently import each
 from titan.errors import TitanError, UserError
 from titan.ids import JobId
+from titan.limits import BLOB_CACHED_BYTES_MAX, SMALL_FILES_AT_ONCE, SMALL_RESULTS_AT_ONCE
 from titan.sdk.call_failed import CallFailed
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
@@ -330,6 +333,8 @@ class TaskFuture(AskedFuture[R]):
 class JobFuture(TaskFuture[R], CallFuture[R]):
     """The future of one call. It stays pending until its job ends, so that it can be cancelled."""
 
+    _downloaded: bytes | bytearray | None = None  # by `_downloading`, until it is decoded
+
     def __init__(
         self, task: Task[..., R], client: TitanClient, *, cancel: Callable[[JobFuture[R]], bool]
     ) -> None:
@@ -467,9 +472,20 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
     def _decoded(self) -> R:
         view = self._view()
         data: bytes | bytearray = view.output
-        if view.blob is not None:
+        if (ahead := self._downloaded) is not None:
+            data, self._downloaded = bytearray(ahead), None
+        elif view.blob is not None:
             data = self._client._call(self._client._there()._result_bytes(view))
         return self._made_by.typed_result(data, view.notes)
+
+    def _needs_small_download(self) -> bool:
+        if not Future.done(self) or self._is_at_hand():
+            return False
+        view = self._view()
+        return view.blob is not None and view.blob.size <= BLOB_CACHED_BYTES_MAX
+
+    async def _download(self, client: AsyncClient) -> None:
+        self._downloaded = await client._result_bytes(self._view())
 
     def _is_at_hand(self) -> bool:
         return bool(self._loaded) or self._failure() is not None or self._view().blob is None
@@ -578,6 +594,20 @@ def _then_failure(
     failed._await_success()
 
 
+def _downloading(items: Sequence[TaskFuture[T]]) -> Iterator[TaskFuture[T]]:
+    """Yield the finished futures, and download their small blobs in batches to share round trips."""
+    for start in range(0, len(items), SMALL_RESULTS_AT_ONCE):
+        batch = items[start : start + SMALL_RESULTS_AT_ONCE]
+        due = [
+            item for item in batch if isinstance(item, JobFuture) and item._needs_small_download()
+        ]
+        if due:
+            client = due[0]._client
+            download = functools.partial(JobFuture._download, client=client._there())
+            client._call(each(due, download, at_once=SMALL_FILES_AT_ONCE))
+        yield from batch
+
+
 class ListFuture(TaskFuture[list[T]]):
     """The results of a `map` whose items are known. It fails as soon as one of them does."""
 
@@ -620,13 +650,13 @@ class ListFuture(TaskFuture[list[T]]):
         return any(cancelled)
 
     def _value(self) -> list[T]:
-        return [one._value() for one in self._items]
+        return [item._value() for item in _downloading(self._items)]
 
     def _new_value(self) -> list[T]:
-        return [one._new_value() for one in self._items]
+        return [item._new_value() for item in _downloading(self._items)]
 
     def _decoded(self) -> list[T]:
-        return [one._decoded() for one in self._items]
+        return [item._decoded() for item in _downloading(self._items)]
 
     def _is_at_hand(self) -> bool:
         return all(one.done() and one._is_at_hand() for one in self._items)

@@ -201,6 +201,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     port_use: PortUse | None = None  # for `Register.port_uses`
     generation: int = 0  # tells its namespace from deleted ones of the same name
     may_carry: bool = False  # small files may come with its result: `AttemptEnded.carried`
+    carries_bytes: int = 0  # without `may_carry`, files up to this total size still may
     has_earlier_calls: bool = False  # futures, which may still run: `titan/sdk/task/call_order.py`
     outdated: str = ""  # a remark about files of the project that an ancestor has changed
     renews_setup: bool = False  # what another run has cached does not count

@@ -709,6 +709,8 @@ Master internals:
   BLOB_GROUP_BYTES_MAX: Total size of small blobs that share one upload
   BLOB_GROUP_BLOBS_MAX: Small blobs that share one upload
   BLOB_GROUPS_AT_ONCE: Shared uploads of a worker at once
+  BLOB_PACK_BYTES: Size at which a master starts a new pack of small blobs
+  BLOB_PACKS_PER_SWEEP: Packs that each sweep compacts although most of their bytes are in use
   BLOB_SMALL_BYTES: Largest blob that is replicated without resuming, and checksummed on first read
   BLOB_CACHED_BYTES_MAX: Largest upload that stays in a master's page cache
   BLOB_BATCH_BYTES: Upload data that is read or written at a time
@@ -858,6 +860,7 @@ Worker and SDK internals:
   LARGE_FILE_BYTES: File size above which deletion leaves the event loop
   FETCH_SPAN_BYTES: Download range per master
   MASTER_REST_S: Backoff after a failed transfer
+  CARRIED_NEAR_BYTES_MAX: Total size of the artifacts that a nearby worker sends with a result
   CARRIED_BYTES_MAX: Total size of the files that a distant worker sends with a result
   CARRIED_FILES_MAX: Files that a distant worker sends with a result
   DISTANT_WORKER_S: Round-trip time from which a worker sends small files with a result
