@@ -7,6 +7,7 @@ The warden imports this module, so its imports must stay small.
 
 from __future__ import annotations
 
+import _signal  # type: ignore[import-not-found]
 import errno
 import fcntl
 import os
@@ -203,9 +204,10 @@ def _fork_session(
                 )
                 for number, fd in enumerate(moved):
                     os.dup2(fd, number)
+                # The enums of `signal` would touch, and so copy, many pages.
                 for signum in _ignorable_signals():
-                    signal.signal(signum, signal.SIG_DFL)
-                signal.pthread_sigmask(signal.SIG_SETMASK, ())
+                    _signal.signal(signum, _signal.SIG_DFL)
+                _signal.pthread_sigmask(_signal.SIG_SETMASK, ())
                 if prepare is not None:
                     prepare()
                 os.execve(argv[0], list(argv), env)  # noqa: S606 - no shell is wanted

@@ -27,7 +27,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "unsent_global": "A changed global variable cannot be sent with a call.",
         "edited_module": "A module's file has changed since the program imported it.",
         "call_finding": "A worker killed a process of a call or its setup, or found its code outdated.",
-        "changing_project": "The project changed between calls, so later calls start in new processes.",
+        "changing_project": "The project keeps changing between calls, and each change is uploaded.",
         "copied_file": "A call gets a copy of a file that is open for writing.",
         "direct_call": "A task was called directly, so options such as `retries` did not apply.",
         "hidden_output": "A call printed output that this way of calling does not show.",

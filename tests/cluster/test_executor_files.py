@@ -281,15 +281,17 @@ def test_later_calls_see_that_a_downloaded_file_was_removed(shared, tmp_path, na
     assert found == ["a", "b", "c"]
 
 
-def test_a_change_that_restarts_initialized_processes_is_named(shared, tmp_path, caplog):
+def test_an_initialized_process_outlasts_a_new_file_of_its_caller(shared, tmp_path, caplog):
     with (
         TitanClient(shared.addresses) as client,
         TitanExecutor(1, client=client, project=tmp_path, initializer=int) as executor,
     ):
-        for count in (0, 1):
-            executor.submit(int).result()
-            assert sum("new processes" in one for one in caplog.messages) == count
-            (tmp_path / "progress").touch()
+        (tmp_path / "data").touch()
+        process = executor.submit(os.getpid).result()
+        (tmp_path / "progress").touch()
+        assert executor.submit(os.path.exists, "progress").result()
+        assert executor.submit(os.getpid).result() == process
+    assert not caplog.messages
 
 
 def test_calls_stay_in_the_initializers_directory_and_an_open_file_is_not_replaced(

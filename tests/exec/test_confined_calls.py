@@ -17,6 +17,11 @@ from tests.exec.other_users import needs_open_checkout
 from tests.exec.running import bundle, result
 from tests.exec.support import order
 from tests.exec.test_functions import call, digest
+from tests.exec.test_kept_processes import (
+    test_a_process_outlasts_changes_to_files_that_it_never_opened,
+    test_an_isolated_call_is_forked_with_the_rights_of_a_new_process,
+    test_calls_with_artifacts_share_a_process_but_no_files,
+)
 from tests.exec.test_large_values import (
     test_a_kill_while_a_result_is_stored_gives_it_up_and_harms_no_other_call,
     test_large_arguments_and_results_of_parents_are_given_as_values,

@@ -34,7 +34,7 @@ def place(request):
 async def test_calls_share_an_isolated_process_with_their_own_logs_and_values(master, start, place):
     running = await start(slots=1, **place[0])
     calls = Calls(master, **place[1])
-    first = await calls.process()
+    first, writers = await calls.process(), set()
     for word in ("one", "two"):
         source = f"print({word!r}, os.getcwd(), os.path.exists('/var/lib')); open({word!r}, 'w')"
         ended = await calls.end(call("run", source, keeps_files=True))
@@ -48,6 +48,14 @@ async def test_calls_share_an_isolated_process_with_their_own_logs_and_values(ma
     for _ in range(2):
         tell = call("run", "os.system('echo $K; echo late >&2')", keep_warm_ms=60_000)
         assert (await calls.end(tell, **SECRET)).log == b"***\nlate\n"
+
+    for word in ("three", "four"):
+        source = f"open({word!r}, 'w').write(IDENTITY); os.symlink('/job/cwd/{word}', 'link')"
+        ended = await calls.end(
+            call("run", source), spec={"edition": 3, "artifacts_out": ("link",)}
+        )
+        writers.add(ended.artifacts.files[0].digest)
+    assert len(writers) == 1
 
     stubborn = "import signal; signal.signal(15, signal.SIG_IGN); time.sleep(600)"
     assert (await calls.end(call("run", stubborn), spec={"timeout_ms": 300})).cause == "timeout"

@@ -47,6 +47,7 @@ from titan.exec.leader.outbox import Outbox
 from titan.exec.leader.result_batching import ResultBatcher
 from titan.exec.leader.session import LeaderSession
 from titan.exec.lifecycle import resources
+from titan.exec.lifecycle.call_artifacts import CallArtifacts
 from titan.exec.lifecycle.calls import CallExecutor
 from titan.exec.lifecycle.completion import Completion
 from titan.exec.lifecycle.execution import Executions, Holder, Stage
@@ -302,6 +303,7 @@ class WorkerParts:
         environment = resources.EnvironmentResource(self.environments, isolation)
         session = resources.SessionResource(self.sessions)
         home = [resources.UserResource(self.users, isolation)] if self.users else []
+        artifacts = CallArtifacts(self._workspaces, self.files)
         self.functions = FunctionPool(
             self.data.private / "calls",
             resources=(*home, workspace, guard, confinement, environment),
@@ -313,10 +315,13 @@ class WorkerParts:
             wall_clock_ns=clock,
             kept=self._found.records,
             events=FolderEvents(workspace.pool.budget),
+            workspaces=self._workspaces,
+            artifacts=artifacts,
         )
         of_every_call = (session, values, self.functions, output)
         calls = CallExecutor(
-            resources=(*reservations, *of_every_call),
+            resources=(*reservations, artifacts, *of_every_call),
+            artifacts=artifacts,
             unreserved=of_every_call,
             executions=executions,
             completion=completion,

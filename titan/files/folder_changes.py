@@ -44,6 +44,8 @@ class FolderChanges:
         self.keeps_bytecode = False  # the program may compile files on purpose
         self._made: set[str] = set()  # modules that the program has written
         self._opened: set[str] = set()
+        self.used: set[str] = set()  # entries that were opened or changed, as of the last `take`
+        self._has_lost_events = False
         self._mapped_count = 0
         self._has_blind_maps = is_in_memory(root)  # tmpfs does not stamp such writes
         self.entries = dict(self._walk(""))  # as of the last `take`
@@ -52,6 +54,11 @@ class FolderChanges:
     def is_watched(self) -> bool:
         """Otherwise only the status of a file tells of a write."""
         return self._events is not None
+
+    @property
+    def knows_uses(self) -> bool:
+        """Whether `used` is complete."""
+        return self.is_watched and not self._has_lost_events
 
     @property
     def has_writes(self) -> bool:
@@ -76,6 +83,8 @@ class FolderChanges:
             self._update(name, self.entry(name), changes)
         self._opened.update(one for one in inbox.opened if not one.endswith((".py", ".pyc")))
         self._compare_opened(changes)
+        self._has_lost_events |= inbox.is_incomplete
+        self.used.update(changes, (name for name in inbox.opened if name in self.entries))
         self._made.update(name for name in changes if name.endswith(".py"))
         return {name: existed for name, existed in changes.items() if not self.is_bytecode(name)}
 

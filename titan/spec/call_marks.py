@@ -15,6 +15,7 @@ DETACHED_PREFIX: Final = "detached:"
 EACH_RUN: Final = "run"  # as a program: that of a saved pipeline
 
 # Between a function's process and the SDK in it: see `titan/sdk/task/folder.py`.
+BUNDLE_VARIABLE: Final = "TITAN_CALL_BUNDLE"
 FOLDER_VARIABLE: Final = "TITAN_CALL_FOLDER"
 GIVEN_VARIABLE: Final = "TITAN_CALL_GIVEN"
 LOADED_VARIABLE: Final = "TITAN_CALL_LOADED_NS"

@@ -291,9 +291,9 @@ class Rule:
     OPTIONS_KEEP_PROCESS: Final = EditionRule(
         3,
         "Calls",
-        case="A call with `secrets`, `cpus` or `memory`",
+        case="A call with `secrets`, `cpus`, `memory` or `artifacts`",
         now="It shares a process with calls that have the same",
-        before="It gets a new process, unless it has `setup` or `keep_warm`",
+        before="It gets a new process, unless it has `setup` or `keep_warm` and no artifacts",
     )
     INHERITED_EDITION: Final = EditionRule(
         3,

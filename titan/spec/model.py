@@ -72,6 +72,12 @@ def _may_share_resources(job: "JobSpec") -> bool:
     return job.resources.keys() - _GPUS <= {"slots"} or _shares_options(job)
 
 
+def _may_share_artifacts(job: "JobSpec") -> bool:
+    """A setup command or a requirements file may read the inputs before the process starts."""
+    is_plain = _has_no_setup(job) and not (job.requirements_file and job.artifacts_in)
+    return is_plain and job.call is not None and Rule.OPTIONS_KEEP_PROCESS.applies(job.edition)
+
+
 def _has_no_gpus(job: "JobSpec") -> bool:
     return _GPUS.isdisjoint(job.resources)
 
@@ -302,10 +308,14 @@ class JobSpec(
     requirements_file: Annotated[Since2[str], IsInput(_PREPARED)] = ""
     # patterns of files that it leaves for others
     artifacts_out: Annotated[
-        Since2[tuple[str, ...]], IsInput(ALL & ~(Fast.SHARED_PROCESS | Fast.STANDBY))
+        Since2[tuple[str, ...]],
+        IsInput(_PREPARED & ~Fast.SHARED_PROCESS, also={Fast.SHARED_PROCESS: _may_share_artifacts}),
     ] = ()
     # "job:pattern -> target", see `globs.py`
-    artifacts_in: Annotated[Since2[tuple[str, ...]], IsInput(_PREPARED & ~Fast.SHARED_PROCESS)] = ()
+    artifacts_in: Annotated[
+        Since2[tuple[str, ...]],
+        IsInput(_PREPARED & ~Fast.SHARED_PROCESS, also={Fast.SHARED_PROCESS: _may_share_artifacts}),
+    ] = ()
     # A gate, or the gate that is put after a job of another type (`gates.py`).
     hitl_message: Annotated[Since2[str], IsInput(ALL)] = ""  # what people are asked
     # from the moment it waits; then it fails

@@ -128,8 +128,11 @@ class AttemptFiles:
             put=self._put, publish=self._publish, scratch=scratch / "checkpoints"
         )
 
-    async def prepare(self, order: RunAttempt, workspace: Workspace) -> None:
-        """Put the inputs and the checkpoint in place. Raises `CannotStart`, `Unavailable`, `OSError`."""
+    async def prepare(self, order: RunAttempt, workspace: Workspace) -> list[str]:
+        """Put the inputs and the checkpoint in place, and return the paths of the inputs.
+
+        Raises `CannotStart`, `Unavailable`, `OSError`.
+        """
         with self._transient.inputs_of(order):
             chosen = await inputs.choose(
                 order.spec.artifacts_in,
@@ -166,6 +169,7 @@ class AttemptFiles:
         ):
             remark = f"resumed without what a checkpoint leaves out: {named(missed)}"
             self._resume_remarks[order.attempt] = self._resume_remarks.get(order.attempt) or remark
+        return [placed.name for placed in chosen]
 
     async def _resume_rank(self, order: RunAttempt, workspace: Workspace) -> None:
         manifests = {0: order.checkpoint or Manifest(), **order.rank_checkpoints}

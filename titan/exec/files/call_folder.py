@@ -7,7 +7,7 @@ import os
 import stat
 import time
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -25,7 +25,7 @@ from titan.project import import_roots
 from titan.spec.file_names import to_name, to_text
 from titan.wire.attempt_details import CALL_CHANGES_FILE, CallChanges, CallPlace
 
-_ABOVE: Final = "../"
+ABOVE: Final = "../"
 _LOOK_PAUSES: Final = 200  # looking for changes that send no event takes one part in so many
 
 
@@ -77,6 +77,8 @@ class CallFolder:
         self._since_load: dict[str, bool] = {}
         self._unreported: dict[str, bool] = {}
         self._of_failed: dict[object, dict[str, bool]] = {}  # by job
+        self.made_by_load: Collection[str] = ()  # or changed by its imports and `setup`
+        self._used_by_load: frozenset[str] | None = None
 
     def close(self) -> None:
         """Stop watching."""
@@ -86,9 +88,34 @@ class CallFolder:
     def mark_loaded(self, *, keeps_files: bool) -> None:
         """Imports and `setup` have run. What they have made belongs to the process."""
         self._refresh()
-        self._since_load.clear()
+        self.made_by_load, self._since_load = self._since_load, {}
+        self._used_by_load = frozenset(self.changes.used)
         if not keeps_files:
             self._unreported.clear()
+
+    def has_loaded_without(self, names: Collection[str]) -> bool:
+        """Tell whether imports and `setup` are known to have finished without opening these files."""
+        used = self._used_by_load
+        return used is not None and (
+            not names or (self.changes.knows_uses and used.isdisjoint(names))
+        )
+
+    def since_load(self) -> dict[str, bool]:
+        """Return the paths that calls have changed, and whether each existed before."""
+        self._refresh()
+        return {name: self._since_load[name] for name in self._lasting(self._since_load)}
+
+    @contextlib.contextmanager
+    def unobserved(self) -> Iterator[None]:
+        """Let the worker read and write here between calls. What it leaves counts as unchanged."""
+        self._refresh()
+        used = set(self.changes.used)
+        yield
+        self._refresh()
+        entries = self.changes.entries
+        self.changes.used = {name for name in used if name in entries or name in self.made_by_load}
+        self._since_load.clear()
+        self._unreported.clear()
 
     def first_change(self) -> str:
         """A path that calls have added, changed or removed; "" if there is none."""
@@ -157,7 +184,7 @@ class CallFolder:
         changed = self.changes.take(is_delivered=True)
         for name, existed in above.items():
             if not is_own_file(name):
-                changed[_ABOVE + name] = existed
+                changed[ABOVE + name] = existed
         for name, existed in changed.items():
             if name not in self._own:
                 self._since_load.setdefault(name, existed)
@@ -167,8 +194,8 @@ class CallFolder:
         return [one for one, existed in changed.items() if existed or self._entry(one)]
 
     def _entry(self, name: str) -> Entry | None:
-        if name.startswith(_ABOVE):
-            return self._above.entries.get(name.removeprefix(_ABOVE))
+        if name.startswith(ABOVE):
+            return self._above.entries.get(name.removeprefix(ABOVE))
         return self.changes.entries.get(name)
 
     def _hard_links(self, files: Iterable[Found]) -> list[str]:
@@ -186,7 +213,7 @@ class CallFolder:
         files, deleted, links, folders = [], [], [], set()
         for name in sorted(names):
             path, one = to_text(name), self._entry(name)
-            if name.startswith(_ABOVE):
+            if name.startswith(ABOVE):
                 outside += [path] if one and not stat.S_ISDIR(one.mode) else []
             elif one is None:
                 deleted.append(path)
@@ -206,6 +233,11 @@ class CallFolder:
         self._place = self._place._replace(turn=self._place.turn + 1)
         changes = CallChanges(tuple(deleted), tuple(sorted(folders)))
         return Written(files, changes, links, self._place, self.changes.mapped(), outside)
+
+
+def is_code(name: str) -> bool:
+    """Tell whether it can be imported. Python opens no source file that it has bytecode for."""
+    return name.endswith((".py", ".pyc", ".so"))
 
 
 def record_of(changes: CallChanges, *, to: Path) -> list[Found]:

@@ -1,6 +1,6 @@
 """What a warm interpreter of function processes (`titan/exec/warden/warm_server.py`) imports.
 
-Only tasks that have waited use it. They load the client in any case, which is most of their start.
+Tasks that have waited use it, and calls with a process of their own. These imports are most of their start.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from typing import Final
 
 import msgspec
 
-from titan.exec.functions import host
+from titan.exec.functions import host, one_shot
+from titan.exec.functions.import_path import keep_from_job
+from titan.exec.functions.protocol import order_decoder
 from titan.project import import_roots
 from titan.spec.call_marks import GIVEN_VARIABLE
 
@@ -23,6 +25,9 @@ _CLIENT: Final = (
     "titan.sdk.task.steps",
     "titan.spec.fields",  # `@task` checks its options
     "titan.project.requirements",
+    "titan.calls.pickles",
+    "titan.calls.portable",
+    "ctypes",
     "encodings.idna",
 )
 
@@ -45,11 +50,24 @@ def main() -> None:
     host.main()
 
 
+def call_once(path: str) -> int | None:
+    """Make the call in this file and return the exit code, or None if it needs a new interpreter."""
+    with open(path, "rb") as file:
+        if _has_namesake(order_decoder.decode(file.read()).project):
+            return None
+    importlib.import_module("titan.sdk.edition").prepare_process()
+    keep_from_job()
+    return one_shot.run(path)
+
+
 def hides_project() -> bool:
     """Whether a loaded module could stand in for one of the project's, such as its own `secrets.py`."""
-    root = os.getcwd()  # noqa: PTH109 - few imports
     with open(os.environ[GIVEN_VARIABLE], "rb") as file:
-        paths = f"\0{os.fsdecode(msgspec.msgpack.decode(file.read())[0])}\0"
+        return _has_namesake(msgspec.msgpack.decode(file.read())[0])
+
+
+def _has_namesake(project: bytes) -> bool:
+    root, paths = os.getcwd(), f"\0{os.fsdecode(project)}\0"  # noqa: PTH109 - few imports
     for found in _NAMESAKES.finditer(paths):
         path = f"{root}/{paths[paths.rfind(chr(0), 0, found.end()) + 1 : found.end()]}"
         folder = path.rpartition("/")[0]

@@ -63,6 +63,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     console: bytes = b""  # as in `JobSpec`
     is_confined: bool = False  # the worker hashes a large result itself
     memory_mb: int = 0  # the limit of its process
+    project: bytes = b""  # for a process of its own: the project's paths, with NUL between
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""

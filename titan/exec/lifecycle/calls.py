@@ -25,6 +25,7 @@ from titan.exec.handover.wardens import Wardens
 from titan.exec.host.resources import in_mb
 from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
 from titan.exec.launch import secret_env
+from titan.exec.lifecycle.call_artifacts import CallArtifacts, has_artifacts
 from titan.exec.lifecycle.completion import KILLED_UNSTORED, Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Stage, Upload
 from titan.exec.lifecycle.function_pool import FunctionPool
@@ -38,13 +39,16 @@ class CallExecutor:
     """An `Executor`, and the `ProcessOwner` of the warden's keys that are function processes."""
 
     resources: Sequence[Resource[Execution]]
-    unreserved: Sequence[Resource[Execution]]  # those of a call without `resources` and services
+    unreserved: Sequence[
+        Resource[Execution]
+    ]  # those of a call without `resources`, services and artifacts
     executions: Executions
     completion: Completion
     wardens: Wardens
     pool: FunctionPool
     isolation: IsolationLauncher
     files: AttemptFiles
+    artifacts: CallArtifacts
     feed: Callable[[Event], None]
 
     def start(self, execution: Execution) -> None:
@@ -160,7 +164,8 @@ class CallExecutor:
                 detail=verdict.detail or ENDED_MID_CALL,
             )
             self.completion.finish(execution, end)
-        self.pool.remove(process)
+        if process.execution is None or not process.is_storing:
+            self.pool.remove(process)
 
     # --- for the completion -------------------------------------------------------------------
 
@@ -177,6 +182,8 @@ class CallExecutor:
         """A large result is stored while the process already makes its next call. Files are not: that
         call could change them."""
         order, process = execution.order, process_of(execution)
+        if has_artifacts(order.spec):
+            return self.artifacts.conclude(execution, end)
         if (written := process.take_written()) is not None:  # replaced once they are stored
             end = replace(end, finding=not_kept(written, "the call was interrupted"))
         elif process.has_unknown_files:

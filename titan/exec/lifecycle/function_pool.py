@@ -7,38 +7,41 @@ a workspace and an environment of its own, and is the warden's child like any jo
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from titan.exec.files.call_folder import CallFolder
 from titan.exec.functions.measuring import SHORT_US
-from titan.exec.functions.orders import process_env
+from titan.exec.functions.orders import is_warm, process_env
 from titan.exec.functions.protocol import (
     SOCKET_VARIABLE,
-    encode,
-    given_file,
     next_output_file,
     value_file,
 )
 from titan.exec.handover.records import Record
 from titan.exec.handover.wardens import FUNCTION_KEYS_BELOW, Wardens
+from titan.exec.host.job_user import group_of
 from titan.exec.isolation.context import JobVariables
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch import env_vars, secret_env
-from titan.exec.launch.command_line import LIBRARY, PACKAGE_ROOT
+from titan.exec.lifecycle.call_artifacts import CallArtifacts, has_artifacts
 from titan.exec.lifecycle.execution import Execution, Holder, Resource, Wait
 from titan.exec.lifecycle.function_process import FunctionProcess, process_of
 from titan.exec.lifecycle.idle_processes import IdleProcesses, key_of
+from titan.exec.lifecycle.project_updates import update_project
+from titan.exec.lifecycle.warm_forks import PRELOAD, may_fork
 from titan.exec.logs.store import LogStore
 from titan.exec.python.environments import takes_time
+from titan.exec.workspaces.mirror import Tree
+from titan.exec.workspaces.pool import WorkspacePool
 from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
 from titan.limits import WAITING_KINDS_MAX
 from titan.polling import Poll
-from titan.spec import fast_paths
 from titan.spec.call_marks import GIVEN_VARIABLE
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
@@ -51,11 +54,6 @@ _PROGRAM: Final = (
 )
 # A confined process runs the worker's Titan, since an older one in its environment cannot be confined.
 _OWN_TITAN: Final = "import sys; sys.path[0] = sys.argv[1]; import titan; "
-_PRELOAD: Final = (  # the same beginning, for a warm interpreter
-    f"import sys; sys.path.append({PACKAGE_ROOT!a}); "
-    f"from titan.exec.functions.import_path import borrow; borrow({PACKAGE_ROOT!a}, {LIBRARY!a}); "
-    "from titan.exec.functions import preloaded"
-).encode()
 _SEPARATOR_BYTES: Final = 16
 _STOP_POLL_S: Final = 0.05
 _SWEEP_S: Final = 5.0
@@ -79,6 +77,8 @@ class FunctionPool(Resource[Execution]):
         wall_clock_ns: Callable[[], int],
         kept: Sequence[Record],
         events: FolderEvents,
+        workspaces: WorkspacePool,
+        artifacts: CallArtifacts,
     ) -> None:
         self.folder = folder
         self.processes: dict[AttemptId, FunctionProcess] = {}  # by the warden's key
@@ -86,6 +86,8 @@ class FunctionPool(Resource[Execution]):
         self._resources = resources  # of each process
         self._idle = idle
         self._events = events
+        self._workspaces = workspaces
+        self._artifacts = artifacts
         self._wardens = wardens
         self._isolation = isolation
         self._variables = variables
@@ -104,8 +106,8 @@ class FunctionPool(Resource[Execution]):
 
     def acquire(self, execution: Execution) -> Wait | None:
         """Take a process that can make the call."""
-        if (process := self._take(execution)) is None:
-            return self._start(execution)
+        if has_artifacts(execution.order.spec) or (process := self._take(execution)) is None:
+            return self._acquire_checked(execution)
         if (process.python.setup or process.is_container) and process.run != execution.order.run:
             self._idle.put(process)  # the wait may never run
             return self._acquire_checked(execution)
@@ -116,20 +118,50 @@ class FunctionPool(Resource[Execution]):
         return self._idle.take(execution.order, execution.gpus, cluster=self._variables.cluster)
 
     async def _acquire_checked(self, execution: Execution) -> None:
-        """A new run checks the image, or what the setup command has used, which can take seconds."""
+        """Take a process that has to be checked or prepared first, or else start one."""
         while (process := self._take(execution)) is not None:
-            if process.run != execution.order.run:
-                try:
-                    reason = await self._why_outdated(process)
-                except BaseException:
-                    self._put_back(process)
-                    raise
-                if reason and not process.is_closed:
-                    self._idle.retire(process, reason)
-            if not process.is_closed:
-                process.serve(execution)
+            if await self._serve_checked(process, execution):
                 return
-        await self._start(execution)
+        order, reason = execution.order, ""
+        process = self._idle.take_outdated(order, execution.gpus, cluster=self._variables.cluster)
+        if process is not None:
+            with self._retiring_on_error(process):
+                reason = await update_project(process, order, self._workspaces)
+            if reason:
+                self._put_back(process)
+            else:
+                self._idle.note_update(process, order)
+                if await self._serve_checked(process, execution):
+                    return
+        await self._start(execution, reason=reason if is_warm(order.spec) else "")
+
+    async def _serve_checked(self, process: FunctionProcess, execution: Execution) -> bool:
+        """A new run checks the image, or what the setup command has used, which can take seconds."""
+        reason = ""
+        if process.run != execution.order.run:
+            try:
+                reason = await self._why_outdated(process)
+            except BaseException:
+                self._put_back(process)
+                raise
+        with self._retiring_on_error(process):
+            reason = reason or await self._artifacts.give(execution, process)
+        if reason and not process.is_closed:
+            self._idle.retire(process, reason)
+        if not process.is_closed:
+            process.serve(execution)
+        return not process.is_closed
+
+    @contextlib.contextmanager
+    def _retiring_on_error(self, process: FunctionProcess) -> Iterator[None]:
+        """A folder that is half changed serves no call. After an `OSError`, another process is tried."""
+        try:
+            yield
+        except BaseException as error:
+            if not process.is_closed:
+                self._idle.retire(process, "its folder could not be updated")
+            if not isinstance(error, OSError):
+                raise
 
     async def _why_outdated(self, process: FunctionProcess) -> str:
         if process.python.setup is not None:
@@ -180,29 +212,23 @@ class FunctionPool(Resource[Execution]):
         if len(self._waiting) > WAITING_KINDS_MAX:
             del self._waiting[next(iter(self._waiting))]
 
-    def _may_fork(self, process: FunctionProcess) -> bool:
-        return (
-            _kind_of(process.order) in self._waiting
-            and fast_paths.WARM_PYTHON.allows(process.order.spec)
-            and not process.python.has_project
-            and not process.is_confined  # a warm interpreter has the worker's rights
-        )
-
-    async def _start(self, execution: Execution) -> None:
+    async def _start(self, execution: Execution, *, reason: str = "") -> None:
         order = execution.order
         self._last_key -= 1
         process = FunctionProcess(execution, key=AttemptId(self._last_key), folder=self.folder)
         process.gpus, output = execution.gpus, process.log
-        reason = self._idle.take_reason(order)
+        if exited := self._idle.take_reason(order):
+            reason = f"the previous one exited because {exited}"
         try:
             if takes_time(order.spec):  # a build prints to the log of the call that waits for it
                 process.log = self._logs.begin(order.run, order.spec.id, order.attempt)
             await process.acquire(iter(self._resources))
             given = await undisturbed(self._prepare_folder, process)
+            await self._artifacts.give(execution, process)
             process.log = output
             if reason:
                 output.touch(mode=0o640)
-                note = f"titan: starting a new process; the previous one exited because {reason}\n"
+                note = f"titan: starting a new process; {reason}\n"
                 output.write_text(note, errors="replace")
             self._spawn(process, given=given, devices=execution.default_variables)
         except BaseException:
@@ -219,15 +245,16 @@ class FunctionPool(Resource[Execution]):
 
     def _prepare_folder(self, process: FunctionProcess) -> str:
         """Give the workspace to the process and watch it. Returns the path of its `given_file`."""
-        workspace, project = process.workspace, process.workspace.project
-        names = os.fsencode("\0".join(project.items if project else ()))
-        listing = encode((names, [*process.order.spec.secrets]))
-        if process.given is not None:
-            path = process.given.write("project", listing)
-        else:
-            Path(path := given_file(process.stem)).write_bytes(listing)
-        if process.user is not None:
-            workspace.hand_over(process.user, process.number)
+        workspace, user = process.workspace, process.user
+        path = process.tell_project(workspace.project)
+        if user is not None:
+            workspace.hand_over(user, process.number)
+        process.tree = Tree(
+            workspace.cwd,
+            seen=process.seen_root / workspace.cwd.name,
+            owner=(-1, -1) if user is None else (user.uid, group_of(process.number)),
+            is_open=self._isolation.has_image_user(process.order.spec),
+        )
         process.folder = CallFolder(
             workspace.cwd,
             events=self._events,
@@ -252,8 +279,6 @@ class FunctionPool(Resource[Execution]):
             env[b"TITAN_CALL_SEPARATOR"] = separator.hex().encode()
             how |= {"hidden": hidden, "rotation": [separator, os.fsencode(next_output_file(stem))]}
         program = _OWN_TITAN + _PROGRAM if process.is_confined else _PROGRAM
-        if self._may_fork(process):
-            how["preload"] = (_PRELOAD,)
         if process.given is None or order.spec.isolation == "process":
             ours, theirs = socket.socketpair()
         else:
@@ -261,6 +286,8 @@ class FunctionPool(Resource[Execution]):
             env[SOCKET_VARIABLE.encode()] = bytes(process.given.seen / "socket")
         try:
             launch = self._isolation.launch_calls(process, ("-c", program), env=env)
+            if _kind_of(order) in self._waiting and may_fork(process, launch.env):
+                how["preload"] = (PRELOAD,)
             if process.is_container:
                 self._wardens.own.set_farewell(*self._isolation.farewell())
             self._wardens.own.spawn(
@@ -358,6 +385,8 @@ def _kind_of(order: RunAttempt) -> int:
 def _why_retired(process: FunctionProcess, execution: Execution) -> str:
     """Why the process must not make another call after this one; "" if it may."""
     end = process.end
+    if process.has_call_files and not process.has_exited:
+        return process.last_because or "the artifacts of a call could not be removed"
     if end is None:
         return ""  # it died, or was never sent the call
     if execution.is_signalled:

@@ -13,7 +13,8 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -31,6 +32,7 @@ from titan.exec.functions.protocol import (
     SPARE_ANSWER,
     CallEnd,
     CallOrder,
+    encode,
     end_decoder,
     end_file,
     frame,
@@ -48,6 +50,8 @@ from titan.exec.launch import secret_env
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.lifecycle.execution import Execution, Holder, Resource
 from titan.exec.warden import procfs
+from titan.exec.workspaces.mirror import Tree
+from titan.exec.workspaces.projects import Project
 from titan.exec.workspaces.workspace import take_large_output
 from titan.ids import AttemptId
 from titan.limits import (
@@ -58,6 +62,7 @@ from titan.limits import (
     FAST_DIGEST_BYTES_MIN,
     OUTPUT_BYTES_MAX,
     OUTPUT_NOTES_BYTES_MAX,
+    PROJECTS_LOADED_MAX,
 )
 from titan.polling import Poll
 from titan.wire.in_threads import undisturbed
@@ -90,6 +95,13 @@ class FunctionProcess(Holder):
         self.cpu_us = 0  # of the calls that have ended
         self.run = order.run  # of its last call
         self.folder: CallFolder | None = None  # None if it was adopted
+        self.program = order.spec.program  # of its last call
+        self.project: Project | None = None  # in its folder
+        self.tree = Tree(Path())  # that folder, once it is prepared
+        self.earlier_projects: deque[object] = deque(maxlen=PROJECTS_LOADED_MAX)
+        self.call_env: dict[str, str] = {}  # variables that have changed since its start
+        self.has_call_files = False  # the artifacts of a call are in its folder
+        self.last_because = ""  # why the worker gives it no further call
         self.removal: asyncio.Task[None] | None = None  # of its container
         self.collecting: asyncio.Task[None] | None = None  # its call's log or result takes a moment
         self.after_collecting: Callable[[], None] | None = None
@@ -165,7 +177,7 @@ class FunctionProcess(Holder):
         assert self.execution is None
         assert execution.order.spec.call is not None
         self.execution, self.run = execution, execution.order.run
-        self.killed_at_mb = 0
+        self.program, self.killed_at_mb = execution.order.spec.program, 0
         self.earlier_oom_kills = 0 if self.cgroup is None else self.cgroup.oom_kills()
         self.keep_warm_s = execution.order.spec.call.keep_warm_ms / 1000
         if (keeps_files := execution.order.spec.call.keeps_files) != self._keeps_files:
@@ -183,6 +195,8 @@ class FunctionProcess(Holder):
             self._open_log(self._printed + 1)
             self._needs_log = False
         self._on_end, self._lend = on_end, lend
+        if self.call_env:
+            order = replace(order, env=order.env | self.call_env)
         self._outbox += frame(order)
         self._send()
 
@@ -362,6 +376,26 @@ class FunctionProcess(Holder):
     def _hang_up(self) -> None:
         self.close()
         self._on_hang_up()
+
+    def tell_project(self, project: Project | None) -> str:
+        """Write the file that lists the project for the process, and return its path there."""
+        self.project = project
+        names = os.fsencode("\0".join(project.items if project else ()))
+        listing = encode((names, [*self.order.spec.secrets]))
+        if self.given is not None:
+            return self.given.write("project", listing)
+        Path(path := given_file(self.stem)).write_bytes(listing)
+        return path
+
+    @contextlib.contextmanager
+    def editing_folder(self) -> Iterator[None]:
+        """Let a thread use the folder, which no job inherits if the process dies meanwhile."""
+        if self.folder is None or not self.held:
+            raise ProcessLookupError(errno.ESRCH, "its process has exited")
+        was_retired, self.workspace.is_retired = self.workspace.is_retired, True
+        with self.folder.unobserved():
+            yield
+        self.workspace.is_retired = was_retired
 
     def changed_path(self) -> str:
         """A path in its folder that a call has changed; "" if there is none, or it takes no more calls."""

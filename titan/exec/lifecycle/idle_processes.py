@@ -10,6 +10,9 @@ import logging
 import time
 from collections.abc import Iterable, Mapping
 from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
 
 from titan.exec.functions.orders import is_bound_to_run, is_shared, process_env
 from titan.exec.isolation.limits import limits_of
@@ -43,9 +46,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
     spec, call = order.spec, order.spec.call
     assert call is not None
     key: Key = (
+        (order.bundle, order.bundle_times),  # first: see `take_outdated`
         order.tenant,  # no memory across namespaces
-        order.bundle,
-        order.bundle_times,
         spec.python,
         spec.requirements,
         spec.requirements_file,
@@ -58,6 +60,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
         spans_runs = call.keep_warm_ms or spec.program.startswith(DETACHED_PREFIX)
         run = None if spans_runs else order.run
         key += (order.authority or order.attempt, run, spec.isolation, spec.image, spec.network)
+    if spec.artifacts_in or spec.artifacts_out:  # What a later import creates would be removed.
+        key += (call.module, call.name, call.path)
     if spec.secrets:
         key += (frozenset(spec.secrets.items()), frozenset(order.secrets.items()))
     if call.keep_warm_ms:
@@ -71,7 +75,7 @@ class IdleProcesses:
     def __init__(self, *, has_job_users: bool) -> None:
         self.key_of = partial(key_of, has_job_users=has_job_users)
         # By key and GPUs, since a process is shown its GPUs before its imports; the longest idle first.
-        self._by_kind: dict[object, list[FunctionProcess]] = {}
+        self._by_kind: dict[Any, list[FunctionProcess]] = {}
         self._reasons: dict[int, str] = {}  # why a warm process exited, by the hash of its key
 
     def put(self, process: FunctionProcess) -> None:
@@ -88,7 +92,33 @@ class IdleProcesses:
         Only the calls of one run share what they do to the folder. It is not repaired for the next run,
         because the process's modules may rely on what is in it.
         """
-        waiting = self._by_kind.get(self._kind(order, dict(gpus)))
+        return self._take_from(self._by_kind.get(self._kind(order, dict(gpus)), []), order, cluster)
+
+    def take_outdated(
+        self, order: RunAttempt, gpus: Iterable[tuple[str, int]], *, cluster: tuple[str, ...]
+    ) -> FunctionProcess | None:
+        """Like `take`, for a process that differs only in its project, and has not left the order's."""
+        key, cards = self._kind(order, dict(gpus))
+        similar = (
+            waiting
+            for (other, other_cards), waiting in self._by_kind.items()
+            if waiting
+            and (other[1:], other_cards) == (key[1:], cards)
+            and key[0] not in waiting[-1].earlier_projects
+            and (waiting[-1].run == order.run or not waiting[-1].changed_path())
+        )
+        latest = max(similar, key=lambda waiting: waiting[-1].idle_since_s, default=[])
+        return self._take_from(latest, order, cluster) if order.bundle else None
+
+    def note_update(self, process: FunctionProcess, order: RunAttempt) -> None:
+        """File a process that was taken under the order's project from now on."""
+        self.discard(process)
+        process.order = replace(process.order, bundle=order.bundle, bundle_times=order.bundle_times)
+        process.kind = None
+
+    def _take_from(
+        self, waiting: list[FunctionProcess], order: RunAttempt, cluster: tuple[str, ...]
+    ) -> FunctionProcess | None:
         while waiting:
             at = len(waiting) - 1  # the one used last is the warmest
             if waiting[at].run != order.run:

@@ -44,6 +44,7 @@ from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
 from titan.exec.lifecycle.outside_stops import doubt_ms
+from titan.exec.lifecycle.warm_forks import PRELOAD, may_fork
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.sessions.manager import Sessions
 from titan.exec.volumes import mounts, outside
@@ -66,7 +67,7 @@ _DAEMONIZED: Final = (
 )
 _CONFINED: Final = ("sandbox", "container")  # the warden would see only their runtime's processes
 _VOLUME_REPLACED: Final = "volume_replaced"
-_UNFINISHED: Final = "artifacts_unfinished"
+UNFINISHED: Final = "artifacts_unfinished"
 _NAMES_SHOWN: Final = 3
 _OF_THE_MACHINE: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC)
 _TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
@@ -100,7 +101,9 @@ class ProcessExecutor:
             if execution.given is not None:
                 paths = execution.given.offer(paths)
             (workspace.root / CALL_FILE_NAME).unlink(missing_ok=True)  # `setup` can leave a link
-            (workspace.root / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
+            names = "\0".join(workspace.project.items if workspace.project else ())
+            call = replace(call_of(order, paths), project=os.fsencode(names))
+            (workspace.root / CALL_FILE_NAME).write_bytes(encode(call))
             if execution.is_confined:
                 (workspace.root / CALL_FILE_NAME).chmod(0o644)
         launcher = self.sessions if spec.interactive else self.isolation
@@ -131,7 +134,11 @@ class ProcessExecutor:
             how["marks"] = list(MARKS)
         if order.secrets:
             how["hidden"] = secret_env.hidden(order)
-        if execution.user is not None:  # a warm Python is the worker's user's
+        # Inputs and a setup command can add modules, which a preloaded one would hide.
+        is_as_sent = not (spec.artifacts_in or execution.python.setup)
+        if spec.call is not None and is_as_sent and may_fork(execution, launch.env):
+            how["preload"] = (PRELOAD,)
+        if execution.user is not None:  # only a warm Python of calls can change its user
             how |= {**execution.user.how(order.attempt), "is_script": False}
         self.warden.spawn(
             order.attempt,
@@ -271,17 +278,22 @@ class ProcessExecutor:
             end = _with_replaced_volumes(execution, end)
         is_strict = Rule.NO_BACKGROUND_PROCESSES.applies(order.spec.edition)
         if is_strict and execution.may_have_cut_artifacts and execution.has_succeeded(end):
-            end = replace(end, cause=_UNFINISHED, detail="`wait` for what it starts, or stop that")
-        has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= order.spec.timeout_ms > 0
-        went_well = execution.has_succeeded(end)
-        if went_well and order.spec.type != "service":
-            end = _with_unkept_files(execution, end)
-        has_failed = not went_well and (has_timed_out or not execution.is_signalled)
-        how = {"went_well": went_well, "has_failed": has_failed}
+            end = replace(end, cause=UNFINISHED, detail="`wait` for what it starts, or stop that")
+        how = outcome_of(execution, end)
+        if how["went_well"] and order.spec.type != "service":
+            end = with_unkept_files(execution, end)
         if not self.files.needs_finishing(order, workspace, **how):
             return end, None
         say = partial(_add_to_log, execution)
         return end, partial(self.files.finish, order, workspace, say=say, **how)
+
+
+def outcome_of(execution: Execution, end: ProcessEnded) -> dict[str, bool]:
+    """Return the arguments of `AttemptFiles.finish`. A cancelled attempt has not failed."""
+    has_timed_out = end.duration_us // 1000 + _TIMER_SLACK_MS >= execution.order.spec.timeout_ms > 0
+    went_well = execution.has_succeeded(end)
+    has_failed = not went_well and (has_timed_out or not execution.is_signalled)
+    return {"went_well": went_well, "has_failed": has_failed}
 
 
 def _remark_on_borrowing(execution: Execution) -> str:
@@ -369,7 +381,7 @@ def _tells_unkept(spec: JobSpec) -> bool:
     return spec.type == "run" and bool(spec.call is None or spec.artifacts_out)
 
 
-def _with_unkept_files(execution: Execution, end: ProcessEnded) -> ProcessEnded:
+def with_unkept_files(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     """Name what would otherwise vanish with its folder."""
     spec, workspace = execution.order.spec, execution.workspace
     call = None if spec.artifacts_out else spec.call

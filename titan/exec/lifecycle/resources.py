@@ -7,9 +7,7 @@ processes, which outlive their calls.
 # ruff: noqa: D102 - `Resource` documents these methods
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -38,11 +36,11 @@ from titan.exec.services.port_uses import PortUses
 from titan.exec.sessions.manager import Sessions
 from titan.exec.volumes import mounts
 from titan.exec.volumes.store import VolumeStore
+from titan.exec.workspaces.fingerprint import next_tick
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.working_copy import Tenant
 from titan.ids import Digest
 from titan.spec import gpu_shares
-from titan.system_calls import FILE_CLOCK
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
@@ -383,12 +381,8 @@ class FileClockResource(Resource[Execution]):
     def acquire(self, execution: Execution) -> Wait | None:
         spec = execution.order.spec
         if spec.artifacts_out and may_select_given(execution.workspace, spec):
-            return self._tick(time.time_ns())
+            return next_tick()
         return None
-
-    async def _tick(self, now_ns: int) -> None:
-        while time.clock_gettime_ns(FILE_CLOCK) <= now_ns <= time.time_ns():
-            await asyncio.sleep(0.001)
 
 
 @dataclass

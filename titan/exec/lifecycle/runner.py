@@ -13,6 +13,7 @@ from titan.exec.functions.orders import is_shared
 from titan.exec.handover.records import Record
 from titan.exec.host.job_user import JobUser
 from titan.exec.isolation.launcher import IsolationLauncher
+from titan.exec.lifecycle.call_artifacts import has_artifacts
 from titan.exec.lifecycle.calls import CallExecutor
 from titan.exec.lifecycle.completion import Completion
 from titan.exec.lifecycle.execution import Execution, Executions, Executor, Resource, Stage, Wait
@@ -53,7 +54,9 @@ class Runner:
         # An older leader does not say whose call it is, so `--run-as` could not keep authors apart.
         is_call = is_shared(order.spec) and (user is None or bool(order.authority))
         execution = self._add(order, self._calls if is_call else self._processes, user=user)
-        is_light = is_call and not (order.spec.resources or order.services)
+        is_light = is_call and not (
+            order.spec.resources or order.services or has_artifacts(order.spec)
+        )
         resources = iter(self._calls.unreserved if is_light else execution.executor.resources)
         try:
             wait = execution.acquire_ready(resources)

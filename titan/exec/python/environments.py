@@ -6,7 +6,7 @@ import asyncio
 import logging
 import os
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -65,6 +65,14 @@ class JobPython:
     layer: Layer | None = None
     setup: SetupUse | None = None
     remark: str = ""  # about its setup, for the end of each attempt
+    # Reads the recipe of a job in a folder, and has its digest unless all of the project matters.
+    read_recipe: Callable[[RunAttempt, Path], Awaitable[ProjectRecipe | None]] | None = None
+    recipe_digest: str | None = ""
+
+    async def suits(self, order: RunAttempt, *, cwd: Path) -> bool:
+        """Tell whether another version of the project, which is in `cwd`, would get the same packages."""
+        recipe = self.read_recipe and await self.read_recipe(order, cwd)
+        return self.recipe_digest == (recipe.digest if recipe else "")
 
     @property
     def has_project(self) -> bool:
@@ -191,16 +199,15 @@ class Environments:
         order, cwd = target.order, target.workspace.cwd
         interpreters = self._interpreters.of(target.user)
         base = python.interpreter = await interpreters.ask(path)
-        recipe = await _recipe_for(
-            order,
-            cwd,
+        python.read_recipe = partial(
+            _recipe_for,
             python=base,
             interpreters=interpreters,
             user=target.user,
             toolbox=self.toolbox,
             handed=self._handed,
         )
-        if recipe is None:
+        if (recipe := await python.read_recipe(order, cwd)) is None:
             return
         declaration = recipe.declaration
         if declaration is not None and declaration.note:
@@ -210,15 +217,17 @@ class Environments:
         if declaration is not None and local_needs.is_opaque(declaration):
             recipe = recipe.varied(order.bundle)
         shared, layer = await self._layer_for(recipe, target, python=base, user=user)
-        python.environment, python.layer = shared, layer
+        python.environment, python.layer, python.recipe_digest = shared, layer, recipe.digest
         built_in, tried = shared, set[str]()
         while shared.contents.projects:  # the project's own code must be importable in the layer
             if user is not None:
                 user.admit(layer.root, order.attempt)
             how = {} if user is None else user.how(order.attempt)
-            needs = await self._projects.install_project(
+            needs, suits_any_code = await self._projects.install_project(
                 replace(target, layer=layer), built_in, settings=recipe.settings, how=how
             )
+            if not suits_any_code:
+                python.recipe_digest = None
             if needs == shared.contents.needs or needs in tried:
                 break
             if len(tried) == _VARIANTS_MAX:

@@ -50,6 +50,7 @@ class Layer:
         self._targets: dict[str, tuple[int, int]] = {}  # the folders that every installer changes
         self._links: dict[str, tuple[int, int, int]] = {}
         self._files: dict[str, bytes] = {}
+        self._watched_root: tuple[str, ...] = (str(root),)
         self._verified: tuple[int | None, float] = (None, 0.0)  # the count of changes, and when
 
     def create(self, layout: Layout, *, user: JobUser | None) -> None:
@@ -67,6 +68,7 @@ class Layer:
         for path, target in layout.hard_links.items():
             _hard_link(target, path)
         if user is not None:  # linked files stay root's: the job can replace them, not edit them
+            self._watched_root = ()  # only the worker can change it, as it does for every attempt
             for path in (*layout.folders, *layout.files):
                 os.chown(path, user.uid, -1)
         past_ns = time.time_ns() - _BACKDATE_NS
@@ -178,7 +180,7 @@ class Layer:
         """Whether no file was added, removed or replaced."""
         if self.is_verified(changes):
             return True
-        count = changes.watch((str(self.root), *self._folders))  # first, or a change may be missed
+        count = changes.watch((*self._watched_root, *self._folders))  # first, or a change is missed
         is_same = _are_unchanged(self._folders)
         self._verified = (count if is_same else None, time.monotonic())
         return is_same

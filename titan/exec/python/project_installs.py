@@ -57,10 +57,10 @@ class ProjectInstalls:
         *,
         settings: Settings,
         how: Mapping[str, Any],
-    ) -> str:
+    ) -> tuple[str, bool]:
         """Install the environment's local packages into the attempt's layer.
 
-        Returns what they require now, as in `Contents.needs`.
+        Returns what they require now, as in `Contents.needs`, and whether only their metadata matters.
         """
         order, cwd, layer = target.order, target.workspace.cwd, target.layer
         assert layer is not None
@@ -93,7 +93,7 @@ class ProjectInstalls:
         try:
             await undisturbed(_add_project, found, cwd, layer, is_cached)
             target.workspace.provide(found.contents.paths)
-            return await undisturbed(_needs_of, found)
+            return await undisturbed(_needs_of, found), found.digest == any_code
         finally:
             self._store.release(found)
 

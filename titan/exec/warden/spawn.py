@@ -15,6 +15,7 @@ from typing import Any
 from titan.exec.warden.warm_pool import ORDER_BYTES_MAX, WarmProcess
 from titan.system_calls import HAS_PROC, spawn_session
 
+_PR_SET_DUMPABLE = 4
 _MARSHAL_VERSION = 2  # understood by every Python that a job may have
 
 
@@ -155,6 +156,19 @@ def _become(user: int, group: int, groups: list[int]) -> None:
     os.setresuid(user, user, user)
 
 
+def confine_fork(user: tuple[int, int, list[int]], view: Any) -> None:
+    """Give a fork of a warm interpreter the user and the view of its job. Raises `OSError`."""
+    import ctypes
+
+    if view:
+        from titan.exec.host import private_view
+
+        private_view.enter(view)
+    _become(*user)
+    # As after an exec, its entries in `/proc` belong to it again. Its own group keeps other jobs out.
+    ctypes.CDLL(None).prctl(_PR_SET_DUMPABLE, ctypes.c_ulong(1))
+
+
 def _enter(door: bytes, who: bytes) -> None:
     fd = os.open(door, os.O_WRONLY | os.O_CLOEXEC)
     try:
@@ -168,14 +182,16 @@ def give(order: SpawnOrder, blank: WarmProcess, log_fd: int) -> int:
     much to tell it. Its limits are set first, while it waits.
     """
     os.chdir(order.cwd)  # fails here as it does for other jobs, not in the blank
-    body = marshal.dumps((order.argv, order.cwd, order.env), _MARSHAL_VERSION)
+    body = marshal.dumps(
+        (order.argv, order.cwd, order.env, order.user, order.view), _MARSHAL_VERSION
+    )
     if len(body) > ORDER_BYTES_MAX:
         blank.dismiss()
         return 0
     try:
         if order.doors or order.rlimits:
             _confine(order, blank.pid)
-        blank.become(body, [log_fd, order.door] if order.preload else [log_fd])
+        blank.become(body, [log_fd, order.door] if order.door >= 0 else [log_fd])
     except OSError:
         blank.dismiss()
         return 0

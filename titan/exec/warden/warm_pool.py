@@ -62,6 +62,16 @@ def key_of(
     return env.get(b"TITAN_BASE_PYTHON", argv[0]), tuple(sorted(shared)), preload
 
 
+def _for_other_users(key: Key) -> Key | None:
+    """Such a server has more rights than its jobs, so their variables must lead it to no file."""
+    python, shared, preload = key
+    kept = tuple((name, value) for name, value in shared if name != b"HOME")
+    for name, value in kept:
+        if name.startswith(_READ_BY_CLIENT) or value.startswith((b"/", b":")) or b".." in value:
+            return None
+    return python, (*kept, (b"HOME", b"/dev/null")), (*preload, b"confined")
+
+
 class WarmProcess:
     """A process that waits for its order."""
 
@@ -176,6 +186,8 @@ class WarmPool:
     def server_for(self, order: Any) -> Server | None:
         """The server that can run the order, None when it is to be spawned plainly."""
         key = key_of(order.argv, order.env, order.preload)
+        if key is not None and order.user:
+            key = _for_other_users(key)
         if key is None:
             return None
         server = self._servers.get(key)

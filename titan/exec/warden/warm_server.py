@@ -6,7 +6,7 @@ server itself never sees an order, so no job can find another's secrets in its m
 twice, which makes it a child of the warden as every job is.
 
 With a further argument, it is a server of function processes instead: that is a program of the worker's,
-which imports `titan/exec/functions/preloaded.py`.
+which imports `titan/exec/functions/preloaded.py`. With one more, it serves `--run-as`.
 
 `docs/reference/environments.md` lists the differences from `python file.py`. What cannot be
 done alike is left to the interpreter itself, by an exec in the blank. The last lines of this file are the
@@ -47,7 +47,7 @@ BLOCKS_MAX = 200_000  # of memory: with more, a look at every object is no short
 # --- making blanks -----------------------------------------------------------------------------------
 
 
-def serve() -> tuple[list[bytes], bytes, dict[bytes, bytes], dict[bytes, bytes], list[int]]:
+def serve() -> tuple[Any, dict[bytes, bytes], list[int]]:
     """Make blanks until the warden hangs up. Returns in a blank only: the order it was given."""
     area, added = _start_area(), _added_by_start()
     control = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET, 0, CONTROL_FD)
@@ -69,9 +69,9 @@ def serve() -> tuple[list[bytes], bytes, dict[bytes, bytes], dict[bytes, bytes],
         if maker == 0:
             order_fd = _make_blanks(control, fds)
             os.setsid()
-            argv, cwd, env, fds = _wait_for_order(order_fd)
-            _show_as(area, argv, env)
-            return argv, cwd, env, added, fds
+            order, fds = _wait_for_order(order_fd)
+            _show_as(area, order[0], order[2])
+            return order, added, fds
         for fd in fds:
             os.close(fd)
         if os.waitpid(maker, 0)[1] != 0:
@@ -80,6 +80,9 @@ def serve() -> tuple[list[bytes], bytes, dict[bytes, bytes], dict[bytes, bytes],
 
 def _preload(program: str) -> Any:
     """Run the worker's program. Returns the module `preloaded` that it has imported."""
+    import atexit
+
+    atexit.register(_end_call)  # first, so that it runs last
     names: dict[str, Any] = {}
     exec(program, names)  # noqa: S102 - the worker wrote it
     return names["preloaded"]
@@ -118,14 +121,13 @@ def _make_blanks(control: _socket.socket, fds: list[int]) -> int:
     os._exit(0)
 
 
-def _wait_for_order(fd: int) -> tuple[list[bytes], bytes, dict[bytes, bytes], list[int]]:
+def _wait_for_order(fd: int) -> tuple[Any, list[int]]:
     link = _socket.socket(_socket.AF_UNIX, _socket.SOCK_SEQPACKET, 0, fd)
     body, fds = _receive(link, descriptors_max=2)
     link.close()
     if not fds:
         os._exit(0)  # no more blanks are needed
-    argv, cwd, env = marshal.loads(body)  # noqa: S302 - the warden wrote it
-    return argv, cwd, env, fds
+    return marshal.loads(body), fds  # noqa: S302 - the warden wrote it
 
 
 def _receive(link: _socket.socket, *, descriptors_max: int) -> tuple[bytes, list[int]]:
@@ -287,14 +289,27 @@ def make_main(path: str) -> None:
     sys.modules["__main__"] = main
 
 
-def serve_calls(argv: list[bytes], env: dict[bytes, bytes]) -> None:
-    """Be a function process. Never returns."""
-    if FUNCTIONS.hides_project():
+def has_user_packages() -> bool:
+    """Tell whether the job's home has packages, which a server without a home has not looked at."""
+    site: Any = sys.modules["site"]
+    site.USER_BASE = site.USER_SITE = None
+    return os.access(site.getusersitepackages(), os.F_OK)
+
+
+def serve_calls(argv: list[bytes], env: dict[bytes, bytes], *, is_shared: bool) -> None:
+    """Be a function process, or make one call. Never returns."""
+    # The job's environment may have an older Titan.
+    if FUNCTIONS.hides_project() if is_shared else not hasattr(FUNCTIONS, "call_once"):
         exec_plainly(argv, env)
     main: Any = type(sys)("__main__")
     main.__loader__, main.__builtins__ = sys.__loader__, sys.modules["builtins"]
     sys.modules["__main__"] = main
-    FUNCTIONS.main()
+    if is_shared:
+        FUNCTIONS.main()
+    if (exit_code := FUNCTIONS.call_once(sys.argv[1])) is None:
+        exec_plainly(argv, env)
+    CALL_EXIT.append(exit_code)
+    sys.exit(exit_code)
 
 
 # --- ending ------------------------------------------------------------------------------------------
@@ -363,6 +378,27 @@ def shorten_end(code: object) -> None:
         os._exit(code)
 
 
+def _end_call() -> None:
+    """Skip the rest of the interpreter's end if only memory would be freed: it costs five times the start.
+
+    Threads have been joined by now, and the other exit handlers have run.
+    """
+    if not CALL_EXIT:
+        return
+    if sys.getallocatedblocks() - PRELOADED_BLOCKS <= BLOCKS_MAX:
+        modules, objects = sys.modules.keys() - PRELOADED - {"__main__"}, gc.get_objects()
+        owners = (item for item in objects if not issubclass(type(item), _weakref.ref))
+        try:
+            is_needed = any(map(_is_extension, modules)) or any(map(_is_finalized, owners))
+            if not is_needed and id(ARGV) in map(id, objects):
+                sys.stdout.flush()
+                sys.stderr.flush()
+                sys.modules["ctypes"].PyDLL(None).exit(CALL_EXIT[0])  # which flushes C's files
+        except Exception:  # noqa: S110 - the interpreter deals with it
+            pass
+    unfreeze()
+
+
 def unfreeze() -> None:
     """Else what inherited modules keep alive is finalized too late to write its files."""
     if id(ARGV) in map(id, gc.get_objects()):  # a freeze by the job itself stays
@@ -380,13 +416,24 @@ FILES = (io.TextIOWrapper, io.BufferedReader, io.BufferedWriter, io.BufferedRand
 PROXIES = (_weakref.ProxyType, _weakref.CallableProxyType)
 STREAMS: dict[int, Any] = {}  # as the job got them; weakly, since their end is their last flush
 FUNCTIONS: Any = None
+CALL_EXIT: list[int] = []  # the exit code of a fork that has made its one call
 
 if __name__ == "__main__":
     FUNCTIONS = _preload(sys.argv[2]) if sys.argv[2:] else None
-    ARGV, CWD, ENV, ADDED, FDS = serve()
+    if sys.argv[3:]:
+        from titan.exec.host import private_view  # noqa: F401 - before a job's path is in the way
+        from titan.exec.warden.spawn import confine_fork
+    PRELOADED, PRELOADED_BLOCKS = frozenset(sys.modules), sys.getallocatedblocks()
+    (ARGV, CWD, ENV, USER, VIEW), ADDED, FDS = serve()
+    if USER:
+        for STREAM in (1, 2):
+            os.dup2(FDS[0], STREAM)
+        confine_fork(USER, VIEW)
     become(ARGV, CWD, {**ENV, **ADDED}, FDS)
+    if USER and has_user_packages():
+        exec_plainly(ARGV, ENV)
     if FUNCTIONS:
-        serve_calls(ARGV, ENV)
+        serve_calls(ARGV, ENV, is_shared=len(FDS) > 1)
     CODE = load(sys.argv[0])
     if CODE is None:
         exec_plainly(ARGV, ENV)

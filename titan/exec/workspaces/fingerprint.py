@@ -7,6 +7,7 @@ steps, and a file system may not note what is written through a mapping, as tmpf
 
 from __future__ import annotations
 
+import asyncio
 import mmap
 import os
 import threading
@@ -14,6 +15,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
+
+from titan.system_calls import FILE_CLOCK
 
 CLOCK_STEP_NS: Final = 50_000_000  # time stamps come from a clock that moves every 1 to 10 ms
 
@@ -44,6 +47,14 @@ class Fingerprint:
 
     def _read(self) -> list[int]:
         return [os.lstat(path).st_ctime_ns for path in self._paths]
+
+
+async def next_tick() -> int:
+    """Return the time, once the clock that stamps files has passed it."""
+    now_ns = time.time_ns()
+    while time.clock_gettime_ns(FILE_CLOCK) <= now_ns <= time.time_ns():
+        await asyncio.sleep(0.001)
+    return now_ns
 
 
 def wait_for_tick(folder: Path, *, after_ns: int) -> bool:

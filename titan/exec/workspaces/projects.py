@@ -68,6 +68,7 @@ class Project:
         self.bundle, self.times = bundle, times
         self.items: dict[str, Item] = {}
         self.mtimes: dict[str, int] = {}  # of all regular files
+        self.undated: set[str] = set()  # those whose time the worker has chosen
         self.folder_times: dict[str, int] = {}  # those that the client has sent
         self.origins: set[tuple[Digest, ...]] = set()
         self.size_bytes = 0
@@ -156,6 +157,7 @@ class Projects:
                     await asyncio.to_thread(_add_folder, project, files, given)
         except ValueError as error:
             raise CannotStart(f"bundle {bundle}: {error}") from None
+        project.undated = {name for name in project.mtimes if os.fsencode(name) not in given}
         folders = {os.fsdecode(name): one for name, one in given.items() if name.endswith(b"/")}
         project.mtimes = not_after(project.mtimes | folders, now_ns=time.time_ns())
         project.folder_times = {name[:-1]: project.mtimes.pop(name) for name in folders}

@@ -230,7 +230,7 @@ class LiveProject:
             warn(
                 "changing_project",
                 f"the project has changed before {self._changes} submissions, last at {change}. Each "
-                "change is uploaded and starts new processes; add files that calls do not read to "
+                "change is uploaded; add files that calls do not read to "
                 f"{self._layout.root / '.titanignore'}",
             )
 

@@ -94,7 +94,6 @@ class OpenRun:
         self._thread = _SenderThread(self._sender)
         self._project = CallerProject(project)
         self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)
-        self._set_up_in: object = None  # the project of the last call with a setup function
         self._serializing = threading.RLock()
         self._count = 0
         self._failures = UnreadFailures()
@@ -186,19 +185,7 @@ class OpenRun:
             future.set_exception(error)
         else:
             folder = self._sender.files.note_submitted(node.id, sent)
-            if known.setup is not None:
-                self._note_setup((*sent[:2], folder))
             self._thread.put(Queued(graph, node, project, future, edges.sources, folder))
-
-    def _note_setup(self, project: object) -> None:
-        if self._set_up_in not in (None, project):
-            warn(
-                "changing_project",
-                "the project has changed, so later calls start in new processes: initializers and "
-                "setups run again, and globals start anew. List files that calls do not read in "
-                ".titanignore",
-            )
-        self._set_up_in = project
 
     def download_files(
         self, to: str | os.PathLike[str] | None = None, *, overwrite: bool = False

@@ -194,7 +194,7 @@ class _Folder:
             warn(
                 "changing_folder",
                 f"the task's directory has changed before {self._packs} submissions. Each change "
-                "is uploaded and starts new processes; put files that calls do not read in "
+                "is uploaded; put files that calls do not read in "
                 "$TMPDIR",
                 once=False,
             )
