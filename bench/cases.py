@@ -74,6 +74,22 @@ def _sides(case: str, program: str, *peers: str, **at_most: Mapping[str, int]) -
     return (own, *others)
 
 
+def _installed(name: str, case: str, **sizes: object) -> Side:
+    return Side(name=name, system=TITAN, program="bench.titan.installed", case=case, sizes=sizes)
+
+
+def _everyday(**titles: str) -> Mapping[str, Any]:
+    """Return the figures and sizes for these functions of `bench/titan/work/everyday.py`."""
+    return {
+        "figures": tuple(
+            Figure(key=key, title=title, unit="/s", is_rate=True, digits=0)
+            for key, title in titles.items()
+        ),
+        "sizes": {"functions": list(titles), "seconds": 3},
+        "quick": {"functions": list(titles), "seconds": 1},
+    }
+
+
 _RATE = (Figure(key="per_s", title="jobs", unit="/s", is_rate=True, digits=0),)
 _HOP = (Figure(key="ms_per_hop", title="hop", unit="ms"),)
 _LATENCY = (
@@ -220,6 +236,36 @@ CASES = (
             prefect={"jobs": 300},
         ),
         note="Dask and Celery are asked for 3,000 calls and Prefect for 300, which takes them seconds too.",
+    ),
+    Case(
+        name="installed-calls",
+        work="maps of everyday functions, with TLS and `--run-as`",
+        target="≥ 1× Ray; silent calls ≥ 1.2×, and results of 100 kB ≥ 0.5×",
+        **_everyday(
+            silent="Silent calls",
+            prints="Calls that print",
+            uses_pandas="Calls that use pandas",
+            returns_100_kb="Results of 100 kB",
+            one_cpu="Calls that declare one CPU",
+        ),
+        sides=(
+            *_sides("everyday", "installed", "ray"),
+            _installed("edition 2", "everyday", edition=2),
+        ),
+    ),
+    Case(
+        name="installed-shell",
+        work="shell jobs, with TLS and `--run-as`",
+        target="≥ 0.7× the speed without `--run-as`",
+        **_rate(300, quick=100),
+        sides=(_installed(TITAN, "shell"), _installed("without --run-as", "shell", run_as=False)),
+    ),
+    Case(
+        name="installed-container",
+        work="a map of a trivial function in a Podman container",
+        target="≥ 0.8× the same calls outside one",
+        **_everyday(silent="Silent calls in a container"),
+        sides=(_installed(TITAN, "everyday", in_container=True), _installed("outside", "everyday")),
     ),
     Case(
         name="tree",

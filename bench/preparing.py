@@ -45,7 +45,7 @@ PEERS = {
         Peer(
             name="ray",
             title="Ray",
-            requirements=("ray==2.*", "numpy"),
+            requirements=("ray==2.*", "numpy", "pandas"),
             durability="Memory of one head process",
         ),
         Peer(
@@ -110,7 +110,7 @@ def python_of(name: str, base: Python) -> Path:
 
 def titan_python(checkout: Path, base: Python) -> Path:
     """The same for a checkout of Titan."""
-    wanted = (f"--constraint={checkout / 'constraints.txt'}", f"--editable={checkout}", "numpy")
+    wanted = (f"--constraint={checkout / 'constraints.txt'}", f"--editable={checkout}", "pandas")
     python = environment(titan_environment(checkout), wanted, base=base)
     _run(str(python), "-m", "compileall", "-q", str(checkout / "titan"))  # as pip does for peers
     return python

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from bench.cases import CASES
 from bench.preparing import PEERS, ROOT, TITAN
@@ -26,6 +26,11 @@ _BESIDE_PEERS = (
     ("Durable 256-byte writes, 256 clients", "B6", "leader_256_per_s"),
     ("Write outage after SIGKILL of the leader", "B7", "gap_ms"),
 )
+_INSTALLED = [
+    ("Shell jobs" if key == "per_s" else figure.title, case, key)
+    for (case, key), figure in _FIGURES.items()
+    if case.startswith("installed-")
+]
 _WITH_DATA = {case.name: case.work for case in CASES if case.name in ("W1", "W2", "W3", "W4")}
 _TLS = [
     (work, f"TLS-{case}", key)
@@ -40,6 +45,7 @@ def rewritten(page: str, results: Results) -> str:
     measured = {name for sides in compared for name, side in sides.items() if side.figures}
     blocks = {
         "peers": (_beside_peers(results), [case for _, case, _ in _BESIDE_PEERS]),
+        "installed": (_beside_peers(results, _INSTALLED), [case for _, case, _ in _INSTALLED]),
         "durability": (durability(measured), [case for _, case, _ in _BESIDE_PEERS]),
         "commands": (_commands(results), ["B10"]),
         "data": (_data(results), list(_WITH_DATA)),
@@ -95,9 +101,11 @@ def _method(results: Results, *cases: str) -> Iterator[str]:
         yield f"\n{setup}\nVersions: {', '.join(dict.fromkeys(versions))}."
 
 
-def _beside_peers(results: Results) -> Iterator[str]:
+def _beside_peers(
+    results: Results, rows: Iterable[tuple[str, str, str]] = _BESIDE_PEERS
+) -> Iterator[str]:
     yield "| Workload | Titan | Compared with |\n|---|---|---|"
-    for work, case, key in _BESIDE_PEERS:
+    for work, case, key in rows:
         yield f"| {work} | {_value(results, case, key)} | {_ratios(results, case, key)} |"
 
 

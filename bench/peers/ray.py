@@ -16,7 +16,7 @@ import ray
 
 from bench import graphs, program, sites
 from bench.peers import ray_sites
-from bench.titan.work import arrays, trees
+from bench.titan.work import arrays, everyday, trees
 
 SLOTS = 2
 
@@ -63,6 +63,14 @@ def scripts(sizes: Mapping[str, Any]) -> program.Figures:
 def functions(sizes: Mapping[str, Any]) -> program.Figures:
     items = iter(range(sizes["jobs"]))
     return {"per_s": _rate(sizes["jobs"], lambda: same.remote(next(items)))}
+
+
+def everyday_calls(sizes: Mapping[str, Any]) -> program.Figures:
+    def mapper(function: Any) -> Any:
+        remote = ray.remote(num_cpus=1)(function)  # which is its default
+        return lambda items: ray.get([remote.remote(item) for item in items])
+
+    return everyday.rates(mapper, sizes)
 
 
 def tree(sizes: Mapping[str, Any]) -> program.Figures:
@@ -162,6 +170,7 @@ if __name__ == "__main__":
             "B1": _warm(processes),
             "B2": _warm(scripts),
             "B3": _warm(functions),
+            "everyday": _warm(everyday_calls),
             "tree": _warm(tree),
             "B4-functions": _warm(chain),
             "B4-true": _warm(process_chain),

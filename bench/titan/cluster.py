@@ -8,7 +8,7 @@ import os
 import ssl
 import sys
 import tempfile
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 import titan
@@ -109,6 +109,7 @@ async def bench_cluster(
     slots: int = 2,
     is_safe: bool = False,
     is_installed: bool = False,
+    worker_options: Sequence[str] = (),
 ) -> AsyncIterator[BenchCluster]:
     """A running cluster; everything is ended and removed afterwards, its logs shown on an error.
 
@@ -122,6 +123,7 @@ async def bench_cluster(
         local = LocalCluster(
             Path(folder), masters=masters, workers=workers, slots=slots, ports=ports
         )
+        local.workers = [worker.with_options(*worker_options) for worker in local.workers]
         far = sites.given()
         if is_installed:
             Path(folder).chmod(0o711)

@@ -1,113 +1,94 @@
-"""Embeddings with a warm task beside Ray actors: `python -m bench.titan.embeddings PYTHON [PROCESSES]`.
+"""Embeddings on an installed cluster, plain and in a container, beside a pool of Ray actors.
 
-PYTHON has `ray` and `sentence-transformers`, and has downloaded the model. Both sides use it, with as
-many processes of one thread each, and take turns. Last, Titan loses its leader and a worker mid-round.
+`python -m bench.titan.embeddings [TEXTS]` needs root and Podman. All sides use the same environment and two
+processes of one thread. Their times include loading the model, and Titan loses its leader on the way.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import importlib
 import json
 import os
-import statistics
+import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-import numpy as np
+from bench import offline, preparing
+from bench.titan import containers
+from bench.titan.cluster import bench_cluster, has_workers
+from bench.titan.installed import PATIENCE_S, project_with
+from titan.sdk import AsyncClient, task
 
-from bench import offline
-from bench.titan.cluster import BenchCluster, bench_cluster, has_workers
-from titan.sdk import AsyncClient, pipeline, task
+SLOTS = 2
+REQUIREMENTS = ("ray==2.*", "numpy", "onnxruntime", "tokenizers", "huggingface_hub")
+MODEL = preparing.OUT / "all-MiniLM-L6-v2"
+ENV = {
+    "EMBEDDING_MODEL": str(MODEL),
+    "OMP_NUM_THREADS": "1",
+    "TOKENIZERS_PARALLELISM": "false",
+    "ORT_DISABLE_TELEMETRY": "1",
+}
+_DOWNLOAD = """
+import sys
+from huggingface_hub import hf_hub_download
+for name in ("tokenizer.json", "onnx/model.onnx"):
+    hf_hub_download("Xenova/all-MiniLM-L6-v2", name, local_dir=sys.argv[1])
+"""
 
-ROUNDS = 5  # after one that loads the model
-PATIENCE_S = 600
-ROOT = Path(__file__).parents[2]
 
-
-def _environment() -> dict[str, str]:
-    threads = dict.fromkeys(("OMP_NUM_THREADS", "MKL_NUM_THREADS", "RAYON_NUM_THREADS"), "1")
-    models = os.environ.get("HF_HOME", str(Path.home() / ".cache" / "huggingface"))
-    return {**threads, "HF_HOME": models, "HF_HUB_OFFLINE": "1"}
-
-
-@contextlib.asynccontextmanager
-async def _ray(python: str, *, processes: int) -> AsyncIterator[Callable[[], Awaitable[Any]]]:
+def _on_ray(python: Path, texts: int) -> Any:
     with tempfile.TemporaryDirectory() as home:
-        child = await asyncio.create_subprocess_exec(
-            *(python, "-m", "bench.peers.ray_embeddings", str(processes)),
-            cwd=ROOT,
-            env={**os.environ, **_environment(), **offline.environment(Path(home))},
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            limit=1 << 24,
-        )
-        ask, answer = child.stdin, child.stdout
-        assert ask is not None
-        assert answer is not None
-
-        async def one_round() -> Any:
-            ask.write(b"\n")
-            return json.loads(await answer.readline())
-
-        try:
-            yield one_round
-        finally:
-            ask.close()
-            await child.wait()
+        env = os.environ | ENV | offline.environment(Path(home))
+        argv = [str(python), "-m", "bench.peers.ray_embeddings", str(texts), str(SLOTS)]
+        printed = subprocess.check_output(argv, cwd=preparing.ROOT, env=env, timeout=PATIENCE_S)
+    return json.loads(printed.splitlines()[-1])
 
 
-async def _disturbed(cluster: BenchCluster, client: AsyncClient, embed: Any, rows: Any) -> Any:
-    """A round in which the leader and the first worker are killed. That worker starts again."""
-    with pipeline("disturbed") as graph:
-        nodes = [embed(one) for one in rows]
-    run = await client.submit_pipeline(graph)
-    await run.result(nodes[len(nodes) // 4])
-    assert not (await client.get_run(run)).over
-    cluster.master(await cluster.leader()).kill()
-    cluster.local.workers[0].kill()
-    cluster.local.workers[0].start()
-    return [await run.result(node) for node in nodes]
+def _embed(texts: int, kill_leader: Callable[[], object], **options: Any) -> Any:
+    with project_with("embedding") as work:
+        embed = task(setup=work.load, keep_warm="10m", env=ENV, **options)(work.embed)
+        batches, start_s = work.batches(texts), time.perf_counter()
+        futures = embed.map(batches)
+        futures[len(batches) // 4].result(PATIENCE_S)
+        assert not futures[-1].done(), "too few texts for a failover on the way"
+        kill_leader()
+        return work.summary(futures.result(PATIENCE_S), time.perf_counter() - start_s)
 
 
-async def main(python: str, processes: int) -> None:
-    sys.path.insert(0, str(Path(__file__).with_name("work")))
-    work = importlib.import_module("embedding")
-    rows = work.batches()
-    embed = task(setup=work.load, keep_warm="10m", python=python, env=_environment())(work.embed)
-    took_s: dict[str, list[float]] = {"titan": [], "ray": [], "titan_model": [], "ray_model": []}
-    loads: set[tuple[int, int]] = set()
-    async with (
-        asyncio.timeout(PATIENCE_S),
-        bench_cluster(workers=processes, slots=1) as cluster,
-        AsyncClient(cluster.addresses) as client,
-    ):
-        await has_workers(client, count=processes)
-        async with _ray(python, processes=processes) as ray_round:
-            for _ in range(ROUNDS + 1):
-                start_s = time.perf_counter()
-                results = await client.map(embed, rows, progress=False)
-                took_s["titan"].append(time.perf_counter() - start_s)
-                took_s["titan_model"].append(sum(one[3] for one in results) / processes)
-                loads.update((one[1], one[2]) for one in results)
-                ray_s, model_s, firsts = await ray_round()
-                took_s["ray"].append(ray_s)
-                took_s["ray_model"].append(model_s / processes)
-                assert np.allclose([one[0][0] for one in results], firsts, atol=1e-5)
-        assert [count for _, count in loads] == [1] * processes, loads
-        median_s = {name: statistics.median(found[1:]) for name, found in took_s.items()}
-        ratio = median_s["titan"] / median_s["ray"]
-        print(json.dumps({"median_s": median_s, "ratio": ratio, "rounds_s": took_s}), flush=True)
-        again = await _disturbed(cluster, client, embed, rows)
-    assert np.array_equal([one[0] for one in again], [one[0] for one in results])
-    assert {one[2] for one in again} == {1}
-    print("with the leader and a worker killed: equal vectors, one load per process")
+async def _on_titan(python: Path, texts: int) -> dict[str, Any]:
+    found = {}
+    with containers.worker_options(python.parents[1], MODEL) as options:
+        async with bench_cluster(slots=SLOTS, is_installed=True, worker_options=options) as cluster:
+            async with AsyncClient(cluster.addresses) as client:
+                await has_workers(client)
+            os.environ.update(TITAN_MASTERS=",".join(cluster.addresses), TITAN_EDITION="3")
+            for side, place in {"titan": {}, "container": {"image": containers.IMAGE}}.items():
+                await cluster.caught_up()
+                leader = cluster.master(await cluster.leader())
+                found[side] = await asyncio.to_thread(
+                    _embed, texts, leader.kill, python=str(python), **place
+                )
+                assert leader.exit_code is not None
+                leader.start()
+    return found
+
+
+def main(texts: int = 20_000) -> None:
+    python = preparing.environment("embeddings", REQUIREMENTS)
+    if not (MODEL / "onnx" / "model.onnx").exists():
+        subprocess.run([python, "-c", _DOWNLOAD, MODEL], check=True)
+    sides = asyncio.run(_on_titan(python, texts)) | {"ray": _on_ray(python, texts)}
+    for name, side in sides.items():
+        print(name, json.dumps(side))
+    assert {(side["loads"], side["vectors"]) for side in sides.values()} == {
+        (SLOTS, sides["ray"]["vectors"])
+    }
+    print("All sides loaded the model once per slot, and their vectors are equal.")
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1], int(sys.argv[2]) if sys.argv[2:] else 2))
+    main(*map(int, sys.argv[1:]))

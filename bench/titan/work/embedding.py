@@ -1,29 +1,52 @@
-"""The work of `bench.titan.embeddings`, which Titan and Ray both run."""
+"""The work of `bench.titan.embeddings`, which Titan and Ray both run: all-MiniLM-L6-v2 with ONNX."""
 
 import os
 import time
 
-MODEL = "sentence-transformers/all-MiniLM-L6-v2"
+BATCH = 50
 LOADS = []
 
 
 def load():
-    import torch
-    from sentence_transformers import SentenceTransformer
+    import onnxruntime
+    from tokenizers import Tokenizer
 
-    torch.set_num_threads(1)
-    LOADS.append(SentenceTransformer(MODEL, device="cpu", local_files_only=True))
+    folder, options = os.environ["EMBEDDING_MODEL"], onnxruntime.SessionOptions()
+    options.intra_op_num_threads = options.inter_op_num_threads = 1
+    tokenizer = Tokenizer.from_file(f"{folder}/tokenizer.json")
+    tokenizer.enable_padding()
+    model = onnxruntime.InferenceSession(
+        f"{folder}/onnx/model.onnx", options, providers=["CPUExecutionProvider"]
+    )
+    LOADS.append((tokenizer, model, os.urandom(8).hex()))
 
 
 def embed(texts):
-    """The vectors, the process, how often that has loaded the model, and the model's seconds."""
-    start_s = time.perf_counter()
-    vectors = LOADS[-1].encode(texts)
-    return vectors, os.getpid(), len(LOADS), time.perf_counter() - start_s
+    """Return the vectors as bytes, the ID of the model's load, and the seconds that this took."""
+    import numpy as np
+
+    start_s, (tokenizer, model, load_id) = time.perf_counter(), LOADS[-1]
+    tokens = tokenizer.encode_batch(texts)
+    ids = np.array([text.ids for text in tokens])
+    mask = np.array([text.attention_mask for text in tokens])
+    inputs = {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
+    sums = (model.run(None, inputs)[0] * mask[..., None]).sum(axis=1)
+    vectors = (sums / np.linalg.norm(sums, axis=1, keepdims=True)).astype("float32")
+    return vectors.tobytes(), load_id, time.perf_counter() - start_s
 
 
-def batches():
-    return [
-        [f"Sentence {n} of batch {b} is about workflow engines and the weather." for n in range(32)]
-        for b in range(32)
-    ]
+def batches(count):
+    texts = [f"order {number} shipped" for number in range(count)]
+    return [texts[start : start + BATCH] for start in range(0, count, BATCH)]
+
+
+def summary(results, seconds):
+    """Return what the sides compare."""
+    import hashlib
+
+    return {
+        "seconds": round(seconds, 2),
+        "in_model_s": round(sum(result[2] for result in results), 2),
+        "loads": len({result[1] for result in results}),
+        "vectors": hashlib.sha256(b"".join(result[0] for result in results)).hexdigest()[:16],
+    }
