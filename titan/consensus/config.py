@@ -17,7 +17,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     `members` is the bootstrap list: the voters of a new cluster by address, this one included and the
     same everywhere; empty for a member that waits to be added. Later the log says who is a member.
     All times derive from `rtt_budget_ms`: what a round trip with its two disk syncs may take.
-    `Core.times` has the timeouts in effect, which are longer between distant voters.
+    `Core.times` has the timeouts in effect, which are longer between distant voters and after stalls.
     """
 
     address: str
@@ -26,6 +26,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     member_id: str
     incarnation: int = 0
     rtt_budget_ms: int = 15
+    stall_ms: int = 0  # measured: the length of recent stalls, which timeouts must outlast
     snapshot_entries: int = 50_000  # take one when the log is longer than this
     snapshot_log_bytes: int = 64 * limits.MIB  # or larger than this: it is in memory too
     snapshot_log_bytes_min: int = 8 * limits.MIB  # or than half a snapshot, but not below this
@@ -45,11 +46,16 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def election_min_s(self) -> float:
         """Silence that a follower bears at least; also how long it stays loyal to a leader."""
-        return self.rtt_budget_ms * 10 / 1000
+        return max(self.rtt_budget_ms * 10, self.stall_ms * 1.5) / 1000
 
     @property
     def election_max_s(self) -> float:
         """Silence that a follower bears at most."""
+        return self.election_min_s + self.rtt_budget_ms * 10 / 1000
+
+    @property
+    def answer_max_s(self) -> float:
+        """The time in which a new voter must answer, so that it still can once timeouts shrink."""
         return self.rtt_budget_ms * 20 / 1000
 
     @property
@@ -61,6 +67,10 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
         """The same with a budget that covers a measured round trip, up to a bound."""
         measured_ms = min(math.ceil(rtt_s * 1000), limits.RTT_BUDGET_MEASURED_MS_MAX)
         return msgspec.structs.replace(self, rtt_budget_ms=max(self.rtt_budget_ms, measured_ms))
+
+    def with_stalls(self, stall_ms: int) -> RaftConfig:
+        """Return these settings with timeouts that outlast stalls of this length."""
+        return msgspec.structs.replace(self, stall_ms=stall_ms)
 
     def validate(self) -> None:
         """Raise `InvalidSpec` with every problem."""

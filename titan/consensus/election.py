@@ -3,16 +3,18 @@
 A member first asks whether the others would vote for it; only a majority of yes starts a real
 election, which raises the term. Nobody says yes, and nobody votes, while a leader is heard.
 A stalled process does not campaign for what it slept through: messages are read first.
+Timeouts grow while stalls repeat, because an election only adds to the load that causes them.
 """
 
 from __future__ import annotations
 
 import math
 import random
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import Final
 
+from titan import limits
 from titan.consensus import codec
 from titan.consensus.codec import Message
 from titan.consensus.library import CANDIDATE, Core
@@ -21,6 +23,34 @@ from titan.consensus.rules import Rule
 
 _JITTER_S: Final = 0.001  # at least this long after a leader's death, so that others see it too
 _LONG_AGO: Final = float("-inf")
+
+
+class _Stalls:
+    """The recent periods in which this member or its leader stood still."""
+
+    def __init__(self) -> None:
+        self._ends_and_lengths: deque[tuple[float, float]] = deque()
+
+    def add(self, length_s: float, *, now: float) -> None:
+        """Record a stall that ends now."""
+        stalls = self._ends_and_lengths
+        # A follower sees its own stall twice: as a late round, and as its leader's silence.
+        if stalls and stalls[-1][0] > now - length_s / 2:
+            length_s = max(length_s, stalls.pop()[1])
+        stalls.append((now, length_s))
+
+    def forget_old(self, now: float) -> bool:
+        """Drop the stalls that no longer count, and return whether there were any."""
+        stalls, count = self._ends_and_lengths, len(self._ends_and_lengths)
+        while stalls and stalls[0][0] < now - limits.STALL_MEMORY_S:
+            stalls.popleft()
+        return len(stalls) < count
+
+    @property
+    def repeated_ms(self) -> int:
+        """The length of the second longest stall, since a single stall predicts no other."""
+        lengths_ms = (int(length_s * 1000) for _, length_s in self._ends_and_lengths)
+        return sorted([0, 0, *(ms for ms in lengths_ms if ms <= limits.STALL_TOLERATED_MS_MAX)])[-2]
 
 
 class Elections:
@@ -45,6 +75,8 @@ class Elections:
         self._rules = rules
         self._counters = counters
         self._heard = _LONG_AGO
+        self._heard_from = ("", 0)  # the leader and its term
+        self._stalls = _Stalls()
         self._is_cut_off = False  # from the leader that was heard last
         self._leader_died = False
         self._campaigned_in = 0  # the term of a campaign whose patience was shortened
@@ -58,6 +90,22 @@ class Elections:
     def _rtt_s(self) -> float:
         return self._core.times.rtt_budget_ms / 1000
 
+    def _draw_retry_s(self) -> float:
+        """Draw the time for a round of votes after a leader's death: one to three round trips."""
+        trip_s = self._core.times.election_min_s / 10
+        return self._rng.uniform(trip_s, 3 * trip_s)
+
+    def _note_stall(self, length_s: float) -> None:
+        if length_s > 5 * self._rtt_s:  # half of the usual timeout
+            self._stalls.add(length_s, now=self._clock())
+            self._follow_stalls()
+
+    def _follow_stalls(self) -> None:
+        before = self._core.times
+        self._core.set_times(before.with_stalls(self._stalls.repeated_ms))
+        if self._core.times.election_min_s > before.election_min_s:
+            self._counters["election timeout grown"] += 1
+
     # --- what is known of the leader -------------------------------------------------------
 
     @property
@@ -70,9 +118,12 @@ class Elections:
         """The same for elections, in which a lost connection counts as an endless silence."""
         return math.inf if self._is_cut_off else self.heard_s_ago
 
-    def leader_heard(self) -> None:
+    def leader_heard(self, peer: str, *, term: int) -> None:
         """An append of the current leader came in."""
-        self._heard = self._clock()
+        now = self._clock()
+        if (peer, term) == self._heard_from and not self._is_cut_off:
+            self._note_stall(now - self._heard)
+        self._heard, self._heard_from = now, (peer, term)
         self._is_cut_off = False
         self._leader_died = False
         self._granted = None
@@ -116,6 +167,9 @@ class Elections:
         now = self._clock()
         gap, self._last_tick = now - self._last_tick, now
         is_late = now - self.next_tick_due > self._core.times.election_min_s / 2
+        self._note_stall(now - self.next_tick_due)
+        if self._stalls.forget_old(now):
+            self._follow_stalls()
         if Rule.STALL in self._rules and is_late:
             self._excuse_stall(gap)
             return
@@ -149,14 +203,14 @@ class Elections:
         is_new_campaign = self._core.role == CANDIDATE and self._campaigned_in != self._core.term
         if self._leader_died and is_new_campaign:
             self._campaigned_in = self._core.term
-            self._core.election_due = now + self._rng.uniform(self._rtt_s, 3 * self._rtt_s)
+            self._core.election_due = now + self._draw_retry_s()
 
     def _postpone(self) -> None:
         self._core.election_due = self._clock() + self._core.draw_election_timeout()
 
     def _ask(self, now: float) -> None:
         if self._leader_died:
-            self._core.election_due = now + self._rng.uniform(self._rtt_s, 3 * self._rtt_s)
+            self._core.election_due = now + self._draw_retry_s()
         else:
             self._postpone()
         if self._silence_s > self._core.times.election_min_s:
@@ -182,6 +236,8 @@ class Elections:
         if message["term"] < self._core.term:
             self._send(peer, {"type": codec.TERM, "term": self._core.term})
             return
+        if (peer, message["term"] - 1) == self._heard_from:
+            self._is_cut_off = True  # The leader itself asks, so it has stepped down.
         theirs = (message["last_log_term"], message["last_log_index"])
         ours = (self._core.log[-1][2], self._core.log[-1][1])
         if theirs < ours or self._follows_live_leader():

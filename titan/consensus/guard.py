@@ -153,7 +153,7 @@ class Guard:
         if message["term"] < self._core.term:
             self._tell_old_leader(peer)
             return
-        self.elections.leader_heard()
+        self.elections.leader_heard(peer, term=message["term"])
         self._answering_seq, self._answer = message["seq"], None
         self._installed, self._is_last_chunk = None, False
         if self._room.is_stalled():

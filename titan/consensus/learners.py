@@ -102,7 +102,7 @@ class Learners:
         is_answered = bool(self._replication.reached(trial.seq, voters=(address,)))
         is_stored = is_answered and self._core.match_index(address) >= trial.index
         obstacle = self._obstacle(address)
-        if obstacle is None and now - trial.sent_at > self._core.times.election_max_s:
+        if obstacle is None and now - trial.sent_at > self._core.times.answer_max_s:
             obstacle = self._late(address)
         if obstacle is not None:
             if obstacle not in trial.logged and address in self._answers:

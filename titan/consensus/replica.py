@@ -39,6 +39,7 @@ from titan.consensus.snapshotter import Background, Snapshotter
 from titan.errors import Fatal
 
 _AFTER_S: Final = 0.0005  # the library acts strictly after a deadline
+_LONE_REST_S: Final = 0.6  # between the idle rounds of a leader without followers
 
 
 class Link(Protocol):
@@ -72,6 +73,7 @@ class Replica:
         self._rules = rules
         self._is_open = False
         self._is_asked = False  # by a message, for a round
+        self._is_resting = False  # no snapshot needs a round
         self._disk = disk
         self.members = Membership(address=config.address)
         self._journal = Journal(disk, directory=config.data_dir, watcher=self.members)
@@ -146,7 +148,8 @@ class Replica:
     def _follow_distance(self) -> None:
         """Timeouts suit the farthest voter. Safety depends on none of them."""
         known = (self._round_trips_s.get(peer, 0.0) for peer in self.members.voting_peers)
-        self.core.set_times(self.config.at_distance(max(known, default=0.0)))
+        times = self.config.at_distance(max(known, default=0.0))
+        self.core.set_times(times.with_stalls(self.core.times.stall_ms))
 
     def close(self) -> None:
         """Sync and close the files; whoever waits is refused."""
@@ -275,7 +278,9 @@ class Replica:
         """When the next round must start even if nothing happens, on the injected clock."""
         if not self.core.is_leader:
             return self.core.election_due + _AFTER_S
-        return min(self.core.heartbeat_due + _AFTER_S, self._leading.append_due_at)
+        is_needed = self.members.peers or self._leading.has_work or not self._is_resting
+        rest_s = _AFTER_S if is_needed else _LONE_REST_S
+        return min(self.core.heartbeat_due + rest_s, self._leading.append_due_at)
 
     def _persist(self) -> None:
         self._journal.sync()
@@ -309,7 +314,9 @@ class Replica:
         if self._applier.digests.dispute is not None:
             self._applier.check_dispute(applied=self.core.applied_index)
         # The library remembers a request: one made while a snapshot is written would mean another one.
-        if self._snapshotter.is_idle and self.installer.is_due:
+        self._is_resting = self._snapshotter.is_idle
+        if self._is_resting and self.installer.is_due:
+            self._is_resting = False
             self.core.request_compaction()
 
     # --- the library calls back ------------------------------------------------------------

@@ -551,6 +551,11 @@ Consensus and protocol internals:
   PROPOSALS_WAITING_BYTES_MAX: Size of queued proposals
   READS_WAITING_MAX: Queued linearizable reads
   PEER_WINDOW_BYTES: Unacknowledged data per peer
+  STALL_TOLERATED_MS_MAX: Longest stall that election timeouts adapt to
+  STALL_MEMORY_S: Time for which stalls extend election timeouts
+  OVERLOAD_WAIT_S: Wait of a request at an overloaded master
+  OVERLOAD_WAITING_MAX: Submissions, and reads, that wait at an overloaded master
+  IDLE_HEARTBEAT_MS_MAX: Time between the heartbeats of an idle worker in a large fleet
   RTT_BUDGET_MEASURED_MS_MAX: Round-trip budget that masters choose by themselves
   PEER_UNSENT_BYTES: Unsent data per peer
   APPLY_ROUND_S: Time slice for applying entries
