@@ -10,7 +10,7 @@ import pytest
 import uvloop
 
 from titan.config import split_address
-from titan.wire.endpoint import Door, listen
+from titan.wire.endpoint import HANDSHAKES_PER_TURN, Door, listen
 
 
 @pytest.mark.parametrize("turns", range(6))
@@ -80,3 +80,26 @@ async def test_a_plain_listener_binds_every_address_of_its_host(monkeypatch):
             while len(listener.connections) < len(hosts):
                 await asyncio.sleep(0)
     await listener.wait_closed()
+
+
+async def test_the_newest_callers_of_a_crowd_get_their_tls_handshakes_first(monkeypatch):
+    served = []
+
+    async def handshake(_factory, came, **_):
+        served.append(came.recv(2)[1])
+        came.close()
+
+    monkeypatch.setattr(asyncio.get_running_loop(), "connect_accepted_socket", handshake)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    door = Door(asyncio.Protocol, tls=tls, has_room=lambda _: True)
+    port = door.open("127.0.0.1", 0, backlog=100)
+    with contextlib.closing(door), contextlib.ExitStack() as callers:
+        for number in range(60):
+            caller = callers.enter_context(socket.create_connection(("127.0.0.1", port)))
+            caller.send(bytes([0x16, number]))
+        caller.close()  # The last caller gives up, and must cost no handshake.
+        while (before := len(served)) < 59:
+            await asyncio.sleep(0)
+            assert len(served) - before <= HANDSHAKES_PER_TURN
+    assert served.index(58) < served.index(10)
+    assert 59 not in served

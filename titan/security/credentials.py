@@ -262,6 +262,8 @@ class Credentials:
         made["pages"].options |= ssl.OP_NO_RENEGOTIATION
         # Who joins has none yet; roles are checked after.
         made["server"].verify_mode = ssl.CERT_OPTIONAL
+        # Titan resumes no TLS sessions, and their tickets are a large part of a handshake's cost.
+        made["server"].num_tickets = 0
         key = None if self.own_files is None else self.own_files.key
         pages = self.folder / _PAGES
         for face, context in made.items():

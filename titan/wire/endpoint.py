@@ -10,11 +10,12 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import itertools
 import logging
+import select
 import socket
 import ssl
 import time
+from collections import deque
 from collections.abc import Callable, Collection
 from typing import Final
 
@@ -50,6 +51,7 @@ log = logging.getLogger(__name__)
 
 BACKLOG = 1024  # connections that wait to be accepted; all workers may come at once
 ACCEPTS_PER_TURN: Final = 32  # a slow loop must still admit a crowd before its members give up
+HANDSHAKES_PER_TURN: Final = 4  # the same with TLS, which costs milliseconds for each
 
 _JOINS_AS: Final = {  # role of a greeting → for whom a new token would be
     ROLE_CLIENT: "admin",
@@ -357,22 +359,29 @@ class Door:
         return port
 
     async def _serve(self, listening: socket.socket) -> None:
-        for count in itertools.count(1):
+        """Serve the newest callers first. In order of arrival, a slow master would reach each caller
+        of a crowd just after it has given up, and admit none."""
+        clock = asyncio.get_running_loop().time
+        waiting: deque[tuple[float, socket.socket]] = deque()  # with deadlines, oldest first
+        per_turn = ACCEPTS_PER_TURN if self._tls is None else HANDSHAKES_PER_TURN
+        while True:
+            await (asyncio.sleep(0) if waiting else _readable(listening))
             try:  # not `sock_accept`: cancelled at the wrong moment, it drops what it has accepted
-                came, _ = listening.accept()
-            except BlockingIOError:
-                await _readable(listening)
-                continue
-            except OSError:
-                await asyncio.sleep(_PAUSE_S)
-                continue
-            if self._has_room(len(self._silent)):
-                self._silent.add(came)
-                self._spawn(self._let_in(came), name="door, first byte")
-            else:
-                came.close()
-            if count % ACCEPTS_PER_TURN == 0:
-                await asyncio.sleep(0)  # a crowd at the door does not hold up the loop
+                for _ in range(BACKLOG):
+                    came = listening.accept()[0]
+                    if self._has_room(len(self._silent)):
+                        self._silent.add(came)
+                        waiting.append((clock() + HELLO_TIMEOUT_S, came))
+                    else:
+                        came.close()
+            except OSError as error:
+                if not (waiting or isinstance(error, BlockingIOError)):
+                    await asyncio.sleep(_PAUSE_S)
+            for _ in range(min(per_turn, len(waiting))):
+                self._spawn(self._let_in(waiting.pop()[1]), name="door, first byte")
+            while waiting and waiting[0][0] < clock():
+                self._silent.discard(overdue := waiting.popleft()[1])
+                overdue.close()
 
     async def _let_in(self, came: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -386,6 +395,8 @@ class Door:
                 finally:
                     self._silent.discard(came)
                 tls = self._tls if came.recv(1, socket.MSG_PEEK) == _TLS_GREETING else None
+                if tls is not None and _has_hung_up(came):
+                    raise ConnectionAbortedError
                 await loop.connect_accepted_socket(self._accept, came, ssl=tls)
         except (OSError, TimeoutError):  # it left, said nothing, or was refused by its certificate
             came.close()
@@ -405,6 +416,13 @@ class Door:
                 asyncio.get_running_loop().remove_reader(one.fileno())
                 one.close()
             self._sockets = []
+
+
+def _has_hung_up(caller: socket.socket) -> bool:
+    """Return whether the caller is known to have left, although its greeting is still unread."""
+    poll = select.poll()
+    poll.register(caller, getattr(select, "POLLRDHUP", select.POLLHUP))
+    return bool(poll.poll(0))
 
 
 async def _readable(one: socket.socket) -> None:
