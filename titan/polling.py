@@ -4,7 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections.abc import Callable
+from typing import Final
+
+_GRID_MS: Final = 100
+
+
+def aligned_s(period_s: float) -> float:
+    """Return a pause within 50 ms of `period_s` that ends together with other aligned pauses.
+
+    Waking an idle process costs more than most periodic tasks do. Short periods stay exact.
+    """
+    if period_s * 1000 < _GRID_MS:
+        return period_s
+    now_ms = int(time.monotonic() * 1000)
+    return (round((now_ms + period_s * 1000) / _GRID_MS) * _GRID_MS - now_ms) / 1000
 
 
 class Poll:

@@ -455,3 +455,29 @@ async def test_results_of_several_entries_are_confirmed_together(monkeypatch) ->
     await until(lambda: session.said)
     await end(task)
     assert session.said == [Confirmed(attempts=(1, 2, 3))]
+
+
+@pytest.mark.parametrize(
+    ("fleet", "reads", "has_job", "quiet_ms"),
+    [
+        (199, 10, False, 0),
+        (200, 10, False, 2000),
+        (900, 10, False, 5000),
+        (900, 9, False, 0),
+        (900, 10, True, 0),
+    ],
+)
+async def test_a_large_fleet_sends_fewer_heartbeats_when_idle_or_under_a_slow_leader(
+    fleet: int, reads: int, has_job: bool, quiet_ms: int
+) -> None:
+    log = Log()
+    leadership, task = await begin(log, epoch=1)
+    log.commit(1, RaiseVersion(version=10), *assignment()[: 2 + has_job])
+    session, answers = Heard(leadership), []
+    session.reads, session.answer_heartbeat = reads, answers.append
+    leadership.sessions._by_worker |= {f"other{n}": session for n in range(fleet - 1)}
+    leadership.sessions.on_heartbeat(session, Heartbeat())
+    leadership.sessions.is_leader_slow = lambda: True
+    leadership.sessions.on_heartbeat(session, Heartbeat())
+    assert answers == [quiet_ms, 5000 if has_job else quiet_ms]
+    await end(task)

@@ -94,12 +94,30 @@ def test_leases_shrink_again_when_the_lag_is_over() -> None:
     assert first_expiry_ms(leases, since_ms=90_000) == 6000
 
 
-def test_a_leader_that_stays_slow_knows_it_and_still_expires_a_dead_worker() -> None:
+def test_a_leader_that_stays_slow_still_expires_a_dead_worker() -> None:
     leases, expired = Leases([A, B], now_ms=0), set()
     for now_ms in range(0, 180_000, 1000):
         leases.heard(A, now_ms=now_ms)
         expired.update(leases.expired(now_ms))
-    assert (expired, round(leases.lag_share, 1)) == ({B}, 0.8)
+    assert expired == {B}
+
+
+def test_no_worker_expires_while_a_crowd_is_being_admitted() -> None:
+    crowd = [WorkerId(f"w{number}") for number in range(400)]
+    leases = Leases([A, *crowd], now_ms=0)
+    for number, worker in enumerate(crowd):
+        leases.opened(worker, now_ms=number * 100)
+        leases.heard(worker, now_ms=number * 100, quiet_ms=100_000)
+        assert leases.expired(number * 100) == []
+    assert {worker for ms in range(40_000, 50_100, 100) for worker in leases.expired(ms)} == {A}
+
+
+def test_a_worker_that_keeps_reconnecting_does_not_hide_a_dead_one_forever() -> None:
+    leases, expired = Leases([A, B], now_ms=0), set()
+    for now_ms in range(0, 133_000, 100):
+        leases.opened(A, now_ms=now_ms)
+        expired.update(leases.expired(now_ms))
+    assert expired == {B}
 
 
 def test_heartbeats_do_not_grow_the_table(leases: Leases) -> None:

@@ -69,6 +69,7 @@ NO_QUESTIONS = {
     *("SnapshotTaken", "RingKeys", "LogEnd", "Register", "Registered", "Heartbeat", "Goodbye"),
     *("AttemptEnded", "ServiceHealth", "AttemptReleased", "Leaving", "RunAttempt", "KillAttempt"),
     *("YouAre", "SignInBegun", "SignInPending", "BeginSignIn", "FinishSignIn", "Restarting"),
+    "NextHeartbeat",
     *("Retract", "SlotsLent", "Confirmed", "LeaveNow", "MastersAre", "AuthoritiesAre"),
     "LackingFiles",
 }

@@ -28,6 +28,7 @@ from titan.wire.messages import (
     Hello,
     MasterInfo,
     Message,
+    NextHeartbeat,
     Ok,
     Register,
     Registered,
@@ -198,12 +199,7 @@ def test_a_stalled_process_does_not_give_up_a_peer_that_has_waited_for_it(two: T
     assert not connection.is_closed
 
 
-def test_a_worker_registers_with_a_master_whose_every_turn_takes_seconds(two: Two) -> None:
-    two.handler.on_call = lambda *_: Registered(epoch=1, live=(), heartbeat_ms=1000, masters=())
-    two.handler.on_note = lambda *_: None
-    two.run(two.server, two.serve())
-    for turn in range(20):
-        two.loop.later(turn * 3.5, two.loop.busy, two.server, 3.4999)
+def worker_session() -> tuple[LeaderSession, SimpleNamespace]:
     config = WorkerConfig(masters=("s:1",), data_dir=Path(), advertise="c")
     session = LeaderSession(config, hello=Hello(role=ROLE_WORKER, id="w"))
     owner = SimpleNamespace(
@@ -219,17 +215,67 @@ def test_a_worker_registers_with_a_master_whose_every_turn_takes_seconds(two: Tw
             version="",
         ),
         heartbeat=Heartbeat,
-        on_registered=lambda _: session.close(),
+        on_registered=lambda _: None,
+        on_message=lambda _: None,
     )
+    return session, owner
+
+
+def test_an_idle_worker_is_silent_as_told_until_it_gets_an_order(two: Two) -> None:
+    beats, is_idle = [], True
+
+    def on_note(connection: Connection, _message: Message) -> None:
+        beats.append(connection)
+        if is_idle:
+            connection.note(NextHeartbeat(after_ms=5000))
+            connection.expect_quiet(5)
+
+    two.handler.on_call = lambda *_: Registered(epoch=1, live=(), heartbeat_ms=1000, masters=())
+    two.handler.on_note = on_note
+    two.run(two.server, two.serve())
+    session, owner = worker_session()
+    two.run(two.client, session.run(owner), seconds=0.5)
+    segments = two.network.segments
+    two.loop.run(two.loop.now + 20)
+    assert (len(beats), two.network.segments - segments) == (5, 8)
+    is_idle = False
+    two.loop.post(two.server, beats[0].note, Ok())
+    two.loop.run(two.loop.now + 3)
+    assert (len(beats), two.handler.closed) == (8, 0)
+    two.loop.post(two.client, session.close)
+    two.loop.run(two.loop.now + 2)
+
+
+@pytest.mark.parametrize("is_frozen", [True, False])
+def test_a_suspected_peer_is_given_up_only_if_it_does_not_answer(two: Two, is_frozen: bool) -> None:
+    connection = two.connected()
+    two.server.is_paused = is_frozen
+    two.loop.post(two.client, lambda: connection.close_unless_heard(within_s=0.8))
+    two.loop.run(two.loop.now + 1)
+    assert connection.is_closed == is_frozen
+
+
+def test_a_worker_registers_with_a_master_whose_every_turn_takes_seconds(two: Two) -> None:
+    two.handler.on_call = lambda *_: Registered(epoch=1, live=(), heartbeat_ms=1000, masters=())
+    two.handler.on_note = lambda *_: None
+    two.run(two.server, two.serve())
+    for turn in range(20):
+        two.loop.later(turn * 3.5, two.loop.busy, two.server, 3.4999)
+    session, owner = worker_session()
+    owner.on_registered = lambda _: session.close()
     assert two.run(two.client, session.run(owner), seconds=60) is None
     assert session.presence.registrations == 1
 
 
+@pytest.mark.parametrize("first_leader", ["s:1", ""])  # It may connect during an election.
 @pytest.mark.parametrize("successor", ["t:1", "s:1", ""])
 def test_a_client_leaves_a_frozen_leader_once_another_master_names_a_successor(
-    two: Two, successor: str
+    two: Two, successor: str, first_leader: str
 ) -> None:
-    leader, masters = "s:1", tuple(MasterInfo(id="", address=name) for name in ("s:1", "t:1"))
+    leader, masters = (
+        first_leader,
+        tuple(MasterInfo(id="", address=name) for name in ("s:1", "t:1")),
+    )
 
     async def serve(address: str) -> Listener:
         about = {"cluster_id": "c", "id": address, "address": address, "masters": masters}

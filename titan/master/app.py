@@ -130,6 +130,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
         "blobs": master.blobs.run(),
         "history": master.history.run(),
         "storage": master.storage.run(),
+        "lag": member.lag.run(),
         "keys": master.keys.run(),
         "time": master.clock.run(follows=lambda: not master.leads() and member.is_current()),
     }
@@ -140,8 +141,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
         tasks["pulse"] = master.reads.pulse.run()
     if config.join:
         tasks["join"] = member.join()
-    if master.status.is_real:  # the collector belongs to the process, and virtual time has no lag
-        tasks["lag"] = member.lag.run()
+    if master.status.is_real:  # the collector belongs to the process
         local = LocalProvider(ProviderContext(data_dir=config.data_dir))
         tasks["strays"] = Strays(local, master.raft, master.replica).run()
         tasks["garbage"] = keep_garbage_small(

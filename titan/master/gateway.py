@@ -25,6 +25,7 @@ from titan.errors import (
     Unavailable,
 )
 from titan.master import namespaces, worker_access
+from titan.master.admission import Admission, Priority, priority_of
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
 from titan.security.permissions import EVERYBODY, ON_MASTER, Principal, need
@@ -88,6 +89,7 @@ class Gateway:
     forwarding: LeaderForwarding
     calls: Mapping[type[Message], Route]
     channels: Mapping[type[Message], Route]
+    admission: Admission
 
     def admit(self, message: Message, by: Principal) -> Message:
         """Any request but a write or read, in its namespace. Raises unless the caller may ask so."""
@@ -105,7 +107,18 @@ class Gateway:
         return message
 
     def call(self, message: Message, caller: Caller = LOCAL) -> Reply:
-        """Serve a call, here or at the leader."""
+        """Serve a call, here or at the leader. Those of jobs and workers never wait for their turn."""
+        may_wait = self.admission.is_pacing and not caller.by.worker and caller.by.job is None
+        if may_wait and (priority := priority_of(message)):
+            return self._call_in_turn(message, caller, priority)
+        return self._call_now(message, caller)
+
+    async def _call_in_turn(self, message: Message, caller: Caller, priority: Priority) -> Message:
+        await self.admission.wait(priority)
+        reply = self._call_now(message, caller)
+        return reply if isinstance(reply, Message) else await reply
+
+    def _call_now(self, message: Message, caller: Caller) -> Reply:
         route = self.calls.get(type(message))
         if route is None:
             raise ProtocolError(f"unexpected call {type(message).__name__}")

@@ -19,6 +19,8 @@ import time
 from collections.abc import Callable
 from typing import Final
 
+from titan.polling import aligned_s
+
 LOOK_EVERY_S: Final = 0.1
 FREEZE_EVERY_S: Final = 1.0
 FREEZE_OBJECTS: Final = 25_000  # new ones after which it is done at once: about 5 ms
@@ -47,7 +49,7 @@ async def keep_garbage_small(
             gc.freeze()
             frozen_at = clock()
             while clock() - frozen_at < FREEZE_EVERY_S and _new_objects() < FREEZE_OBJECTS:
-                await asyncio.sleep(LOOK_EVERY_S)
+                await asyncio.sleep(aligned_s(LOOK_EVERY_S))
     finally:
         gc.unfreeze()
         gc.set_threshold(*before)

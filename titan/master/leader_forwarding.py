@@ -21,13 +21,14 @@ import msgspec
 from titan.api.coordination import KvGet
 from titan.api.masters import QUORUM_HINT, no_quorum
 from titan.consensus.api import Raft, RaftStatus, Role
-from titan.errors import ConnectionLost, NotLeader, TitanError, UnknownOutcome
+from titan.errors import ConnectionLost, NotLeader, TitanError, Unavailable, UnknownOutcome
 from titan.master.leader.proposer import Proposer
 from titan.master.membership.peers import Peers
 from titan.master.state.replica import Replica
+from titan.polling import aligned_s
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
-from titan.wire.messages import Message, Read, ReadDone
+from titan.wire.messages import Message, Read, ReadDone, Write
 
 LEADER_WAIT_S: Final = 2.0  # an election is usually over by then
 LOOK_AGAIN_S: Final = 0.005
@@ -37,6 +38,7 @@ CURRENT_S: Final = 3.0  # a confirmed state counts for so long, which outlasts a
 CONFIRM_PERIOD_S: Final = 0.5
 CONFIRM_TIMEOUT_S: Final = 4.0  # clients give up a try after 5 s, and would not learn the cause
 _ELECTION_TIMEOUTS: Final = 3  # of the shortest kind: an election on a slow network takes so many
+_FORMER_LEADER_S: Final = 0.8  # for the answer to a ping
 _NEVER_MS: Final = 10**12
 
 _BARRIER: Final = Read(query=msgspec.msgpack.encode(KvGet(key="")))
@@ -63,6 +65,7 @@ class LeaderForwarding:
         self._confirmed_s = -math.inf  # all that was committed before then is applied here
         self._barriers: dict[asyncio.Timeout, str] = {}  # under way, and to which leader
         self._changed = asyncio.Event()
+        self._last_leader = ""
         raft.on_status(self._on_status)
         proposer.on_open(self._changed.set)
 
@@ -71,6 +74,11 @@ class LeaderForwarding:
         for barrier, leader in self._barriers.items():
             if leader != status.leader and not barrier.expired():
                 barrier.reschedule(0)
+        if status.leader not in ("", self._last_leader):
+            # Forwarded requests would wait for a frozen leader until its connection times out.
+            if self._last_leader and (former := self._peers.connected(self._last_leader)):
+                former.close_unless_heard(within_s=_FORMER_LEADER_S)
+            self._last_leader = status.leader
 
     def to_leader(self) -> Connection | None:
         """The open connection to the leader, None when this master leads or has none yet."""
@@ -136,6 +144,10 @@ class LeaderForwarding:
                 pass  # it had no effect
             except (ConnectionLost, UnknownOutcome) as error:
                 doubt = UnknownOutcome(str(error))
+            except Unavailable as error:
+                if doubt is not None and isinstance(message, Write):  # An earlier try may commit.
+                    raise UnknownOutcome(str(error), hint=error.hint) from None
+                raise
             await asyncio.sleep(LOOK_AGAIN_S)  # who led a moment ago may be named a moment longer
 
     async def _leader_or_doubt(
@@ -243,7 +255,7 @@ class LeaderForwarding:
             if self._raft.status.leader:
                 with contextlib.suppress(TitanError):  # requests report it
                     await self.catch_up()
-            await asyncio.sleep(CONFIRM_PERIOD_S)
+            await asyncio.sleep(aligned_s(CONFIRM_PERIOD_S))
 
 
 async def pass_on(connection: Connection, message: Message, channel: Stream) -> Message:

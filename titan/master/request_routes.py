@@ -111,7 +111,7 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
         wire.Exec: Route(execs.exec, takes_caller=True),
         wire.FetchLeftFiles: Route(execs.fetch_left_files),
     }
-    return Gateway(replica, forwarding, calls=calls, channels=channels)
+    return Gateway(replica, forwarding, calls=calls, channels=channels, admission=master.admission)
 
 
 def _without_authority(_message: wire.ReplaceAuthority) -> Reply:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from titan.fsm.state.model import State
+from titan.master.admission import Admission
 from titan.master.blobs.access import BlobAccess
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.blobs.ledger import BlobLedger
@@ -104,6 +105,7 @@ class Master:
             config, identity, replica=replica, runtime=runtime, tls=tls
         )
         self.raft = raft = member.raft
+        self.admission = Admission(lambda: member.lag.is_stalling)
         self.clock = clock = LeaderClock(
             wall_ms=runtime.now_ms,
             monotonic_s=runtime.clock,
@@ -273,6 +275,7 @@ class Master:
         raft, peers, config, now_ms = self.raft, self.member.peers, self.config, self.clock.now_ms
         pages = str(PublicUrl.parse(config.public_url))
         term.sessions.archives = BundleArchives(self.blobs)
+        term.sessions.is_leader_slow = self.member.lag.is_slow
         term.sessions.rank_reports.blobs = self.blobs
         original = OriginalWatch(term, self.member.masters)
         archiver = Archiver(term, self._segments, now_ms)
@@ -287,7 +290,8 @@ class Master:
             storage=self.storage.views,
             storage_users=self.storage.warnings,
             service_errors=self.leadership.service_errors,
-            lag_share=lambda: term.leases.lag_share if term.leases else 0.0,
+            lag_share=lambda: self.member.lag.lag_share,
+            is_refusing=lambda: self.admission.is_refusing,
             captured=term.sessions.captured,
             history=lambda: (("", archiver.problem), *self.history.problems()),
         )

@@ -75,6 +75,7 @@ class Connection(asyncio.Protocol):
         self._gone = asyncio.Event()  # after `_closed`: the transport has nothing left to do
         self._error: TitanError = ConnectionLost("closed")
         self.heard_s = self._loop.time()
+        self.quiet_until_s = 0.0  # silence before this time is expected
         self._silent_looks = 0  # of the watchdog, in a row
         self._has_sent = False  # since the watchdog last looked
         self._heard_bytes = 0  # the same
@@ -148,6 +149,25 @@ class Connection(asyncio.Protocol):
         if self.heard_s <= since_s and not self.is_closed:
             self.send_frame(Kind.PING, 0)
         return self.heard_s > since_s
+
+    def close_unless_heard(self, *, within_s: float) -> None:
+        """Ping the peer, and give it up unless something arrives in time."""
+        heard_s, due_s = self.heard_s, self._loop.time() + within_s
+
+        def check() -> None:
+            # After a stall of this process, the answer may be waiting unread.
+            if self.heard_s == heard_s and self._loop.time() < due_s + within_s / 2:
+                self.close(ConnectionLost(f"{self.remote} does not answer"))
+
+        self.send_frame(Kind.PING, 0)
+        self._loop.call_at(due_s, check)
+
+    def expect_quiet(self, quiet_s: float) -> None:
+        """Neither ping the peer nor count its silence for so long. A later call replaces the time."""
+        if self._watchdog is not None:
+            self._watchdog.cancel()
+            self._watchdog = self._loop.call_later(quiet_s + PING_AFTER_S, self._watch)
+            self.quiet_until_s, self._silent_looks = self._loop.time() + quiet_s, 0
 
     def note_transfer(self) -> None:
         """Data is on its way that can fill a slow link."""
@@ -361,7 +381,7 @@ class Connection(asyncio.Protocol):
         self._can_write.set()
 
     def _watch(self) -> None:
-        silent_s = self._loop.time() - self.heard_s
+        silent_s = self._loop.time() - max(self.heard_s, self.quiet_until_s)
         self._silent_looks = self._silent_looks + 1 if silent_s >= PING_AFTER_S else 0
         # After a stall of this process, the peer's data may be waiting unread. It gets a ping first.
         if silent_s > SILENCE_S + self.patience_s and self._silent_looks > 1:

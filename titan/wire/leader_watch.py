@@ -22,7 +22,7 @@ _ECHO_S: Final = 0.2  # for the answer to a ping, before the other masters are a
 
 
 class LeaderWatch:
-    """Watches one connection, if it leads to the leader of several masters."""
+    """Watches one connection, if there are several masters. A follower may come to lead later."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class LeaderWatch:
         ]
         self._timer: asyncio.TimerHandle | None = None
         self._asking: asyncio.Task[None] | None = None
-        if self._others and welcome.leader and welcome.leader == welcome.address:
+        if self._others and welcome.address:
             self._look()
 
     async def aclose(self) -> None:
@@ -53,7 +53,9 @@ class LeaderWatch:
         connection, now_s = self._connection, self._loop.time()
         if connection.is_closed:
             return
-        if connection.is_heard_since(now_s - PING_AFTER_S):
+        if now_s < (answered_s := connection.quiet_until_s + _ECHO_S):
+            self._timer = self._loop.call_at(min(answered_s, now_s + PING_AFTER_S), self._look)
+        elif connection.is_heard_since(now_s - PING_AFTER_S):
             self._timer = self._loop.call_at(connection.heard_s + _QUIET_S, self._look)
         else:
             self._timer = self._loop.call_later(_ECHO_S, self._after_ping, connection.heard_s)
@@ -74,10 +76,10 @@ class LeaderWatch:
             is_same_cluster = mixed_clusters.identity_of(answer) == mixed_clusters.identity_of(
                 welcome
             )
-            if is_same_cluster and answer.leader not in ("", welcome.address):
+            if is_same_cluster and answer.leader not in ("", welcome.address, welcome.leader):
                 self._on_replaced(answer.leader)
                 self._connection.close(
-                    ConnectionLost(f"{welcome.address} is silent and no longer leads")
+                    ConnectionLost(f"{welcome.address} is silent, and another master leads")
                 )
                 return
         self._timer = self._loop.call_later(PING_AFTER_S, self._look)

@@ -44,6 +44,7 @@ from titan.wire.messages import (
     Hello,
     MastersAre,
     Message,
+    NextHeartbeat,
     Register,
     Registered,
     Welcome,
@@ -279,11 +280,14 @@ class LeaderSession:
     async def _beat(self, connection: Connection, *, interval_s: float) -> None:
         """Heartbeats until the connection ends."""
         closed = asyncio.create_task(connection.wait_closed(), name="leader connection")
+        clock = asyncio.get_running_loop().time
         watch = LeaderWatch(connection, tls=self._tls, on_replaced=self._try_next)
         try:
             while not connection.is_closed and not self._is_closing:
                 connection.note(self._owner.heartbeat())
                 await asyncio.wait({closed}, timeout=interval_s)
+                while not closed.done() and (quiet_s := connection.quiet_until_s - clock()) > 0:
+                    await asyncio.wait({closed}, timeout=min(quiet_s, interval_s))
         except ConnectionLost:
             return
         finally:
@@ -325,7 +329,11 @@ class _Link(Refusing):
 
     def on_note(self, connection: Connection, message: Message) -> None:
         """Take a note."""
-        if isinstance(message, MastersAre):
+        if connection.quiet_until_s > connection.heard_s:
+            connection.expect_quiet(0)
+        if isinstance(message, NextHeartbeat):
+            connection.expect_quiet(message.after_ms / 1000)
+        elif isinstance(message, MastersAre):
             self._learn(message.masters)
         elif self._early is None:
             self._owner.on_message(message)

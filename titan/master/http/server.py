@@ -16,6 +16,7 @@ from aiohttp import web
 
 from titan.config import join_address, split_address
 from titan.limits import HTTP_BODY_BYTES_MAX
+from titan.master.admission import Priority
 from titan.master.http import sso
 from titan.master.http.api import Api
 from titan.master.http.dashboard import Pages
@@ -159,6 +160,8 @@ async def _openapi(_request: web.Request) -> web.Response:
 def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
     async def serve(request: web.Request) -> web.StreamResponse:
         mine = await _admitted(api, endpoint, request)
+        if not (endpoint.changes or endpoint.in_outage):  # Writes wait in the gateway.
+            await api.gateway.admission.wait(Priority.READ)
         call = await take(endpoint, request)
         if getattr(call.query, "consistent", False):
             await api.catch_up()

@@ -15,6 +15,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from titan.polling import aligned_s
+
 SLOWNESS: Final = 0.75  # an hour is made up for in four, and delays take a third longer meanwhile
 HASTE: Final = 0.01  # of the time of a lock: less than what its holder needs to know that it has it
 PATIENCE_S: Final = 60.0  # clocks are wrong for a moment, too
@@ -61,7 +63,7 @@ class LeaderClock:
     async def run(self, *, follows: Callable[[], bool]) -> None:
         """Until cancelled. `follows` says whether this master hears a leader and is up to date."""
         while True:
-            await asyncio.sleep(FOLLOW_S)
+            await asyncio.sleep(aligned_s(FOLLOW_S))
             self.look(follows=follows())
 
     def look(self, *, follows: bool) -> None:

@@ -47,6 +47,7 @@ from titan.master.leader.worker_sessions import TokenOf, TraceOf, WorkerSessions
 from titan.master.providers.registry import Providers
 from titan.master.secrets import Secrets
 from titan.master.state.replica import Replica
+from titan.polling import aligned_s
 from titan.sched.explain_types import Why
 from titan.sched.lookahead import foresee
 from titan.sched.planner import Planner
@@ -146,8 +147,10 @@ class Leadership:
                 await self.autoscaler.close()
 
     async def _keep_watch(self) -> None:
+        assert self.planner is not None
         while True:
-            await asyncio.sleep(WATCH_PERIOD_S)
+            is_idle = not self.state.attempts and self.planner.wake_at_ms is None
+            await asyncio.sleep(aligned_s(2 * WATCH_PERIOD_S) if is_idle else WATCH_PERIOD_S)
             self._expire_silent_workers()
             self._wake_planner()
             self._wake_tasks()
@@ -388,11 +391,13 @@ class Leadership:
             if restart_ms:
                 self.leases.defer(worker, until_ms=now_ms + restart_ms, now_ms=now_ms)
 
-    def on_heartbeat(self, worker: WorkerId, *, started: Iterable[AttemptId]) -> None:
-        """A worker lives."""
+    def on_heartbeat(
+        self, worker: WorkerId, *, started: Iterable[AttemptId], quiet_ms: int = 0
+    ) -> None:
+        """Renew the lease of a worker, which may now be silent for `quiet_ms` longer than usual."""
         assert self.planner is not None
         assert self.leases is not None
-        self.leases.heard(worker, now_ms=self._now_ms())
+        self.leases.heard(worker, now_ms=self._now_ms(), quiet_ms=quiet_ms)
         for attempt in started:
             self.planner.started(attempt)
 

@@ -95,6 +95,7 @@ class ClusterProblems:
     history: Callable[[], Iterable[tuple[str, str]]] = tuple  # of the archive: namespace and cause
     original: Callable[[], str] = str  # the address of the original that this copy holds runs for
     lag_share: Callable[[], float] = float
+    is_refusing: Callable[[], bool] = bool
     masters: list[MasterInfo] | None = None  # until they have been asked
     rival: Welcome | None = None  # a master on the other side of a split
     _since_ms: dict[tuple[AttentionKind, str], int] = field(default_factory=dict)
@@ -187,10 +188,9 @@ class ClusterProblems:
                 "file triggers start no runs here until they are set or deployed again"
             )
             yield Problem(AttentionKind.MASTER, RESTORED_COPY, cause, _STATUS)
-        if self.lag_share() > _LAG_SHARE_MAX:
-            cause = (
-                "overloaded: stalled for most of the last minute; check its CPU, memory and disk"
-            )
+        if self.is_refusing() or self.lag_share() > _LAG_SHARE_MAX:
+            sign = "asks clients to retry" if self.is_refusing() else "stalls most of the time"
+            cause = f"overloaded: it {sign}; check its CPU, memory and disk"
             yield Problem(AttentionKind.MASTER, self.address, cause, _STATUS)
         if errors := self.service_errors():
             cause = f"internal error, see its log: {', '.join(errors)}"

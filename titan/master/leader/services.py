@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Coroutine, Hashable, Sequence
 from contextlib import asynccontextmanager
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from titan.api.base import Command
 from titan.errors import TitanError
+from titan.polling import aligned_s
 
 if TYPE_CHECKING:
     from titan.master.leader.leadership import Leadership
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 RETRY_S: Final = 1.0
+_SHORT_TICK_S: Final = 0.001
 STOP_TIMEOUT_S: Final = 1.0  # cleanup that hangs on a dead mount must not delay the next term
 
 
@@ -63,6 +66,7 @@ class LeaderService(ABC):
         """Tick until the term ends."""
         logged = ""
         while self.term.is_on:
+            began_s = time.monotonic()
             try:
                 await self.tick()
                 self.error = logged = ""
@@ -75,7 +79,9 @@ class LeaderService(ABC):
                 self.error = f"{type(self).__name__}: {type(error).__name__}"
                 log.exception("%s failed", type(self).__name__)
                 await asyncio.sleep(RETRY_S)
-            await asyncio.sleep(self.period_s)
+            # Long ticks stay apart, so that they do not add up to one stall.
+            is_short = time.monotonic() - began_s < _SHORT_TICK_S
+            await asyncio.sleep(aligned_s(self.period_s) if is_short else self.period_s)
 
 
 @asynccontextmanager

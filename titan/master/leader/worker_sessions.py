@@ -48,6 +48,7 @@ from titan.limits import (
     CARRIED_NEAR_BYTES_MAX,
     DISTANT_WORKER_S,
     DURATION_MS_MAX,
+    IDLE_HEARTBEAT_MS_MAX,
     RESTART_TIMEOUT_S_MAX,
     ROUND_TRIP_PAUSE_S,
     ROUND_TRIP_SAMPLES,
@@ -85,6 +86,7 @@ from titan.wire.messages import (
     Leaving,
     MastersAre,
     Message,
+    NextHeartbeat,
     Register,
     Registered,
     Restarting,
@@ -110,6 +112,8 @@ _STALE_EPOCH: Final = (
 TokenOf = Callable[[Attempt], str]  # what the job of an attempt shows, in a safe cluster
 TraceOf = Callable[[Attempt], str]  # its `traceparent`, "" for none
 HEARTBEAT_MS: Final = 1000
+IDLE_HEARTBEATS_PER_S: Final = 100  # of the whole fleet, until the longest interval is reached
+_MEASURE_EVERY: Final = 10  # heartbeats, once the worker's distance is known
 NEVER_STARTED: Final = 126  # the exit code of what could not be run
 REPEAT_S: Final = 0.25  # until a result that the log did not take is proposed again
 
@@ -123,6 +127,8 @@ class WorkerSession(Refusing):
         self._confirmed: list[AttemptId] = []
         self._round_trips_s: deque[float] = deque(maxlen=ROUND_TRIP_SAMPLES)
         self._measure_at_s = 0.0
+        self._heartbeats = 0
+        self._is_quiet = False
         self.is_distant = False
         self.carried = CarriedResults(blobs)
         self.connection: Connection | None = None
@@ -215,6 +221,20 @@ class WorkerSession(Refusing):
         """Send an order; a lost connection is noticed elsewhere, and the order repeated by then."""
         if self.connection is not None and not self.connection.is_closed:
             self.connection.note(message)
+            if self._is_quiet:
+                self._is_quiet = False
+                self.connection.expect_quiet(0)
+
+    def answer_heartbeat(self, quiet_ms: int) -> None:
+        """Let the worker be silent for a time, or else measure its distance now and then."""
+        if quiet_ms and self.connection is not None and not self.connection.is_closed:
+            self._is_quiet = True
+            self.connection.note(NextHeartbeat(after_ms=quiet_ms))
+            self.connection.expect_quiet(quiet_ms / 1000)
+            return
+        self._heartbeats += 1
+        if self._heartbeats <= 2 * ROUND_TRIP_SAMPLES or self._heartbeats % _MEASURE_EVERY == 0:
+            self.measure()
 
     def measure(self) -> None:
         """Take another sample of the round-trip time, if one is due."""
@@ -259,6 +279,7 @@ class WorkerSessions:
         self._trace_of = trace_of
         self._secrets = secrets
         self.archives: BundleArchives | None = None  # the master sets it
+        self.is_leader_slow: Callable[[], bool] = bool  # and this
         self._masters = masters
         self._by_worker: dict[WorkerId, WorkerSession] = {}
         self._captured_ms: dict[str, int] = {}  # by name: when it last tried
@@ -527,8 +548,9 @@ class WorkerSessions:
 
     def on_heartbeat(self, session: WorkerSession, message: Heartbeat) -> None:
         """The worker lives."""
-        self._leadership.on_heartbeat(session.worker, started=message.started)
-        session.measure()
+        quiet_ms = self._quiet_ms(session, message)
+        self._leadership.on_heartbeat(session.worker, started=message.started, quiet_ms=quiet_ms)
+        session.answer_heartbeat(quiet_ms)
         if session.carried.waits:
             message = msgspec.structs.replace(message, waits=message.waits | session.carried.waits)
         if message.cards:
@@ -563,6 +585,23 @@ class WorkerSessions:
             session.is_building = self._record_builds(worker, message.building)
         if worker is not None and (worker.unconfirmed or worker.stopping):
             self._confirm_exits(worker, message.attempts)
+
+    def _quiet_ms(self, session: WorkerSession, message: Heartbeat) -> int:
+        """Return the time until the worker's next heartbeat, or 0 for the usual interval.
+
+        In a large fleet it is longer for idle workers, and for all while this leader is slow.
+        """
+        quiet_ms = min(len(self._by_worker) * 1000 // IDLE_HEARTBEATS_PER_S, IDLE_HEARTBEAT_MS_MAX)
+        if (
+            quiet_ms < 2 * HEARTBEAT_MS
+            or min(session.reads, self._state.version) < Since.IDLE_HEARTBEATS
+        ):
+            return 0
+        worker = self._state.workers.get(session.worker)
+        if worker is None or worker.stopping or worker.unconfirmed or message.rest_ms:
+            return 0
+        is_in_use = worker.live or message.attempts or (session.watch and session.watch.keys)
+        return 0 if is_in_use and not self.is_leader_slow() else quiet_ms
 
     def _confirm_exits(self, worker: Worker, running: tuple[AttemptId, ...] | None) -> None:
         """An early heartbeat may have crossed the order to run. A worker that lists no attempts has

@@ -1,13 +1,14 @@
 """How late this master's loop runs, and what it was busy with.
 
 A loop that stands still for longer than an election takes costs the leadership, so the lag is measured all
-the time, shown among the metrics, and explained in the log when it matters. Never changes anything.
+the time, shown among the metrics, and explained in the log when it matters. `admission.py` acts on it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
@@ -16,12 +17,19 @@ from typing import Final, NamedTuple
 from titan.api.commands import decode_entry
 from titan.consensus.api import Freeze, ReplicatedMachine
 from titan.master.state.replica import AppliedEntry, Replica
+from titan.polling import aligned_s
 
 log = logging.getLogger(__name__)
 
 PERIOD_S: Final = 0.02  # a standstill is seen up to this much shorter than it was
 WARN_MS: Final = 100.0  # two heartbeats
 RECENT_S: Final = 10
+_IDLE_PERIOD_S: Final = 0.1
+_IDLE_CPU_SHARE: Final = 0.08
+_LATE_MS: Final = 50.0  # a loop that is merely busy has shorter turns
+_SLOW_SHARE: Final = 0.25
+_SHARE_WINDOW_S: Final = 20.0
+_CALM_S: Final = 1.0  # without a stall, after which the next stall counts as a single one
 
 
 class SlowestStep(NamedTuple):
@@ -89,11 +97,18 @@ class LagMeter(ReplicatedMachine):
         self.freeze_max_ms = 0.0
         self.apply_cpu_max_ms = 0.0  # tells a long apply from a machine that was busy elsewhere
         self.steps_max = 0
+        self.lag_share = 0.0  # of the recent time
+        self.is_stalling = False  # again and again
+        self._calm_s = math.inf  # since the last stall
 
     @property
     def recent_max_ms(self) -> float:
         """The longest standstill of the last `RECENT_S` seconds."""
         return self._lag.recent_ms
+
+    def is_slow(self) -> bool:
+        """Return whether the loop stalls now, or has lost much of the recent time."""
+        return self.is_stalling or self.lag_share > _SLOW_SHARE
 
     def rows(self) -> dict[str, float]:
         """The gauges."""
@@ -111,23 +126,33 @@ class LagMeter(ReplicatedMachine):
     async def run(self) -> None:
         """Measure until cancelled."""
         loop = asyncio.get_running_loop()
-        second = loop.time()
+        second, period_s = loop.time(), PERIOD_S
         while True:
             before, cpu_before = loop.time(), time.thread_time()
-            await asyncio.sleep(PERIOD_S)
+            await asyncio.sleep(period_s)
             now = loop.time()
             if now - second >= 1:
                 second = now
                 self._lag.next_second()
                 self._busy.next_second()
-            lag_ms = max(0.0, (now - before - PERIOD_S) * 1000)
-            self._busy.note(min(lag_ms, (time.thread_time() - cpu_before) * 1000))
-            self._note(lag_ms)
+            lag_ms = max(0.0, (now - before - period_s) * 1000)
+            cpu_s = time.thread_time() - cpu_before
+            self._busy.note(min(lag_ms, cpu_s * 1000))
+            self.note(lag_ms, period_s=period_s)
+            is_idle = cpu_s < _IDLE_CPU_SHARE * period_s and lag_ms < PERIOD_S * 1000
+            period_s = max(PERIOD_S, aligned_s(_IDLE_PERIOD_S)) if is_idle else PERIOD_S
 
-    def _note(self, lag_ms: float) -> None:
+    def note(self, lag_ms: float, *, period_s: float) -> None:
+        """Record that a pause of `period_s` ended late by `lag_ms`."""
         self._lag.note(lag_ms)
+        passed_s, is_stall = period_s + lag_ms / 1000, lag_ms > WARN_MS
+        self.is_stalling = self._calm_s < _CALM_S and (is_stall or self.is_stalling)
+        self._calm_s = 0.0 if is_stall else self._calm_s + passed_s
+        share = lag_ms / 1000 / passed_s if lag_ms > _LATE_MS else 0.0
+        # A single long pause, as of a suspended machine, is not an overload.
+        self.lag_share += min(passed_s / _SHARE_WINDOW_S, 0.2) * (share - self.lag_share)
         deed, self._deed = self._deed, SlowestStep("nothing", 0.0, 0, b"")
-        if lag_ms > WARN_MS:
+        if is_stall:
             busy = f"; the longest {deed}" if deed.took_ms > lag_ms / 4 else ""
             log.warning("the event loop stalled for %.0f ms%s", lag_ms, busy)
 

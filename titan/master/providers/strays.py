@@ -16,6 +16,7 @@ from titan.consensus.api import Raft, Role
 from titan.fsm.state.records import ENDING
 from titan.master.providers.local import LocalProvider
 from titan.master.state.replica import Replica
+from titan.polling import aligned_s
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +41,7 @@ class Strays:
                 "found the worker of launch %s, started by a previous master process", folder.launch
             )
         while True:
-            await asyncio.sleep(PERIOD_S)
+            await asyncio.sleep(aligned_s(PERIOD_S))
             await self.look()
 
     async def look(self) -> None:

@@ -26,6 +26,7 @@ from titan.ids import DEFAULT_NAMESPACE
 from titan.master.state.replica import Replica
 from titan.master.storage.budgets import UNSET, Budgets
 from titan.master.storage.usage import Usage, measure
+from titan.polling import aligned_s
 from titan.spec.byte_sizes import format_size
 from titan.wire.cgroup_limits import memory_limit_bytes
 from titan.wire.messages import GetStorage, ReadDone, Write
@@ -82,7 +83,7 @@ class StorageMonitor:
             await asyncio.sleep(busy_s)
             while not (self._wanted.is_set() or self._is_due(is_old=clock() >= due_s)):
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(_POLL_S):
+                    async with asyncio.timeout(aligned_s(_POLL_S)):
                         await self._wanted.wait()
 
     async def _measure(self) -> float:

@@ -4,6 +4,7 @@ Owns deadlines, knows no connection and no clock. The leader proposes `Disconnec
 answers; until that is applied and `forget` is called, the worker is answered again from time to time.
 
 Leases run only while the leader does. Time by which it was late counts against no worker.
+Nor does a worker expire while the leader is still admitting a crowd, in which it may be waiting.
 """
 
 from __future__ import annotations
@@ -29,7 +30,8 @@ class LeaseConfig(msgspec.Struct, frozen=True, kw_only=True):
         150  # the rest of a longer time between two calls of `expired` is the leader's lag
     )
     recovery_ms_max: int = 10_000  # added after lag, for workers that gave up to connect again
-    lag_window_ms: int = 60_000  # over which `lag_share` is averaged
+    return_ms: int = 200  # for which each returning worker holds up the expiry of the others
+    crowd_ms_max: int = 120_000  # by which returning workers can delay an expiry in total
 
 
 class Leases:
@@ -49,18 +51,22 @@ class Leases:
         self._asked_ms = now_ms
         self._lag_ms = 0  # in total; deadlines are kept on a clock that leaves it out
         self._recovery_ms = 0
-        self.lag_share = 0.0  # of the recent time
+        self._crowd_until_ms = 0
         for worker in workers:
             self._extend(worker, until_ms=now_ms + self._config.grace_ms)
 
     def opened(self, worker: WorkerId, *, now_ms: int) -> None:
         """The worker registered on a connection to this leader."""
+        if worker in self._deadline_ms:
+            own_ms = self._own_ms(now_ms)
+            until_ms = max(self._crowd_until_ms, own_ms) + self._config.return_ms
+            self._crowd_until_ms = min(until_ms, own_ms + self._config.recovery_ms_max)
         self._set(worker, until_ms=self._own_ms(now_ms) + self._config.silence_ms)
 
-    def heard(self, worker: WorkerId, *, now_ms: int) -> None:
+    def heard(self, worker: WorkerId, *, now_ms: int, quiet_ms: int = 0) -> None:
         """A heartbeat, or anything else that the worker said. Ignored for a worker without a lease."""
         if worker in self._deadline_ms:
-            self._extend(worker, until_ms=self._own_ms(now_ms) + self._config.silence_ms)
+            self._extend(worker, until_ms=self._own_ms(now_ms) + self._config.silence_ms + quiet_ms)
 
     def closed(self, worker: WorkerId, *, now_ms: int) -> None:
         """The worker's only connection ended."""
@@ -79,7 +85,9 @@ class Leases:
     def expired(self, now_ms: int) -> list[WorkerId]:
         """Workers whose lease has run out, the longest overdue first. Call it within every `step_ms`."""
         self._count_lag(now_ms)
-        now_ms = self._own_ms(now_ms) - self._recovery_ms
+        own_ms = self._own_ms(now_ms)
+        is_crowded = own_ms < self._crowd_until_ms
+        now_ms = own_ms - (self._config.crowd_ms_max if is_crowded else self._recovery_ms)
         overdue = []
         while self._heap and self._heap[0][0] <= now_ms:
             _, worker = heapq.heappop(self._heap)
@@ -108,9 +116,6 @@ class Leases:
         self._lag_ms += lag_ms
         recovery_ms = self._recovery_ms + lag_ms - (passed_ms - lag_ms) // 2
         self._recovery_ms = max(0, min(recovery_ms, config.recovery_ms_max))
-        # A single long pause, as of a suspended machine, is not an overload.
-        weight = min(passed_ms / config.lag_window_ms, 0.1)
-        self.lag_share += weight * (lag_ms / passed_ms - self.lag_share)
 
     def _extend(self, worker: WorkerId, *, until_ms: int) -> None:
         """Move a deadline back. Its heap entry stays and is corrected when it comes up."""

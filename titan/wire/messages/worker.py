@@ -271,6 +271,12 @@ class LeaveNow(Message, frozen=True, kw_only=True, tag="worker.leave"):
     )
 
 
+class NextHeartbeat(Message, frozen=True, kw_only=True, tag="worker.next_heartbeat"):
+    """Note. The worker may be silent for so long, or until the leader's next note."""
+
+    after_ms: int
+
+
 class MastersAre(Message, frozen=True, kw_only=True, tag="worker.masters"):
     """Note. The masters have changed; only for workers that read version 4."""
 
