@@ -381,6 +381,15 @@ CASES = (
         ),
     ),
     Case(
+        name="B7-frozen",
+        work="accepted writes stand still after SIGSTOP of the leader",
+        target="≤ 1,500 ms",
+        figures=_GAP,
+        sizes={"kills": 4},
+        quick={"kills": 3},
+        sides=_sides("B7-frozen", "failover"),
+    ),
+    Case(
         name="B8",
         work="runs of many jobs for 200 workers that answer at once; Titan alone",
         target="submit 100,000 ≤ 5 s; each job within 1.3× across sizes; ≤ 700 bytes; ≤ 100 ms; ≤ 3 s",

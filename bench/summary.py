@@ -25,6 +25,7 @@ _BESIDE_PEERS = (
     ("Durable 256-byte write, one client", "B6", "leader_1_p50_ms"),
     ("Durable 256-byte writes, 256 clients", "B6", "leader_256_per_s"),
     ("Write outage after SIGKILL of the leader", "B7", "gap_ms"),
+    ("Write outage after SIGSTOP of the leader", "B7-frozen", "gap_ms"),
 )
 _INSTALLED = [
     ("Shell jobs" if key == "per_s" else figure.title, case, key)

@@ -69,6 +69,7 @@ SCENARIOS: Final = {
         Scenario("kill-leader", "SIGKILL to the leader, again and again", (("kill-leader",),)),
         Scenario("kills", "SIGKILL to the leader, a follower, or all masters", (_KILLS,)),
         Scenario("pauses", "SIGSTOP and SIGCONT to leader and followers", (_PAUSES,)),
+        Scenario("starved", "the leader runs for a tenth of the time", (("starve-leader",),)),
         Scenario("partitions", "cut links between masters, in every shape", (_PARTITIONS,)),
         Scenario("slow-links", "one master's messages are late", (("slow-master",),)),
         Scenario("workers", "kill and pause workers, also beyond their lease", (_WORKERS,)),

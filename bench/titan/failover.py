@@ -1,4 +1,4 @@
-"""B7: how long writes stand still after SIGKILL of the leader; one writer through the SDK.
+"""B7: how long writes stand still after SIGKILL or SIGSTOP of the leader; one writer through the SDK.
 
 The gap is the longest time between two accepted writes around a kill; the dead master is started again and
 has caught up before the next kill.
@@ -7,9 +7,10 @@ has caught up before the next kill.
 from __future__ import annotations
 
 import asyncio
+import signal
 import statistics
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 import uvloop
@@ -37,6 +38,13 @@ class Writer:
             self._last_s = now_s
             self.written += 1
 
+    async def wait_for_writes(self) -> None:
+        """Wait until 20 more writes are accepted."""
+        before = self.written
+        async with asyncio.timeout(30):
+            while self.written < before + 20:
+                await asyncio.sleep(0.01)
+
     def take_longest_ms(self) -> float:
         """The longest pause since the call before, in milliseconds."""
         longest_s, self._longest_s = self._longest_s, 0.0
@@ -49,28 +57,49 @@ async def one_kill(cluster: BenchCluster, writer: Writer) -> float:
     writer.take_longest_ms()
     cluster.master(leader).kill()
     await cluster.leader(unlike=leader)
-    before = writer.written
-    async with asyncio.timeout(30):
-        while writer.written < before + 20:
-            await asyncio.sleep(0.01)
+    await writer.wait_for_writes()
     gap_ms = writer.take_longest_ms()
     cluster.master(leader).start()
     await cluster.caught_up()
     return gap_ms
 
 
-async def kills(sizes: Mapping[str, Any]) -> program.Figures:
+async def one_freeze(cluster: BenchCluster, writer: Writer) -> float:
+    """Freeze the leader until writes go on, then replace its process; the gap in milliseconds."""
+    leader = cluster.master(await cluster.leader())
+    await writer.wait_for_writes()
+    writer.take_longest_ms()
+    leader.send(signal.SIGSTOP)
+    try:
+        await writer.wait_for_writes()
+    finally:
+        leader.kill()  # Thawed, it would count the freezes as stalls and extend its timeouts.
+    gap_ms = writer.take_longest_ms()
+    leader.start()
+    await cluster.caught_up()
+    return gap_ms
+
+
+async def kills(
+    sizes: Mapping[str, Any], *, fail: Callable[[BenchCluster, Writer], Awaitable[float]] = one_kill
+) -> program.Figures:
     async with (
         bench_cluster(workers=0) as cluster,
         AsyncClient(cluster.addresses) as client,
     ):
         writer = Writer(client)
         writing = asyncio.create_task(writer.run())
-        gaps_ms = [await one_kill(cluster, writer) for _ in range(sizes["kills"])]
+        gaps_ms = [await fail(cluster, writer) for _ in range(sizes["kills"])]
         writing.cancel()
         await asyncio.gather(writing, return_exceptions=True)
     return {"gap_ms": statistics.median(gaps_ms), "gap_max_ms": max(gaps_ms)}
 
 
 if __name__ == "__main__":
-    program.main({"B7": lambda sizes: uvloop.run(kills(sizes))}, versions=versions)
+    program.main(
+        {
+            "B7": lambda sizes: uvloop.run(kills(sizes)),
+            "B7-frozen": lambda sizes: uvloop.run(kills(sizes, fail=one_freeze)),
+        },
+        versions=versions,
+    )

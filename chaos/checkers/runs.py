@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from chaos.checkers.violation import Violation
 from chaos.history import History
+from chaos.report.figures import fault_counts
 
 SERVICE_ENDS: Final = ("stopped", "replaced by run ")  # a service has no result
 ENDED: Final = frozenset({"COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED"})
@@ -54,7 +55,10 @@ def check_runs(history: History) -> list[Violation]:
     retried |= {one["run"] for one in history.of("transient-run")}  # their jobs may succeed again
     stories = _stories(history, final["runs"])
     found = [*_lost(history, final["runs"]), *_stuck(final["runs"])]
+    is_only_starved = set(fault_counts(history)) == {"starve-leader"}
     for story in stories.values():
+        if is_only_starved:
+            found += _losses(story)
         found += _execution(story)
         found += _order(story, stories)
         if story.run not in retried:
@@ -101,6 +105,13 @@ def _stuck(runs: dict[str, Any]) -> Iterator[Violation]:
             yield Violation("nothing stays stuck", f"run {run} has not ended", tuple(left))
         elif not view["over"]:
             yield Violation("nothing stays stuck", f"every job of run {run} ended, the run did not")
+
+
+def _losses(story: JobStory) -> Iterator[Violation]:
+    """Report the attempts that were given up although no worker was hurt."""
+    for attempt in story.view["history"] if story.view else ():
+        if attempt["cause"] == "lost":
+            yield Violation("no healthy job is rerun", f"{story.name} was lost", (str(attempt),))
 
 
 def _execution(story: JobStory) -> Iterator[Violation]:

@@ -21,6 +21,7 @@ FAULTS: Final = {
         Fault("kill-two", processes.kill_two, (0.2, 4.0), _FIVE),
         Fault("pause-two", processes.pause_two, (0.3, 5.0), _FIVE),
         Fault("pause-leader", processes.pause_leader, (0.3, 5.0)),
+        Fault("starve-leader", processes.starve_leader, (10.0, 25.0)),
         Fault("pause-follower", processes.pause_follower, (0.3, 5.0), _OTHERS),
         Fault("rolling-restart", processes.rolling_restart, (0.0, 0.1), _OTHERS),
         Fault("isolate-leader", links.isolate_leader, (1.0, 6.0), _LINKS),

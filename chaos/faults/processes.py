@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import shutil
 
 import psutil
@@ -57,6 +58,33 @@ async def wipe_worker(world: World) -> Injected:
 async def pause_leader(world: World) -> Injected:
     """SIGSTOP to the leader: silent, with all its connections, certain that it leads when it wakes."""
     return _pause(await world.leader())
+
+
+async def starve_leader(world: World) -> Injected:
+    """Let the leader run for a tenth of the time, and each successor too once it leads."""
+    starved, stall_s = [await world.leader()], world.rng.choice((0.09, 0.4, 0.9, 1.5))
+
+    async def starve() -> None:
+        while True:
+            for master in starved:
+                master.pause()
+            try:
+                await asyncio.sleep(stall_s)
+            finally:
+                for master in starved:
+                    master.resume()
+            await asyncio.sleep(stall_s / 9)
+            if (leader := world.monitor.leader()) is not None and leader not in starved:
+                starved.append(leader)
+
+    starving = asyncio.create_task(starve(), name="starve the leader")
+
+    async def heal() -> None:
+        starving.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await starving
+
+    return Injected(f"{starved[0].name}, stalls of {stall_s} s", heal)
 
 
 async def pause_follower(world: World) -> Injected:

@@ -48,7 +48,7 @@ def test_only_sides_that_can_run_behind_the_delay_get_a_distance() -> None:
     for case in chosen(DISTANT):
         assert [side.name for side in at_distance(case, 50).sides] == [TITAN, "ray", "dask"]
     with pytest.raises(ValueError, match="B7"):
-        at_distance(*chosen("B7"), 50)
+        at_distance(chosen("B7")[0], 50)
 
 
 def test_every_case_has_titan_first_and_only_known_peers() -> None:

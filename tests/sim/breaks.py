@@ -46,6 +46,7 @@ from titan.master.leader.worker_sessions import WorkerSessions
 from titan.master.membership.members import Joining
 from titan.master.objects.upkeep import ObjectCollector
 from titan.master.state.replica import Replica
+from titan.sched.workers.liveness import Leases
 
 
 def no_sync() -> None:
@@ -332,6 +333,12 @@ def lost_futures() -> None:
     open_runs.sender.Sender._spec = None
 
 
+def blamed_workers() -> None:
+    """Leaders that count their own stalls against the leases of workers."""
+    Leases._own_ms = lambda _leases, now_ms: now_ms
+    Leases._count_lag = lambda _leases, _now_ms: None
+
+
 BREAKS: Final[dict[str, Callable[[], None]]] = {
     one.__name__.replace("_", "-"): one
     for one in (
@@ -365,6 +372,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         eager_sweeps,
         stale_results,
         swapped_inputs,
+        blamed_workers,
     )
 }
 
@@ -374,6 +382,7 @@ FAULTS: Final[dict[str, tuple[str, ...]]] = {
     "blind-checksums": ("flip_bit", "kill_master"),
     "foreign-dispatch": ("estrange_leader",),
     "wall-clock": ("jump_clock", "kill_leader"),
+    "blamed-workers": ("starve_leader",),
     "no-pause": ("full_disk",),
     "unsynced-packs": ("cut_all_power",),
 }

@@ -69,6 +69,7 @@ def run_seed(
 ) -> Report:
     """Simulate one seed in this process, whose clock is never right again."""
     from tests.sim.breaks import BREAKS
+    from tests.sim.faults.starvation import ALONE, SECONDS_ALONE
     from tests.sim.verdict import is_quiet, judge, unsettled
     from tests.sim.world import World
 
@@ -79,7 +80,7 @@ def run_seed(
         BREAKS[broken]()
     world = World(seed, folder=folder, sink=sink, faults=faults)
     world.start()
-    world.run(seconds)
+    world.run(max(seconds, SECONDS_ALONE) if world.faults.only == ALONE else seconds)
     if not world.violations:
         world.workload.is_stopping = True
         world.faults.heal()

@@ -14,7 +14,7 @@ GUARDS: Final = (
     "old leader told", "prevote asked", "prevote refused", "snapshot begun", "snapshot installed",
     "stale ack ignored", "stall excused", "stepped down by term", "stranger ignored",
     "superseded reset ignored", "unverified commit clamped", "vote refused",
-    "yielded for want of space",
+    "yielded for want of space", "election timeout grown",
 )  # fmt: skip
 
 HAPPENED: Final = (
@@ -72,6 +72,7 @@ PROVOKED_BY: Final = {
     "crash_in_disk": ("bytes lost", "bytes torn", "died in write of log", "died in sync of log"),
     "full_disk": ("ENOSPC", "yielded for want of space"),
     "reorder": ("segments of a connection given up", "duplicate append"),
+    "starve_leader": ("election timeout grown",),
     "strand_leader": ("fast backtrack",),
     "isolate_under_reads": ("two leaders were asked (cut)",),
     "pause_under_reads": ("two leaders were asked (pause)",),

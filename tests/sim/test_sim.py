@@ -102,6 +102,7 @@ NOTICED_BY = {
     "unfenced-commits": "I4",
     "foreign-dispatch": "I5",
     "stale-results": "I3",
+    "blamed-workers": "I26",
     "lost-futures": "unexpected TypeError",
     "unsynced-packs": r"I\d+",
     "no-sync": r"(I\d+|ended by itself)",  # it depends on what the power cut took

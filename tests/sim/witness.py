@@ -23,6 +23,7 @@ class Witness:
         self.locks = LockModel(violate=violate, happened=happened)
         self.commits = CommitModel(violate=violate, happened=happened)
         self.limits = LimitModel(violate=violate, happened=happened)
+        self.on_applied: list[Callable[[object], None]] = []  # each gets every applied command
         self._leaders: dict[int, str] = {}  # who opened each epoch
         self._answered: dict[tuple[str, int], None] = {}  # a repeat has no second effect
         self._violate, self._happened = violate, happened
@@ -47,6 +48,8 @@ class Witness:
             if isinstance(command, OpenEpoch):
                 self._leaders[command.epoch] = command.leader.partition(":")[0]
             self._saw_worker(command, outcome, index=index, state=state)
+            for listener in self.on_applied:
+                listener(command)
             self.limits.applied(command, outcome, state=state)
             self.locks.applied(command, outcome.value, now_ms=state.now_ms, index=index)
             self.commits.applied(command, outcome.value, attempt=attempt, index=index, state=state)

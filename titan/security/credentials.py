@@ -262,7 +262,7 @@ class Credentials:
         made["pages"].options |= ssl.OP_NO_RENEGOTIATION
         # Who joins has none yet; roles are checked after.
         made["server"].verify_mode = ssl.CERT_OPTIONAL
-        # Titan resumes no TLS sessions, and their tickets are a large part of a handshake's cost.
+        # Titan resumes no TLS sessions, so their tickets would only slow down handshakes.
         made["server"].num_tickets = 0
         key = None if self.own_files is None else self.own_files.key
         pages = self.folder / _PAGES

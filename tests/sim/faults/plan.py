@@ -15,6 +15,7 @@ from tests.sim.faults.machines import Machines
 from tests.sim.faults.masters import Masters
 from tests.sim.faults.members import Members
 from tests.sim.faults.rivals import Rivals
+from tests.sim.faults.starvation import ALONE, Starvation
 from tests.sim.hosts import MasterHost
 
 if TYPE_CHECKING:
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from tests.sim.world import World
 
 SWARMS: Final = 0.6  # of the seeds draw from a few kinds of faults
+STARVED_EVERY: Final = 25  # seeds, one has a starved leader and no other fault
 SWARM_SIZES: Final = (3, 5, 8)
 
 
@@ -43,9 +45,13 @@ class Faults:
             Links(world, rng),
             Rivals(world, rng),
             Machines(world, rng),
+            Starvation(world, rng),
         )
         self.kinds: tuple[Kind, ...] = tuple(kind for group in groups for kind in group.kinds())
         self._swarm = _swarm(self.kinds, random.Random(f"swarm {world.seed}"))
+        if not only and world.seed % STARVED_EVERY == 0:
+            only = ALONE
+        self.only = tuple(only)
         if only:
             self._swarm = [kind for kind in self.kinds if kind.name in only]
             assert len(self._swarm) == len(only), f"{only} of {[one.name for one in self.kinds]}"
