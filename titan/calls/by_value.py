@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import functools
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from types import CodeType
 from typing import Any, Final
 
@@ -26,10 +26,18 @@ IMPORTING: Final = (
 _PYTHON: Final = f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor}"
 _PYTHON_CHARS_MAX: Final = 64
 INVOKE: Final = INVOKE_PREFIX + _PYTHON
+_other_caller = ""
 
 
 class OtherPython(Exception):
     """The bytecode is of another version of Python, and could crash this one."""
+
+    def __str__(self) -> str:
+        return (
+            f"it needs code that was pickled by {self.args[0]}, and this is {_PYTHON}. Run your "
+            f"program with Python {_PYTHON.partition(' ')[2]}. Or import its function and classes "
+            "from a module, and use no lambda, initializer or serializer='cloudpickle'"
+        )
 
 
 def dump_function(function: Callable[..., Any], *, setup: Callable[[], Any] | None = None) -> bytes:
@@ -69,8 +77,9 @@ def load_function(data: Readable) -> Any:
     """What `dump_function` made. Raises `OtherPython`, and whatever importing its modules raises."""
     from titan.calls.pickles import loads
 
-    python = bytes(data[:_PYTHON_CHARS_MAX]).partition(b"\n")[0]
-    check_python(python.decode())
+    python = bytes(data[:_PYTHON_CHARS_MAX]).partition(b"\n")[0].decode()
+    if python not in (_PYTHON, _other_caller):  # For the latter, `loads` refuses any code.
+        raise OtherPython(python)
     return loads(memoryview(data)[len(python) + 1 :])
 
 
@@ -80,13 +89,23 @@ def load_fixed(data: bytes) -> Any:
     return load_function(data)
 
 
-def check_python(python: str) -> None:
-    """Raise `OtherPython` unless that is this one."""
-    if python != _PYTHON:
-        raise OtherPython(
-            f"it was pickled by {python}, and this is {_PYTHON}; "
-            "give the task a `python` of that version, or put the function into a module"
-        )
+def caller_of(name: str, *, blobs: Sequence[str]) -> str:
+    """Return the Python that has pickled a call of `BY_VALUE`, given its name and its blobs' paths."""
+    if name.startswith(INVOKE_PREFIX) or not blobs:
+        return name.removeprefix(INVOKE_PREFIX)
+    with open(blobs[0], "rb", buffering=0) as file:
+        return file.read(_PYTHON_CHARS_MAX).partition(b"\n")[0].decode(errors="replace")
+
+
+def note_caller(python: str) -> None:
+    """Begin a call of this Python, or with "" one without pickled code."""
+    global _other_caller
+    _other_caller = "" if python == _PYTHON else python
+
+
+def other_caller() -> str:
+    """Return the Python of the running call's caller if it is not this one. Then no code may travel."""
+    return _other_caller
 
 
 def globals_named_by(code: CodeType) -> frozenset[str]:

@@ -42,7 +42,7 @@ from titan.calls import (
     views,
 )
 from titan.calls.arrival import received
-from titan.calls.by_value import further_globals
+from titan.calls.by_value import OtherPython, further_globals, other_caller
 from titan.calls.contents import Contents
 from titan.calls.object_copies import Calling
 from titan.calls.values import MARK, PICKLED
@@ -359,6 +359,13 @@ class _Unpickler(pickle.Unpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         """A script's classes are in `__main__` where it was started, and in a module where it was not."""
+        if module == "cloudpickle.cloudpickle" and other_caller():
+            if name.startswith(("_make_function", "_make_skeleton_")):
+                raise OtherPython(other_caller())
+            if name == "_builtin_type":
+                return _type_unless_code
+        if module == "pathlib._local":  # Only Python 3.13 has its classes there.
+            module = "pathlib"
         if (module, name) == ("cloudpickle.cloudpickle", "_class_setstate"):
             return functools.partial(class_loading.filled, super().find_class(module, name))
         if (module, name) == ("cloudpickle.cloudpickle", "_function_setstate"):
@@ -375,6 +382,12 @@ class _Unpickler(pickle.Unpickler):
 
     def persistent_load(self, position: Any) -> Any:
         return self._inputs[position] if position >= 0 else self._large[-1 - position]
+
+
+def _type_unless_code(name: str) -> Any:
+    if name == "CodeType":
+        raise OtherPython(other_caller())
+    return getattr(types, name)
 
 
 def _filled_function(fill: Callable[[Any, Any], None], function: Any, state: Any) -> None:

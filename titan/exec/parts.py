@@ -297,7 +297,7 @@ class WorkerParts:
         )
         output = resources.LogResource(self.logs, self.shipper, clock)
         workspace = resources.WorkspaceResource(self._workspaces)
-        values = resources.ValueResource(self.files.values)
+        values = resources.ValueResource(self.files.values, self.environments.callers)
         guard = UpwardSearchGuard(self._work, self._volumes)
         confinement = resources.IsolationResource(isolation)
         environment = resources.EnvironmentResource(self.environments, isolation)

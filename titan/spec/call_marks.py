@@ -12,6 +12,7 @@ GROUP_VARIABLE: Final = "TITAN_PROCESS_GROUP"
 PROGRAM_VARIABLE: Final = "TITAN_CALL_PROGRAM"  # `JobSpec.program`, which a call hands on
 # `JobSpec.program` of a detached call begins so, and ends with its task. Such runs share processes.
 DETACHED_PREFIX: Final = "detached:"
+CALLER_VARIABLE: Final = "TITAN_CALLER_PYTHON"  # see `titan/exec/python/callers.py`
 EACH_RUN: Final = "run"  # as a program: that of a saved pipeline
 
 # Between a function's process and the SDK in it: see `titan/sdk/task/folder.py`.

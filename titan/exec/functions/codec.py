@@ -26,7 +26,15 @@ import msgspec
 
 from titan.calls import notes, script_classes
 from titan.calls.arrival import Arrival
-from titan.calls.by_value import IMPORTING, SCRIPT_MODULE, OtherPython, check_python, load_function
+from titan.calls.by_value import (
+    IMPORTING,
+    SCRIPT_MODULE,
+    OtherPython,
+    caller_of,
+    load_function,
+    note_caller,
+    other_caller,
+)
 from titan.calls.conversion import check_arrival, is_plain, keeps_plain
 from titan.calls.parameters import Parameters, as_received, hints_of
 from titan.calls.portable import plain_form
@@ -57,6 +65,10 @@ _SESSION: Final = "titan.sdk.futures.session"  # loaded only if the user's code 
 
 class CallFailed(Exception):
     """The call cannot be made, or its result cannot be kept; the text is for the user."""
+
+
+def _refusal(order: CallOrder, error: OtherPython) -> CallFailed:
+    return CallFailed(f"{order.job} cannot run here: {error}")
 
 
 def _raise_refusal() -> None:
@@ -95,6 +107,7 @@ class Functions:
     def find(self, order: CallOrder) -> Target:
         """The function, imported and set up. Raises whatever the user's code raises, and `CallFailed`."""
         CONSOLE.begin(order.console)
+        note_caller(caller_of(order.name, blobs=order.blobs) if order.module == BY_VALUE else "")
         script_classes.begin_call(None, has_setup=bool(order.setup))
         if order.setup:
             return self._set_up(order)
@@ -119,7 +132,10 @@ class Functions:
         key = (order.blobs[0], BY_VALUE, order.name)
         if key not in self._known:
             function, setup = self._unpickled(order)
-            run_once(setup)
+            try:
+                run_once(setup)
+            except OtherPython as error:  # An executor's initializer is unpickled only now.
+                raise _refusal(order, error) from None
             self._known[key] = Target(function, order.name)
         return self._known[key]
 
@@ -146,6 +162,8 @@ class Functions:
             if order.has_earlier_calls:
                 sys.modules[_CALL_ORDER].current_order().history.finish()
             return result
+        except OtherPython as error:
+            raise _refusal(order, error) from None
         except Exception as error:
             if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.current_order()):
                 own.note_raised(error)
@@ -193,13 +211,12 @@ class Functions:
         if order.path:  # made by a task of this script, whose other functions it may name
             script = self._imported(msgspec.structs.replace(order, module=SCRIPT_MODULE))
             script_classes.begin_call(script)
+        if order.name.startswith(INVOKE_PREFIX):
+            return operator.call
         try:
-            if order.name.startswith(INVOKE_PREFIX):
-                check_python(order.name.removeprefix(INVOKE_PREFIX))
-                return operator.call
             return load_function(self._files.read(order.blobs[0]))
         except OtherPython as error:
-            raise CallFailed(f"{order.name} cannot run here: {error}") from None
+            raise _refusal(order, error) from None
 
     def _imported(self, order: CallOrder) -> ModuleType:
         os.environ[IMPORTING] = order.path or order.module
@@ -423,7 +440,7 @@ def _encoded(result: Any, order: CallOrder, *, classes: Any = None) -> Noted:
     if order.serializer == "pickle":
         from titan.calls import pickles
 
-        with_code = order.module == BY_VALUE or order.takes_parameters
+        with_code = (order.module == BY_VALUE or order.takes_parameters) and not other_caller()
         try:
             encoded = Noted(
                 pickles.serialize(result, "result", with_code=with_code, prefix=PICKLED)
@@ -431,6 +448,10 @@ def _encoded(result: Any, order: CallOrder, *, classes: Any = None) -> Noted:
         except CannotTravel as error:
             why = str(error).removeprefix("result: ")
             hint = "" if with_code else "; lambdas and local classes need serializer='cloudpickle'"
+            if other_caller():
+                hint = (
+                    f"; {other_caller()} can get only functions and classes that a module defines"
+                )
             raise CallFailed(
                 f"the result of {order.name} cannot be serialized: {why}{hint}"
             ) from None

@@ -20,6 +20,7 @@ import traceback
 from typing import Any, Final, NoReturn
 
 from titan import hash_seed
+from titan.calls.by_value import other_caller
 from titan.calls.exceptions import dump_error, make_printable
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
@@ -308,7 +309,7 @@ def _report(
         error,
         traceback=text,
         pickles=bool(order.serializer),
-        with_code=order.module == BY_VALUE,
+        with_code=order.module == BY_VALUE and not other_caller(),
         store=None if is_fork else _store_error,
     )
     return 1, said.encode(errors="replace")[:ERROR_TEXT_BYTES_MAX].decode(errors="ignore"), raised

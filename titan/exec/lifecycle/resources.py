@@ -29,6 +29,7 @@ from titan.exec.lifecycle.processes import append_to_log
 from titan.exec.logs.shipping import Finished, LogShipper
 from titan.exec.logs.store import LogStore
 from titan.exec.proxy.addresses import StableAddresses
+from titan.exec.python.callers import CallerPythons
 from titan.exec.python.environments import Environments, takes_time
 from titan.exec.services import ports
 from titan.exec.services.monitor import ServiceMonitor
@@ -263,12 +264,23 @@ class FileResource(Resource[Execution]):
 
 @dataclass
 class ValueResource(Resource[Execution]):
-    """The files of a call's large arguments, and the file of its large result."""
+    """The files of a call's large arguments, and the file of its large result.
+
+    The first argument may be the function, so only then is the caller's version of Python known.
+    """
 
     values: CallValues
+    callers: CallerPythons
 
     def acquire(self, execution: Execution) -> Wait | None:
-        return self.values.bring(execution.order) if large_values(execution.order) else None
+        if large_values(execution.order):
+            return self._bring(execution)
+        execution.order = self.callers.marked(execution.order, {})
+        return None
+
+    async def _bring(self, execution: Execution) -> None:
+        paths = await self.values.bring(execution.order)
+        execution.order = self.callers.marked(execution.order, paths)
 
     def release(self, execution: Execution) -> None:
         self.values.let_go(execution.key)

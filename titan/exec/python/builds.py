@@ -58,6 +58,7 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True):
     kind: Literal["venv", "conda", "snapshot"] = "venv"
     source: str = "requirements"  # for people
     python_version: str = ""
+    lacks_msgspec: bool = False  # Its Python cannot use the worker's build, and got no other.
     pip: str = ""  # the folder of a pip that the environment borrows
     prefixes: tuple[str, ...] = ()  # what its interpreter needs in a sandbox
     projects: dict[str, bool] = {}  # folders that each attempt installs, and whether as editable

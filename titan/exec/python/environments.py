@@ -12,6 +12,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
+from msgspec import structs
+
 from titan.errors import InvalidSpec
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.handover.records import IsolationRecord
@@ -23,6 +25,7 @@ from titan.exec.launch.command_line import Launch
 from titan.exec.python import interpreters as pythons
 from titan.exec.python import job_variables, local_needs
 from titan.exec.python.builds import JobLog, Recipe, public_text
+from titan.exec.python.callers import CallerPythons, chooses_python
 from titan.exec.python.interpreters import Interpreter, Interpreters
 from titan.exec.python.layers import Layer, Layers
 from titan.exec.python.project_installs import ProjectInstalls
@@ -39,6 +42,7 @@ from titan.project import requirements
 from titan.project.build_variables import DECLARED_VARIABLES
 from titan.project.environment import Declaration, find_declaration
 from titan.spec import environments
+from titan.spec.call_marks import CALLER_VARIABLE
 from titan.spec.edition_rules import Rule
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec
@@ -129,6 +133,7 @@ class Environments:
         )
         store = partial(Virtualenvs, tools=tools, env=env, build_s=build_timeout_s)
         self.store = store(root, count_max=count_max, on_removed=self._layers.drop_clones)
+        self.callers = CallerPythons(self.store, own_version=self._own.version)
         projects = store(
             private / "projects", count_max=PROJECT_BUILDS_MAX, on_removed=lambda _: None
         )
@@ -207,7 +212,10 @@ class Environments:
             toolbox=self.toolbox,
             handed=self._handed,
         )
-        if (recipe := await python.read_recipe(order, cwd)) is None:
+        recipe = await python.read_recipe(order, cwd)
+        if CALLER_VARIABLE in order.spec.env:
+            recipe = await self._for_caller(recipe, target, read=python.read_recipe)
+        if recipe is None:
             return
         declaration = recipe.declaration
         if declaration is not None and declaration.note:
@@ -248,6 +256,28 @@ class Environments:
             seen = seen_at("cwd") if order.spec.isolation == "sandbox" else cwd
             _add_source_path(layer, declaration, cwd=cwd, seen=seen)
 
+    async def _for_caller(
+        self,
+        usual: ProjectRecipe | None,
+        target: Target,
+        *,
+        read: Callable[[RunAttempt, Path], Awaitable[ProjectRecipe | None]],
+    ) -> ProjectRecipe | None:
+        """Return the recipe with the Python version of the job's caller, if that can be had."""
+        order, version = target.order, target.order.spec.env[CALLER_VARIABLE]
+        is_chosen = usual is not None and (usual.request or chooses_python(usual.declaration))
+        if is_chosen or order.spec.python or not environments.is_version(version):
+            return usual
+        spec = structs.replace(order.spec, python=version)
+        bare = structs.replace(spec, environment=None, requirements=(), requirements_file="")
+        probe = await read(structs.replace(order, spec=bare), target.workspace.cwd)
+        if probe is None or not await self.callers.can_build(probe, target):
+            target.log.say(f"this worker cannot provide the caller's Python {version}")
+            return usual
+        if usual is None:
+            target.log.say(f"using the caller's Python {version}, without the worker's packages")
+        return await read(structs.replace(order, spec=spec), target.workspace.cwd)
+
     async def _layer_for(
         self, recipe: Recipe, target: Target, *, python: Interpreter, user: JobUser | None
     ) -> tuple[Virtualenv, Layer]:
@@ -283,6 +313,7 @@ class Environments:
     def _setup_env(self, target: Target, own: Mapping[str, str]) -> dict[bytes, bytes]:
         """The environment of `setup`. A sandbox gets none of the worker's credentials for indexes."""
         spec, env = target.order.spec, dict(self._env)
+        env.pop("XDG_CONFIG_HOME", None)  # The job must find the settings that its setup writes.
         if spec.isolation == "sandbox":
             env = {name: env[name] for name in (*_IN_SANDBOX, *_CERTIFICATES) if name in env}
             env |= site.toolchain_variables(os.environ)
@@ -385,7 +416,8 @@ def takes_time(spec: JobSpec) -> bool:
 def _needs_environment(spec: JobSpec) -> bool:
     """Whether the worker builds an environment for the job."""
     is_declared = environments.wanted(spec.environment) or environments.is_version(spec.python)
-    return bool(is_declared or spec.requirements or spec.requirements_file)
+    has_lines = spec.requirements or spec.requirements_file
+    return bool(is_declared or has_lines or CALLER_VARIABLE in spec.env)
 
 
 async def _recipe_for(

@@ -1,0 +1,118 @@
+"""A client with another minor version of Python than the worker's can submit calls.
+
+`TITAN_TEST_CLIENTS` lists interpreters that have Titan installed, as in `make test-conda`. Without it, the
+client only claims a version, which no worker can provide.
+"""
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from titan.cli.local import LocalCluster, quiet_ports
+from titan.cli.servers.up import wait_ready
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+
+CLIENTS = os.environ.get("TITAN_TEST_CLIENTS", "").split()
+PRETEND = """
+from titan.calls import by_value
+by_value._PYTHON, by_value.INVOKE = "cpython 3.99", "a call of cpython 3.99"
+"""
+MODULE = """
+import dataclasses, pathlib, sys
+from titan.sdk import task
+
+@dataclasses.dataclass
+class Place:
+    path: pathlib.Path
+
+def minor(*_):
+    return sys.version_info.minor
+
+@task
+def echo(value):
+    return value, minor()
+
+@task
+def nested():
+    return echo.submit(1).result()
+
+@task
+def closure():
+    return lambda: 7
+"""
+PROGRAM = """
+import pathlib, sys
+from titan.integrations.futures import TitanExecutor
+from titan.sdk import TitanClient, task, use_edition
+edition, expected = map(int, sys.argv[1:3])
+if edition > 1:
+    use_edition(edition)
+import work
+
+@task
+def square(x):
+    return x * x
+
+place = work.Place(pathlib.Path("a"))
+assert work.echo.submit(place).result() == (place, expected)
+assert work.nested.submit().result() == (1, expected)
+assert work.echo.options(isolated=True).submit(2).result() == (2, expected)
+assert work.echo.options(cache="1h").submit(sys.version).result() == (sys.version, expected)
+with TitanExecutor() as executor:
+    assert executor.submit(work.minor).result() == expected
+with TitanExecutor(initializer=work.minor) as executor:
+    assert (executor.submit(work.minor).exception() is None) == (sys.argv[3] == "with code")
+
+with_code = [
+    square.options(retries=2).submit(3),
+    square.options(serializer="cloudpickle").submit(3),
+    work.echo.submit(lambda: 7),
+    work.closure.submit(),
+]
+if sys.argv[3] == "with code":
+    first, second, (argument, _), result = (future.result() for future in with_code)
+    assert (first, second, argument(), result()) == (9, 9, 7, 7)
+else:
+    for future in with_code:
+        assert "module" in str(future.exception()), future.exception()
+        job = TitanClient().get_job(future.job_id, future.run_id)
+        assert [attempt.cause for attempt in job.history] == ["call_failed"]
+"""
+
+
+def minor_of(python):
+    return int(subprocess.check_output([python, "-c", "import sys; print(sys.version_info[1])"]))
+
+
+@pytest.mark.parametrize("is_provided", [False, True] if CLIENTS else [False])
+def test_a_call_gets_its_callers_version_or_goes_by_name(is_provided, tmp_path):
+    (programs := tmp_path / "bin").mkdir()
+    (programs / "sh").symlink_to(shutil.which("sh"))
+    for python in CLIENTS if is_provided else ():
+        (programs / f"python3.{minor_of(python)}").symlink_to(Path(python).resolve())
+    (project := tmp_path / "project").mkdir()
+    (project / "work.py").write_text(MODULE)
+    (project / "main.py").write_text(PROGRAM if CLIENTS else PRETEND + PROGRAM)
+    settings = {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_INSTALL_DIR": str(tmp_path / "none")}
+    # msgspec comes from uv's index, as for the clients. That of pip may serve only one Python.
+    settings |= {"PIP_CONFIG_FILE": os.devnull, "PIP_FIND_LINKS": ""}
+    cluster = LocalCluster(tmp_path / "data", masters=1, workers=1, slots=2, ports=quiet_ports(1))
+    cluster.workers[0] = cluster.workers[0].with_options(env={"PATH": str(programs), **settings})
+    env = {**os.environ, "TITAN_MASTERS": cluster.addresses[0]}
+    cluster.start()
+    try:
+        asyncio.run(wait_ready(cluster, stop=asyncio.Event()))
+        for python in CLIENTS or [sys.executable]:
+            minor = minor_of(python if is_provided else sys.executable)
+            mode = "with code" if CLIENTS and minor == minor_of(python) else "by name"
+            for edition in ("1", "3"):
+                argv = [python, "main.py", edition, str(minor), mode]
+                subprocess.run(argv, cwd=project, env=env, check=True)
+    finally:
+        cluster.stop()

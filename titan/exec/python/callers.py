@@ -1,0 +1,75 @@
+"""Calls whose caller has another minor version of Python than the worker's jobs.
+
+Such a call may hold bytecode, so it runs in the caller's version if uv finds or downloads that. Otherwise
+it runs in the usual Python, which refuses pickled code and imports the rest by name (`calls/by_value.py`).
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.calls.by_value import caller_of
+from titan.exec.attempt_errors import CannotStart, NotPrepared
+from titan.exec.python import installers
+from titan.exec.python.builds import Recipe
+from titan.exec.python.provisioning import Target
+from titan.exec.python.virtualenvs import Virtualenvs
+from titan.ids import Digest
+from titan.project.environment import Declaration
+from titan.spec.call_marks import BY_VALUE, CALLER_VARIABLE
+from titan.wire.messages import RunAttempt
+
+_SUPPORTED: Final = re.compile(r"cpython (3\.(?:1[1-9]|[2-9][0-9]))")
+_LOOK_AGAIN_S: Final = 60.0  # Without a network, each try makes a call wait.
+
+
+class CallerPythons:
+    """Decides which calls want their caller's Python, and finds out whether this worker can have it."""
+
+    def __init__(self, store: Virtualenvs, *, own_version: str) -> None:
+        self._store = store
+        self._own = "cpython " + ".".join(own_version.split(".")[:2])
+        self._missing: dict[str, float] = {}  # by the recipe's digest, until when
+
+    def marked(self, order: RunAttempt, paths: Mapping[Digest, str]) -> RunAttempt:
+        """Return the order with the caller's version as a variable, which also keeps processes apart."""
+        spec, call = order.spec, order.spec.call
+        if call is None or call.module != BY_VALUE or spec.python or spec.image:
+            return order
+        caller = caller_of(call.name, blobs=[paths[blob.digest] for blob in call.blobs[:1]])
+        if caller == self._own or not (found := _SUPPORTED.fullmatch(caller)):
+            return order
+        return replace(order, spec=replace(spec, env={**spec.env, CALLER_VARIABLE: found[1]}))
+
+    async def can_build(self, recipe: Recipe, target: Target) -> bool:
+        """Return whether an environment of only that Python can be built, and can run calls."""
+        self._missing = {
+            key: until_s for key, until_s in self._missing.items() if until_s > time.monotonic()
+        }
+        if recipe.digest in self._missing:
+            return False
+        target.report(f"looking for {recipe.source}")
+        try:
+            built = await self._store.acquire(recipe, log=target.log, user=target.user)
+        except (CannotStart, NotPrepared):  # The job's log has the reason.
+            is_usable = False
+        else:
+            is_usable = not built.contents.lacks_msgspec
+            if not is_usable:
+                self._store.discard(built)
+            self._store.release(built)
+        if not is_usable:
+            self._missing[recipe.digest] = time.monotonic() + _LOOK_AGAIN_S
+        return is_usable
+
+
+def chooses_python(declaration: Declaration | None) -> bool:
+    """Return whether a project names its Python, which then takes precedence over the caller's."""
+    if declaration is None or declaration.kind == "script":
+        return False
+    return declaration.kind == "conda" or bool(installers.pinned_python(declaration, say=str))
