@@ -30,7 +30,7 @@ from titan.ids import JobId, RunId
 from titan.master.notices import outbox
 from titan.master.notices.mail import Mailer
 from titan.master.notices.message import Message, compose, gathered
-from titan.master.notices.others import Others
+from titan.master.notices.others import Others, requests_of
 from titan.master.notices.outbox import Notifier
 from titan.master.notices.web import WebHook, request_of
 from titan.master.outbound import DeliveryError
@@ -137,6 +137,38 @@ async def test_apprise_splits_long_messages_and_stays_out_of_the_master(
     assert "400" in str(error)
     assert error.is_final
     assert "apprise" not in sys.modules
+
+
+PAGERDUTY_STAND_IN = """
+import sys, msgspec
+from apprise.plugins import pagerduty
+from titan.master.notices.apprise_process import Request, notify
+
+for region in pagerduty.PAGERDUTY_API_LOOKUP:
+    pagerduty.PAGERDUTY_API_LOOKUP[region] = sys.argv[1]
+def only_loopback(event, arguments):
+    assert event != "socket.getaddrinfo" or arguments[0] == "127.0.0.1"
+sys.addaudithook(only_loopback)
+for request in msgspec.json.decode(sys.argv[2], type=list[Request]):
+    assert not notify(request).error
+"""
+
+
+async def test_pagerduty_gets_a_severity_and_resolves_only_what_has_recovered(
+    hook: Receiver, extra
+) -> None:
+    other = compose(msgspec.structs.replace(FAILED, name="other"))
+    over = compose(msgspec.structs.replace(FAILED, over=True, id="c-15-9", run="r-2", what=""))
+    requests = [
+        *requests_of("pagerduty://routing@api", compose(FAILED)),
+        *requests_of("pagerduty://routing@api?severity=error", gathered([other, over])),
+    ]
+    argv = (sys.executable, "-c", PAGERDUTY_STAND_IN, hook.url, msgspec.json.encode(requests))
+    assert await (await asyncio.create_subprocess_exec(*argv)).wait() == 0
+    assert [event["event_action"] for event in hook.got] == ["trigger", "trigger", "resolve"]
+    assert [event["payload"]["severity"] for event in hook.got[:2]] == ["critical", "error"]
+    first, second, resolved = (event["dedup_key"] for event in hook.got)
+    assert resolved == first != second
 
 
 def test_a_digest_has_all_that_it_gathered_and_shows_the_first() -> None:

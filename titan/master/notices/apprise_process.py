@@ -23,6 +23,7 @@ class Request(msgspec.Struct, frozen=True):
     title: str
     body: str
     more: str
+    kind: str = "info"  # a value of `apprise.NotifyType`
 
 
 class Result(msgspec.Struct):
@@ -48,7 +49,8 @@ def notify(request: Request) -> Result:
             body = f"{body[: max(0, room - len(request.more) - 2)]}…\n{request.more}"
     _record_http_errors(result)
     with apprise.LogCapture(level=logging.WARNING, fmt="%(message)s") as logged:
-        if not apprise.Apprise(service).notify(title=request.title, body=body):
+        kind = apprise.NotifyType(request.kind)
+        if not apprise.Apprise(service).notify(title=request.title, body=body, notify_type=kind):
             lines = dict.fromkeys(logged.getvalue().strip().splitlines())
             result.error = " ".join(lines) or "the service did not accept the message"
     return result

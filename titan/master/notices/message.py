@@ -5,6 +5,7 @@ Pure: the same notice gives the same message, whoever sends it.
 
 from __future__ import annotations
 
+import hashlib
 import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -141,6 +142,19 @@ def of_a_copy(message: Message, *, master: str) -> Message:
         restored=True,
         messages=tuple(of_a_copy(one, master=master) for one in message.messages),
     )
+
+
+def alert_key(message: Message) -> str:
+    """Return what the messages about the beginning and the end of one alert have in common."""
+    if message.kind == kinds.FAILED:  # A later run of the pipeline ends it.
+        about = message.name
+    elif message.kind in (kinds.LATE, kinds.WAITING, kinds.DEADLOCK):
+        about = f"{message.run}/{message.job}"
+    else:
+        about = message.what.partition(": ")[0]
+    cluster = message.id.rsplit("-", 2)[0]
+    parts = (cluster, message.restored, message.namespace, message.kind, about)
+    return hashlib.sha256(msgspec.json.encode(parts)).hexdigest()
 
 
 def _entry(message: Message, zone: ZoneInfo) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from importlib.util import find_spec
+from typing import Final
 
 from titan.errors import Unavailable
 from titan.extras import install_hint
@@ -15,9 +16,15 @@ from titan.limits import APPRISE_TIMEOUT_S
 from titan.master.notices import apprise_process
 from titan.master.notices.apprise_process import Request, Result
 from titan.master.notices.carrier import Fill
-from titan.master.notices.message import Message
+from titan.master.notices.message import Message, alert_key
 from titan.master.outbound import RETRYABLE, DeliveryError, in_process, retry_after_s
+from titan.spec import notify as kinds
 from titan.spec.channels import scheme_of
+
+_SEVERITIES: Final = {
+    **dict.fromkeys((kinds.TEST, kinds.WAITING), "info"),
+    **dict.fromkeys((kinds.LATE, kinds.CERTIFICATE, kinds.STORAGE, kinds.DISK_FULL), "warning"),
+}
 
 
 class Others:
@@ -31,7 +38,11 @@ class Others:
                 f"{scheme}: requires Apprise on every master: {install_hint('notify')}",
                 is_final=True,
             )
-        request = Request(fill(address), message.title, message.body, message.next)
+        for request in requests_of(fill(address), message):
+            await self._send(request, scheme=scheme)
+        return "taken"
+
+    async def _send(self, request: Request, *, scheme: str) -> None:
         try:
             async with asyncio.timeout(APPRISE_TIMEOUT_S):
                 result = await in_process(apprise_process.__name__, request, returns=Result)
@@ -50,4 +61,22 @@ class Others:
                 is_final=bool(result.status) and result.status not in RETRYABLE,
                 after_s=retry_after_s(result.retry_after, now_s=time.time()),
             )
-        return "taken"
+
+
+def requests_of(address: str, message: Message) -> list[Request]:
+    """Return what to send. PagerDuty gets the last state of each alert, under a key that resolves it."""
+    if scheme_of(address) != "pagerduty":
+        return [_request(address, message)]
+    base, _, own = address.partition("?")  # Later options take precedence.
+    alerts = {alert_key(part): part for part in message.messages or (message,)}
+    return [
+        _request(f"{base}?action=map&dedup={key}&{own}".rstrip("&"), alert)
+        for key, alert in alerts.items()
+    ]
+
+
+def _request(address: str, message: Message) -> Request:
+    begun = {part.kind for part in message.messages or (message,) if not part.over}
+    severities = {_SEVERITIES.get(kind, "failure") for kind in begun}
+    worst = next((name for name in ("failure", "warning", "info") if name in severities), "success")
+    return Request(address, message.title, message.body, message.next, worst)
