@@ -28,6 +28,7 @@ from tests.exec.support import is_alive, order, until
 from tests.exec.test_sandbox_user import folder  # noqa: F401  a fixture
 from titan.errors import UserError
 from titan.exec.config import WorkerConfig
+from titan.exec.isolation.container import Engine
 from titan.exec.warden import procfs
 from titan.spec.service import HealthSpec
 from titan.wire.messages import KillAttempt
@@ -355,3 +356,28 @@ async def test_an_isolated_job_reaches_a_service_through_its_stable_address(
         master.say(replace(job, services={"TITAN_SERVICE_DB": route}))
         assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
     assert log_text(running, 1) == "hello"
+
+
+async def test_shared_memory_is_as_large_as_on_a_host(
+    master: FakeMaster, start: StartWorker, config: dict[str, Any]
+) -> None:
+    running = await start(**config)
+    line = b"dd if=/dev/zero of=/dev/shm/batch bs=1M count=70"
+    master.say(contained(1, shell=line, image=IMAGE_WITH_USER))
+    assert (await result(master, 1)).exit_code == 0, log_text(running, 1)
+
+
+async def test_a_worker_that_is_not_root_takes_back_the_folders_of_a_container(
+    engine: TestEngine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def ask(argv: list[str]) -> tuple[int, str]:
+        return 0, engine.run(*argv[1:])
+
+    (made := tmp_path / "cwd/made as root/below").mkdir(parents=True)
+    for own in (tmp_path, tmp_path / "cwd"):
+        os.chown(own, 1234, 1234)
+    worker = Engine(["podman"], worker="w", options=OPTIONS, network="", pull="never", pull_s=1)
+    monkeypatch.setattr(worker, "_ask", ask)
+    monkeypatch.setattr(os, "geteuid", lambda: 1234)
+    await worker.reclaim(tmp_path, image=IMAGE_WITH_USER)
+    assert made.stat().st_uid == made.parent.stat().st_uid == 1234

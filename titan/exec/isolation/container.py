@@ -45,6 +45,12 @@ _GPU_OPTIONS: Final = (
     "/dev/nvidia",
     "/dev/kfd",
 )  # who has them decides
+# As on a host, instead of the engines' 64 MB. Its pages count towards a container's memory limit.
+# Podman would refuse `--shm-size` if its configuration shares the host's IPC namespace.
+_SHARED_MEMORY: Final = "--tmpfs=/dev/shm:rw,nosuid,nodev,mode=1777,size=50%"
+_SHARED_MEMORY_OPTIONS: Final = ("--shm-size", "--ipc", "/dev/shm")  # noqa: S108
+# Gives the arguments to the owner of the folder $0, whose IDs depend on the engine's mapping.
+_RECLAIM: Final = 'chown -hR "$(stat -c %u:%g "$0")" "$@"'
 _LABEL: Final = "titan.worker"
 _ENGINE_NAMES: Final = ("HOME", "LANG", "LOGNAME", "PATH", "USER", "TMPDIR")
 _ROOT_USERS: Final = ("", "0", "root")
@@ -139,6 +145,9 @@ class Engine:
         for source, target in read_only:
             words += ["--volume", f"{source}:{target}:ro"]
         words += ["--workdir", str(seen_at("cwd")), *_limit_options(limits)]
+        chosen = (*self._options, *(str(mount.target) for mount in volumes))
+        if not any(mark in word for word in chosen for mark in _SHARED_MEMORY_OPTIONS):
+            words.append(_SHARED_MEMORY)
         if not limits.memory_mb:
             words.append("--rm")  # else it is asked first how it ended
         if not has_network:
@@ -240,16 +249,18 @@ class Engine:
         key = (self.id_of(image), *argv)
         if key in self._probes:
             return self._probes[key]
-        words = [*self._base, "run", *self._options, "--rm", "--pull", "never", "--entrypoint", ""]
-        words += ["--label", f"{_LABEL}={self._worker}", "--label", self._own_label]
-        words += [] if self.shares_network() else ["--network", "none"]
-        code, said = await self._ask([*words, image, *argv])
+        code, said = await self._ask([*self._run_once(), image, *argv])
         answer = code, said[-TOOL_OUTPUT_BYTES_MAX:]
         if len(self._probes) >= IMAGES_REMEMBERED_MAX:
             self._probes.clear()
         if code != ENGINE_FAILED:
             self._probes[key] = answer
         return answer
+
+    def _run_once(self) -> list[str]:
+        words = [*self._base, "run", *self._options, "--rm", "--pull", "never", "--entrypoint", ""]
+        words += ["--label", f"{_LABEL}={self._worker}", "--label", self._own_label]
+        return words if self.shares_network() else [*words, "--network", "none"]
 
     async def _has(self, image: str) -> bool:
         code, said = await self._ask([*self._base, "image", "inspect", image])
@@ -294,6 +305,19 @@ class Engine:
         """Whether the kernel ended it for its memory; only for containers that were kept."""
         return await self._has_state(attempt, "OOMKilled")
 
+    async def reclaim(self, root: Path, *, image: str) -> None:
+        """Take back the folders that a container has made as another user, so that they can be removed.
+
+        Raises `NotPrepared`.
+        """
+        if os.geteuid() == 0 or not (folders := await asyncio.to_thread(_foreign_folders, root)):
+            return
+        words = [*self._run_once(), "--user", "0", "--volume", f"{root}:{JOB_ROOT}", image]
+        inside = (f"{JOB_ROOT}/{folder.relative_to(root)}" for folder in folders)
+        code, said = await self._ask([*words, "sh", "-c", _RECLAIM, str(JOB_ROOT), *inside])
+        if code:
+            raise NotPrepared(f"{folders[0]} still belongs to another user: {reason_in(said)}")
+
     async def remove(self, *names: str) -> None:
         """Remove containers, running or not; those that are gone are no trouble."""
         await self._ask([*self._base, "rm", "--force", "--volumes", *names])
@@ -334,6 +358,19 @@ class Engine:
         return await self._tools.ask(
             argv, env=self.env, timeout_s=_ASK_TIMEOUT_S, how={}, bytes_max=ENGINE_OUTPUT_BYTES_MAX
         )
+
+
+def _foreign_folders(root: Path) -> list[Path]:
+    """Return the topmost folders below `root` that have another owner. Blocks."""
+    found: list[Path] = []
+    waiting = [root]
+    while waiting:
+        with contextlib.suppress(OSError), os.scandir(waiting.pop()) as entries:
+            for entry in entries:
+                if entry.is_dir(follow_symlinks=False):
+                    is_own = entry.stat(follow_symlinks=False).st_uid == os.geteuid()
+                    (waiting if is_own else found).append(Path(entry.path))
+    return found
 
 
 def _inspected(output: str) -> dict[str, Any]:

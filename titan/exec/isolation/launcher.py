@@ -440,6 +440,7 @@ class IsolationLauncher:
                 verdict = _engine_error(context.log)
             if limit_mb or was_killed or exit_code >= ENGINE_FAILED:
                 await engine.remove(engine.name_of(key))
+            await engine.reclaim(context.workspace.root, image=context.order.spec.image)
         except NotPrepared as error:
             log.warning("cannot clean up after attempt %d: %s", key, error, extra=about(key))
         return verdict
