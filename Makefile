@@ -31,7 +31,7 @@ BENCH_ARGS ?=
 FRAMEWORKS := scikit-learn 'dask[array]'
 
 .PHONY: help compiled demo fuzz sim mutants check check-web check-constraints format web wheel lowest deb release screenshots bench clean
-.PHONY: test test-cluster test-extras test-contract test-installed test-released test-conda test-latest test-long test-load test-integrations
+.PHONY: test test-cluster test-extras test-contract test-portable test-installed test-released test-conda test-latest test-long test-load test-integrations
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
@@ -39,6 +39,7 @@ help:
 	@echo "make test-cluster  the other tests of clusters and workers, upgrades, and slow tests"
 	@echo "make test-extras  the browser, the guides, the frameworks and other optional packages"
 	@echo "make test-contract  the tests of edition 3, in a copy of Titan without titan/compat"
+	@echo "make test-portable  the README, the tutorials and the worker without the interfaces that only Linux has"
 	@echo "make test-installed  the README and the guides against the wheel, with TLS and --run-as (needs root)"
 	@echo "make test-released  the examples and guides of earlier releases against this code"
 	@echo "make test-conda  calls and the worker on conda-forge's Python $(NEWEST_PYTHON) (needs micromamba)"
@@ -111,13 +112,25 @@ test-contract: $(TITAN)
 	$(CONTRACT)/.venv/bin/python -m compileall -q $(CONTRACT)/titan
 	cd $(CONTRACT) && $(call pytest_in,.venv) --tier contract $(PYTEST_ARGS)
 
+PORTABLE := build/portable
+test-portable: $(TITAN)
+	rm -rf $(PORTABLE) && mkdir -p $(PORTABLE)
+	git ls-files -z --cached --others --exclude-standard | \
+		tar --create --null --ignore-failed-read --files-from - | tar --extract -C $(PORTABLE)
+	cp tests/portable/posix_only.py $(PORTABLE)/titan
+	echo 'from titan import posix_only; posix_only.take_away()' >> $(PORTABLE)/titan/__init__.py
+	$(UV) venv --python $(BIN)/python $(PORTABLE)/.venv
+	$(UV) pip install --python $(PORTABLE)/.venv -c constraints.txt -e '$(PORTABLE)[test]'
+	cd $(PORTABLE) && $(call pytest_in,.venv) tests/portable tests/examples/test_tutorials.py $(PYTEST_ARGS)
+
 CONDA := build/conda-$(NEWEST_PYTHON)
 $(CONDA)/bin/python:
 	micromamba create --quiet --yes -p $(abspath $(CONDA)) -c conda-forge python=$(NEWEST_PYTHON)
 
-test-conda: $(TITAN) $(CONDA)/bin/python
+test-conda: $(LIGHT) $(CONDA)/bin/python
 	$(UV) venv --clear --python $(CONDA)/bin/python $(CONDA)-venv
 	$(UV) pip install --python $(CONDA)-venv -c constraints.txt -e '.[test]' mypy pandas polars pyarrow pydantic
+	TITAN_TEST_CLIENTS=$(abspath $(CONDA))-venv/bin/python $(PYTEST) -n 0 tests/cluster/test_python_versions.py
 	$(call pytest_in,$(CONDA)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
 		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \

@@ -205,6 +205,7 @@ nav:
           - reference/older-editions.md
       - Cluster rules:
           - reference/installation.md
+          - reference/platforms.md
           - reference/cluster.md
           - reference/pools.md
           - reference/storage.md

@@ -20,6 +20,7 @@ FOLDERS: Final = {
     "cluster": ("bench", "chaos", "cluster", "differential", "exec", "sim", "testing"),
     "extras": ("browser", "examples", "extras", "frameworks"),
     "contract": ("contract",),
+    "portable": ("portable",),
     "installed": ("installed",),
     "released": ("released",),
     "load": ("load",),

@@ -8,6 +8,15 @@ __version__ = "0.5.0"
 _FROM_SDK = ("AsyncClient", "TitanClient", "TitanJob", "current", "pipeline", "step", "task")
 TYPE_CHECKING = False  # importing `typing` would slow down every job's start
 
+
+def _refuse_windows(error: type[BaseException] = ImportError) -> None:
+    """Stop an entry point before its imports fail. pytest imports this package itself in every session."""
+    import sys
+
+    if sys.platform == "win32":
+        raise error("Titan does not run on Windows: use it inside WSL (`wsl --install`)")
+
+
 if not TYPE_CHECKING:  # a type checker would take any misspelled module for an attribute
 
     def __getattr__(name: str) -> object:

@@ -13,7 +13,7 @@ from typing import Final
 EXTRAS: Final = {
     "kubernetes": "lightkube>=1.0.2,<1.1",
     "mcp": "mcp>=2.4,<3",
-    "notify": "apprise>=1.9",
+    "notify": "apprise>=2.4",
     "otel": "opentelemetry-proto>=1.27",
     "s3": "s3fs>=2024.6",
     "sftp": "paramiko>=3.5",

@@ -7,6 +7,11 @@ Use `titan.sdk` in new code. `docs/reference/migrating-from-v1.md` lists the dif
 
 from __future__ import annotations
 
+from titan import _refuse_windows
+
+_refuse_windows()
+
+# ruff: noqa: E402
 from titan_sdk.client import TITAN_HOST, TITAN_PORT, Accepted, TitanClient
 from titan_sdk.job import TitanJob
 

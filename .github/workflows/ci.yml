@@ -35,7 +35,24 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+      - name: Allow the user namespaces of bubblewrap, which Ubuntu 24.04 restricts
+        run: echo 0 > /proc/sys/kernel/apparmor_restrict_unprivileged_userns
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run ${TARGET:+"$TARGET"}
         env:
           TARGET: ${{ inputs.target }}
+
+  macos:
+    if: ${{ !inputs.target }}
+    runs-on: macos-15
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.12"
+      - run: python -m venv .venv && .venv/bin/pip install -c constraints.txt -e '.[test]'
+      # The fixtures of the other tests need Linux.
+      - run: .venv/bin/python -m pytest --noconftest tests/portable

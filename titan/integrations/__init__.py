@@ -3,3 +3,7 @@
 Each module imports its framework, which is an optional extra, and uses only the public names of
 `titan.sdk`. Nothing in the SDK imports this package, so it costs `import titan.sdk` nothing.
 """
+
+from titan import _refuse_windows
+
+_refuse_windows()

@@ -16,6 +16,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from titan import _refuse_windows
+
+_refuse_windows()
+
+# ruff: noqa: E402
 from titan.sdk.edition import prepare_process as _prepare_process
 from titan.sdk.edition import use_edition
 from titan.sdk.edits import RunEdits

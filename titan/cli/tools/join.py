@@ -40,6 +40,8 @@ from titan.security.tokens import Token
 from titan.wire.messages import ClusterInfo, GetCluster
 
 _ON_PATH: Final = Path("/usr/local/bin/titan")
+_RED_HAT: Final = Path("/etc/redhat-release")  # There, sudo does not search /usr/local/bin.
+_ON_PATH_OF_SUDO: Final = Path("/usr/bin/titan")
 _LOOK_S: Final = 0.5
 _LAUNCHER: Final = b"#!/bin/sh\n# Written by Titan's install line.\n"
 
@@ -88,6 +90,8 @@ def _for_system() -> Path:
         layout.activate()
         if not os.path.lexists(_ON_PATH) or _is_launcher(_ON_PATH):
             _put_on_path(_ON_PATH, program=layout.PROGRAM)
+        if _RED_HAT.exists() and not os.path.lexists(_ON_PATH_OF_SUDO):
+            _ON_PATH_OF_SUDO.symlink_to(_ON_PATH)
     return layout.PROGRAM
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import os
 from collections import ChainMap, Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -12,6 +13,7 @@ from typing import Final, NamedTuple
 from titan import concurrently
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.cache import FileCache
+from titan.exec.host.folded_names import FoldedNames
 from titan.files.file_metadata import (
     LEFT_OUT,
     Lineage,
@@ -280,6 +282,9 @@ async def place(
     if removed := [one.name for one in chosen if one.is_removed]:
         await undisturbed(_remove, folder, removed)
         chosen = [one for one in chosen if not one.is_removed]
+    gone = set(removed)
+    kept = (name for name in project or () if name not in gone)
+    FoldedNames(folder).add(itertools.chain(kept, (file.name for file in chosen)))
     chosen, links = await undisturbed(_split_links, folder, chosen)
     uses = Counter(one.blob for one in chosen) if movable else {}
     folders = [one for one in chosen if one.entry.is_folder]

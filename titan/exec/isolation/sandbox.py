@@ -9,6 +9,7 @@ that runs outside, which a job could bend by `LD_PRELOAD`.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import re
@@ -29,6 +30,7 @@ from titan.system_calls import HAS_PROC, NEEDS_LINUX
 log = logging.getLogger(__name__)
 
 ARGUMENTS_FD: Final = 3
+_APPARMOR_RESTRICTION: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 TMP: Final = Path("/tmp")  # noqa: S108 - the job's own
 _OF_CARD: Final = re.compile(r"nvidia\d+\Z")
 _GPU_NODES: Final = ("nvidia*", "kfd", "dri")
@@ -206,6 +208,11 @@ def find_sandbox(*, binds: Iterable[Path], data_dir: Path) -> tuple[Sandbox | No
         return None, "bubblewrap (bwrap) is not installed"
     sandbox = Sandbox(program, binds=binds, data_dir=data_dir)
     problem = sandbox.probe()
+    with contextlib.suppress(OSError):
+        if problem and _APPARMOR_RESTRICTION.read_text().strip() == "1":
+            problem += (
+                "; AppArmor restricts user namespaces here, so give bwrap a profile with `userns`"
+            )
     return (None, f"bubblewrap does not work here: {problem}") if problem else (sandbox, "")
 
 

@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import stat
+import sys
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -21,11 +22,13 @@ import msgspec
 
 import titan
 from titan.exec.attempt_errors import CannotStart, NoProgram, NotPrepared
+from titan.exec.launch import old_bash
 from titan.exec.launch.main_process import with_exec
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
 from titan.spec import editions, fast_paths
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
+from titan.system_calls import HAS_PROC
 
 CALL_FILE_NAME: Final = (
     "call"  # in the attempt's private folder: what an isolated function is given
@@ -36,6 +39,8 @@ LIBRARY: Final = str(
     Path(msgspec.__file__).parent.parent
 )  # of what Titan needs in a task's process
 ONE_CALL: Final = Path(titan.__file__).parent / "exec" / "functions" / "one_shot.py"
+_MACH_O: Final = (b"\xcf\xfa\xed\xfe", b"\xca\xfe\xba\xbe")  # for one architecture, and for several
+_PROGRAM_MARKS: Final = _MACH_O if sys.platform == "darwin" else (b"\x7fELF",)
 _ENV: Final = b"env"
 _PYTHONS: Final = (b"python", b"pypy")
 _TAKE_TEXT: Final = (b"perl", b"ruby", b"node")  # by -e, instead of a file
@@ -172,7 +177,8 @@ def _by_its_first_line(spec: JobSpec, *, python: str) -> list[bytes]:
         by = _shell_for(asked, name="its command")
         if spec.strict and asked.program not in (b"", b"sh", b"bash"):
             return [*by, b"-e", b"-c", _pipefail_for(spec.shell) + _script(spec), b"titan"]
-        return [*by, *options, b"-c", _script(spec), b"titan"]
+        guard = old_bash.guard_for(spec.shell) if spec.strict and not HAS_PROC else b""
+        return [*by, *options, b"-c", guard + _script(spec), b"titan"]
     if asked.program.startswith(_PYTHONS):
         return [*_python_for(asked, python=python), b"-c", spec.shell]
     if asked.program in _TAKE_TEXT:
@@ -205,7 +211,7 @@ def _file_command(spec: JobSpec, *, cwd: Path, python: str) -> list[bytes]:
             f"{spec.file!r} is not executable", hint="chmod +x it, or name it .py or .sh"
         )
     with path.open("rb") as file:
-        if file.read(4) != b"\x7fELF":
+        if file.read(4) not in _PROGRAM_MARKS:
             raise CannotStart(f"{spec.file!r} is neither a program nor a script with a #! line")
     return [os.fsencode(path)]
 

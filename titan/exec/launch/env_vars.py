@@ -120,6 +120,8 @@ def of_helpers(
         if (name in of_site or name.startswith(_TO_PACKAGES) or name.lower().endswith("_proxy"))
         and name not in _NOT_TO_PACKAGES
     }
+    if not user and source.get("XDG_CONFIG_HOME"):  # Like HOME, it belongs to the worker's user.
+        reach["XDG_CONFIG_HOME"] = source["XDG_CONFIG_HOME"]
     return {**_FALLBACK, **inherited, **user, **reach, "TITAN_WORKER_DIR": str(data_dir)}
 
 

@@ -182,5 +182,6 @@ class Balancer:
 
 def _has_hung_up(client: SocketType) -> bool:
     poller = select.poll()
+    # macOS reports POLLHUP as soon as the peer has finished sending.
     poller.register(client, getattr(select, "POLLRDHUP", select.POLLHUP))
     return bool(poller.poll(0))

@@ -137,9 +137,13 @@ def give_to(user: JobUser | None, root: Path) -> None:
         os.chown(root, user.uid, -1)
 
 
+def _config_home(env: Mapping[str, str]) -> Path:
+    return Path(env.get("XDG_CONFIG_HOME") or Path(env.get("HOME", "/"), ".config"))
+
+
 def uv_configs(env: Mapping[str, str]) -> Iterator[dict[str, Any]]:
     """The worker's `uv.toml` files, the one that prevails first."""
-    own = f"{env.get('HOME', '')}/.config/uv/uv.toml"
+    own = f"{_config_home(env)}/uv/uv.toml"
     for path in (env["UV_CONFIG_FILE"],) if "UV_CONFIG_FILE" in env else (own, "/etc/uv/uv.toml"):
         with contextlib.suppress(OSError, ValueError):
             yield tomllib.loads(Path(path).read_text())
@@ -265,14 +269,14 @@ def as_variables(env: Mapping[str, str]) -> dict[str, str]:
 
 
 def _files(env: Mapping[str, str]) -> list[Path]:
-    """In pip's order: later ones override. Installers get no `XDG_*` variables."""
+    """In pip's order: later ones override."""
     named, home = env.get("PIP_CONFIG_FILE", ""), Path(env.get("HOME", "/"))
     if named == os.devnull:
         return []
     system = [Path("/etc/xdg/pip/pip.conf"), Path("/etc/pip.conf")]
     if named and os.path.exists(named):  # noqa: PTH110 - never raises
         return [*system, Path(named)]
-    return [*system, home / ".pip/pip.conf", home / ".config/pip/pip.conf"]
+    return [*system, home / ".pip/pip.conf", _config_home(env) / "pip/pip.conf"]
 
 
 @contextlib.contextmanager

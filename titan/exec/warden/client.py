@@ -16,6 +16,7 @@ import subprocess
 import sys
 from collections import deque
 from collections.abc import Collection, Mapping, Sequence
+from errno import EMSGSIZE
 from pathlib import Path
 from typing import Any, Final, Protocol
 
@@ -185,11 +186,14 @@ class WardenLink:
                 break
             door = fd
         piece = memoryview(self._outbox)[:end].tobytes()
-        return (
-            socket.send_fds(self._socket, [piece], [door])
-            if door >= 0
-            else self._socket.send(piece)
-        )
+        if door < 0:
+            return self._socket.send(piece)
+        try:
+            return socket.send_fds(self._socket, [piece], [door])
+        except OSError as error:
+            if error.errno == EMSGSIZE:  # That is how macOS reports a full buffer here.
+                raise BlockingIOError from None
+            raise
 
     def _sent(self, count: int) -> None:
         del self._outbox[:count]

@@ -20,6 +20,7 @@ from pathlib import Path, PurePosixPath
 from typing import IO, Final
 
 from titan.errors import UserError
+from titan.exec.host.folded_names import FoldedNames
 from titan.limits import BUNDLE_FILES_MAX, BUNDLE_UNPACKED_BYTES_MAX, MIB
 
 _CHUNK_BYTES: Final = 256 * 1024
@@ -101,6 +102,7 @@ class _Tree:
         self._root = root
         self._bytes_max, self._files_max = bytes_max, files_max
         self._members = 0
+        self._names = FoldedNames(root)
         self._links: list[tuple[Path, str]] = []
         self._leaving: list[tuple[Path, str, str]] = []  # path, member, destination
         self.written_bytes = 0
@@ -170,6 +172,7 @@ class _Tree:
         longest = max((len(os.fsencode(part)) for part in pure.parts), default=0)
         if longest > NAME_BYTES_MAX or len(os.fsencode(name)) > PATH_BYTES_MAX:
             raise ArchiveRefused(f"the name {name[:200]!r}… is too long")
+        self._names.add([str(pure)])
         return self._root / pure
 
     def _make_folders(self, folder: Path, name: str) -> None:

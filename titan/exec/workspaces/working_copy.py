@@ -18,6 +18,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.exec.host.folded_names import FoldedNames
 from titan.exec.host.trees import remove_tree
 from titan.exec.workspaces.fingerprint import MappingProbe, wait_for_tick
 from titan.exec.workspaces.projects import FOLDER, Item, Project, Reader
@@ -194,9 +195,10 @@ class WorkingCopy:
     # --- before a job -------------------------------------------------------------------------
 
     def lacks(self, project: Project) -> list[str]:
-        """The regular files whose contents `update` needs."""
+        """The regular files whose contents `update` needs. Raises `CannotStart`."""
         if project is self.project and self.is_complete:
             return []
+        FoldedNames(Path(self._root)).add(project.items)
         return [name for name in project.mtimes if self._items.get(name) != project.items[name]]
 
     def update(self, project: Project, contents: Reader) -> None:

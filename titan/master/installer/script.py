@@ -4,8 +4,6 @@ The master appends a call of `main`. It installs Titan with the SSH provider's i
 rest to `titan.cli.tools.join` in the new environment.
 """
 
-from __future__ import annotations
-
 import argparse
 import configparser
 import hashlib
@@ -17,6 +15,12 @@ import subprocess
 import sys
 import urllib.request
 from pathlib import Path
+
+# Python 3.6 of RHEL 8 must be able to parse this file, or it would not get this far.
+if sys.version_info < (3, 9):  # noqa: UP036
+    sys.exit(
+        "error: this line needs Python 3.9 or later; replace its `python3`, as with `python3.11`"
+    )
 
 SYSTEM = Path("/opt/titan")
 TIMEOUT_S = 60
@@ -46,7 +50,7 @@ def main(offer: dict[str, str]) -> None:
     os.execv(python, [*join, *words])  # noqa: S606 - no shell is wanted
 
 
-def _own_python(offer: dict[str, str]) -> Path | None:
+def _own_python(offer: dict[str, str]) -> "Path | None":
     """That of a Titan which the Debian package or pip has installed. It is used, and never replaced."""
     program = SYSTEM / "bin/titan"
     python = program.resolve().with_name("python")

@@ -88,4 +88,6 @@ def _constraints(pending: list[str]) -> str:
             continue  # for another platform or Python
         versions[name] = found.version.partition("+")[0]  # an index has no local versions
         pending += found.requires or ()
+    if "cryptography" in versions:  # Intel Macs need an older release: see pyproject.toml.
+        versions["cryptography"] += ' ; sys_platform != "darwin" or platform_machine != "x86_64"'
     return "".join(f"{name}=={version}\n" for name, version in sorted(versions.items()))

@@ -1,0 +1,104 @@
+"""What Titan does on systems that it does not support, or whose file systems differ from Linux's."""
+
+import errno
+import fcntl
+import os
+import subprocess
+import sys
+import tomllib
+import zipfile
+from pathlib import Path
+
+import pytest
+from packaging.requirements import Requirement
+
+from titan import system_calls
+from titan.exec.attempt_errors import CannotStart
+from titan.exec.launch import env_vars, old_bash
+from titan.exec.python import installers
+from titan.exec.workspaces.archives import unpack
+
+WINDOWS = "import sys; sys.platform = 'win32'; sys.modules.update(fcntl=None, pwd=None); "
+
+
+@pytest.mark.parametrize(
+    "module", ["titan.cli.main", "titan.sdk", "titan_sdk", "titan.testing", "titan.integrations"]
+)
+def test_windows_is_told_to_use_wsl(module):
+    argv = [sys.executable, "-c", f"{WINDOWS}import titan; print('loaded'); import {module}"]
+    done = subprocess.run(argv, capture_output=True, text=True, check=False)
+    *traceback, last = done.stderr.splitlines()
+    assert (done.returncode, done.stdout) == (1, "loaded\n")
+    assert "WSL" in last
+    assert bool(traceback) == (module != "titan.cli.main")
+
+
+def test_windows_does_not_need_uvloop():
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    markers = {line.name: line.marker for line in map(Requirement, project["dependencies"])}
+    assert not markers["uvloop"].evaluate({"sys_platform": "win32"})
+    assert markers["uvloop"].evaluate({"sys_platform": "darwin"})
+
+
+@pytest.mark.parametrize(
+    ("code", "expected"), [(0, ["full"]), (errno.ENOTSUP, ["fsync"]), (errno.EIO, ["error"])]
+)
+def test_a_full_sync_falls_back_only_where_it_is_not_supported(code, expected, monkeypatch):
+    def full_sync(_fd, command):
+        assert command == fcntl.F_FULLFSYNC
+        if code:
+            raise OSError(code, "")
+        calls.append("full")
+
+    calls = []
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", full_sync)
+    monkeypatch.setattr(os, "fsync", lambda _: calls.append("fsync"))
+    try:
+        system_calls.sync_data(0)
+    except OSError:
+        calls.append("error")
+    assert calls == expected
+
+
+@pytest.mark.parametrize("names", [("Data.csv", "data.csv"), ("caf\u00e9", "cafe\u0301")])
+def test_files_that_would_replace_each_other_are_refused(names, tmp_path):
+    with zipfile.ZipFile(archive := tmp_path / "project.zip", "w") as packed:
+        for name in names:
+            packed.writestr(name, "1")
+    for folder in ("exact", "folding"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / "FOLDING").symlink_to("folding")
+    assert unpack(archive, tmp_path / "exact") == 2
+    with pytest.raises(CannotStart, match=names[1]):
+        unpack(archive, tmp_path / "folding")
+
+
+def test_builds_read_the_settings_below_xdg_config_home(tmp_path):
+    (tmp_path / "uv").mkdir()
+    index = "http://127.0.0.1/simple"
+    (tmp_path / "uv/uv.toml").write_text(f'index-url = "{index}"\ncache-dir = "{tmp_path}/cache"')
+    env = env_vars.of_helpers({"XDG_CONFIG_HOME": str(tmp_path)}, data_dir=tmp_path)
+    assert installers.mirror_of(env) == index
+    said = subprocess.check_output([installers.uv_program(), "cache", "dir"], env=env, cwd="/")
+    assert Path("/", said.decode().strip()) == tmp_path / "cache"
+
+
+@pytest.mark.parametrize(
+    ("script", "is_refused"),
+    [
+        # Apple's bash 3.2.57 exits with 0 from each of these.
+        ("[[ a = b ]]; echo", True),
+        ("if true; then ((0)); fi; echo", True),
+        ("x=$(false; true)", True),
+        ("f() { false; true; }; x=$(f)", True),
+        ("while read a; do :; done < /missing; echo", True),
+        ("if [[ a = b ]]; then echo; fi; [[ a = b ]] || echo", False),
+        ("for ((i = 0; i < 2; i++)); do echo $((i + 1)); done", False),
+        ('x=$(date | cat); (echo "${x}" > /dev/null; echo "[[ a ]]; b")', False),
+    ],
+)
+def test_bash_3_refuses_the_commands_whose_failure_it_would_ignore(script, is_refused):
+    guarded = old_bash.guard_for(script.encode()) + script.encode()
+    argv = ["bash", "-e", "-c", b"BASH_VERSION=3.2.57; " + guarded]
+    assert subprocess.run(argv, check=False).returncode == (2 if is_refused else 0)
