@@ -88,6 +88,7 @@ nav:
           - workflows/other-calls.md
           - workflows/streaming.md
           - workflows/load-once.md
+          - workflows/overlapping-calls.md
           - workflows/background-tasks.md
           - workflows/executor.md
           - workflows/python-sdk.md

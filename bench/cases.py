@@ -90,6 +90,13 @@ def _everyday(**titles: str) -> Mapping[str, Any]:
     }
 
 
+def _overlapping(case: str) -> tuple[Side, ...]:
+    """Return Titan's side, and the same coroutines without Titan."""
+    (own,) = _sides(case, "overlap")
+    return own, replace(own, name="baseline", case=f"plain_{case}")
+
+
+_TOOK = Figure(key="took_s", title="to the last result", unit="s")
 _RATE = (Figure(key="per_s", title="jobs", unit="/s", is_rate=True, digits=0),)
 _HOP = (Figure(key="ms_per_hop", title="hop", unit="ms"),)
 _LATENCY = (
@@ -306,6 +313,38 @@ CASES = (
             "Here Redis has `appendfsync always`. DBOS is asked for 1,000 calls, polls every 50 ms, and "
             "runs them in the handlers' process without a limit on concurrency."
         ),
+    ),
+    Case(
+        name="Q2",
+        work="async calls that wait 5 s, in two processes with `calls_per_process`",
+        target="≤ 2× the time of `asyncio.gather`",
+        figures=(_TOOK,),
+        sizes={"jobs": 1000, "wait_s": 5},
+        quick={"jobs": 200, "wait_s": 5},
+        sides=_overlapping("waits"),
+    ),
+    Case(
+        name="Q3",
+        work="pydantic-ai agents that all wait for a model on loopback",
+        target="≤ 2× the memory of two plain processes",
+        figures=(Figure(key="memory_mb", title="resident memory", unit="MiB", digits=0), _TOOK),
+        sizes={"agents": 1000},
+        quick={"agents": 100},
+        sides=_overlapping("agents"),
+        note="Titan's memory is that of the worker and all its processes, without the masters.",
+    ),
+    Case(
+        name="agents-kill",
+        work="the agents of Q3, whose worker is killed during their last request",
+        target="no recorded step repeated",
+        figures=(
+            Figure(key="interrupted", title="interrupted requests", unit="", digits=0),
+            Figure(key="repeated", title="repeated recorded steps", unit="", digits=0),
+            _TOOK,
+        ),
+        sizes={"agents": 1000, "kills": True},
+        quick={"agents": 100, "kills": True},
+        sides=_sides("agents", "overlap"),
     ),
     Case(
         name="B4-functions",

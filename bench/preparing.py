@@ -110,7 +110,12 @@ def python_of(name: str, base: Python) -> Path:
 
 def titan_python(checkout: Path, base: Python) -> Path:
     """The same for a checkout of Titan."""
-    wanted = (f"--constraint={checkout / 'constraints.txt'}", f"--editable={checkout}", "pandas")
+    wanted = (
+        f"--constraint={checkout / 'constraints.txt'}",
+        f"--editable={checkout}",
+        "pandas",
+        "pydantic-ai-slim[openai]",
+    )
     python = environment(titan_environment(checkout), wanted, base=base)
     _run(str(python), "-m", "compileall", "-q", str(checkout / "titan"))  # as pip does for peers
     return python

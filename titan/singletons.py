@@ -1,12 +1,19 @@
-"""Objects that all threads must share. `functools.cache` gives each of the first callers its own."""
+"""Objects that all threads must share. `functools.cache` gives each of the first callers its own.
+
+A process is usually one attempt at a time. With `calls_per_process` it is many, and then the attempt's
+variables and objects belong to the call in the current context.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import threading
-from collections.abc import Callable
-from typing import Any, Generic, ParamSpec, TypeVar
+from collections import ChainMap
+from collections.abc import Callable, Hashable, MutableMapping
+from contextvars import ContextVar
+from typing import Any, ClassVar, Final, Generic, ParamSpec, TypeVar, cast
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -33,3 +40,71 @@ class singleton(Generic[P, T]):  # noqa: N801 - a decorator
         """Waits for a thread that is making it."""
         with self._lock:
             return self._cached(*args, **kwargs)
+
+
+class OverlappingCall:
+    """What belongs to one of the calls that a process makes at the same time."""
+
+    count_max: ClassVar[int] = 0  # its `calls_per_process`; 0 in any other process
+
+    def __init__(self, variables: dict[str, str]) -> None:
+        self.variables = ChainMap(variables, os.environ)
+        self.thread: threading.Thread | None = None  # these two run the call's main line
+        self.task: Any = None
+        self.run_coroutine: Callable[[Any], Any] | None = None
+        self.at_end = contextlib.ExitStack()
+        self._objects: dict[Hashable, Any] = {}
+        self._lock = threading.RLock()
+
+    def own(self, key: Hashable, make: Callable[[], T]) -> T:
+        """Return the call's object for this key, which is created on first use."""
+        with self._lock:
+            if key not in self._objects:
+                self._objects[key] = make()
+            return cast("T", self._objects[key])
+
+
+OVERLAPPING: Final[ContextVar[OverlappingCall | None]] = ContextVar("titan_call", default=None)
+
+
+class per_attempt(singleton[P, T]):  # noqa: N801 - a decorator
+    """A singleton of which each overlapping call has its own. Its arguments are positional."""
+
+    def __init__(self, make: Callable[P, T]) -> None:
+        super().__init__(make)
+        self._make = make
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
+        """Return the object of the current attempt."""
+        if (call := OVERLAPPING.get()) is None:
+            return super().__call__(*args, **kwargs)
+        return call.own((self, args), lambda: self._make(*args, **kwargs))
+
+
+def of_attempt(table: T) -> T:
+    """Return a module's dictionary, or the one that replaces it for an overlapping call."""
+    call = OVERLAPPING.get()
+    return table if call is None else call.own(id(table), type(table))
+
+
+def attempt_variables() -> MutableMapping[str, str]:
+    """Return the environment variables, including those that name the current attempt."""
+    call = OVERLAPPING.get()
+    return os.environ if call is None else call.variables
+
+
+def is_main_thread() -> bool:
+    """Tell whether this thread runs the main line of the program, or of the overlapping call."""
+    call = OVERLAPPING.get()
+    return threading.current_thread() is ((call and call.thread) or threading.main_thread())
+
+
+def for_thread(work: Callable[P, T]) -> Callable[P, T]:
+    """Return a function that lets a thread of Titan's work for the current overlapping call."""
+    call = OVERLAPPING.get()
+
+    def in_call(*args: P.args, **kwargs: P.kwargs) -> T:
+        OVERLAPPING.set(call)
+        return work(*args, **kwargs)
+
+    return work if call is None else in_call

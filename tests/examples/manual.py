@@ -55,6 +55,7 @@ ALONE = (
     "run/python-pipelines.md",
     *(f"workflows/{name}.md" for name in (
         "artifacts", "containers", "coordination", "dagster", "executor", "functions", "load-once",
+        "overlapping-calls",
         "multi-node", "project-environments", "python-environments", "service-discovery", "services",
         "streaming", "testing",
     )),

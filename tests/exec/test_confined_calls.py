@@ -26,6 +26,10 @@ from tests.exec.test_large_values import (
     test_a_kill_while_a_result_is_stored_gives_it_up_and_harms_no_other_call,
     test_large_arguments_and_results_of_parents_are_given_as_values,
 )
+from tests.exec.test_overlapping_calls import (
+    place,
+    test_overlapping_calls_keep_their_logs_and_values_across_restarts,
+)
 from tests.exec.test_restart import (
     test_function_calls_and_interrupted_uploads_finish_after_a_restart,
 )

@@ -12,6 +12,9 @@ from tests.exec.test_confined_calls import Calls, pytestmark, start, tmp_path
 from tests.exec.test_container import engine
 from tests.exec.test_functions import call
 from tests.exec.test_large_values import BIG, put, put_out
+from tests.exec.test_overlapping_calls import (
+    test_overlapping_calls_keep_their_logs_and_values_across_restarts,
+)
 from titan.calls.values import encode_result
 from titan.exec.isolation import container, lent_packages
 from titan.spec.call_values import Ref

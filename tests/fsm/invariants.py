@@ -367,6 +367,7 @@ def _validate_worker(
         assert attempt.worker == worker.id, f"{name} holds attempt {number} of {attempt.worker}"
     count_anew(state, counted_anew)
     assert list(worker.lenders) == list(counted_anew.lenders), f"{name} miscounts what is lent"
+    assert worker.shared == counted_anew.shared, f"{name} miscounts the calls of its processes"
     used = counted_anew.used
     assert worker.used == used, f"{name} says it uses {worker.used}, its attempts use {used}"
     assert list(worker.live) == sorted(worker.live), f"{name} lost the order of its attempts"

@@ -616,7 +616,7 @@ def _submit(state: State, dice: Dice) -> Command:
         run=run,
         concurrency=_concurrency(dice),
         name="n",
-        jobs=_graph(dice, known, names),
+        jobs=_with_overlap(_graph(dice, known, names), state, run),
         parts=parts,
         bundle=bundle,
         budget=_limits(dice),
@@ -625,6 +625,14 @@ def _submit(state: State, dice: Dice) -> Command:
         notify=_rules(state, dice),
         is_detached=state.version >= 10 and run == RUNS[-1],
     )
+
+
+def _with_overlap(jobs: tuple[JobSpec, ...], state: State, run: RunId) -> tuple[JobSpec, ...]:
+    """Add calls that share processes to one of the runs."""
+    if state.version < 10 or run != RUNS[1]:
+        return jobs
+    fields = {"call": Call("m", "f", keep_warm_ms=1000), "edition": 3, "calls_per_process": 2}
+    return (*jobs, *(job(f"overlap{n}", argv=(), **fields) for n in range(3)))
 
 
 def _rules(state: State, dice: Dice) -> Rules:
@@ -823,7 +831,10 @@ def _assign(state: State, dice: Dice) -> Command:
     ]
     run, job_id = dice.choice(ready or [(RUNS[0], JOBS[0])])
     online = [worker.id for worker in state.workers.values() if worker.online]
-    return AssignAttempt(run=run, job=job_id, worker=dice.choice(online or WORKERS))
+    process = int(job_id == "overlap2")
+    return AssignAttempt(
+        run=run, job=job_id, worker=dice.choice(online or WORKERS), process=process
+    )
 
 
 def _some_attempt(state: State, dice: Dice) -> AttemptId:
@@ -837,10 +848,13 @@ _CAUSES = ("", "", "", "", "", "", "timeout", "start_failed", "port_in_use", "mo
 
 
 def _finish(state: State, dice: Dice) -> Command:
+    live = state.attempts.get(attempt := _some_attempt(state, dice))
     return FinishAttempt(
-        attempt=_some_attempt(state, dice),
+        attempt=attempt,
         exit_code=dice.choice([0, 0, 0, 1, 2, 137]),
-        cause=dice.choice(_CAUSES),
+        cause=dice.choice(
+            ("", "shared_crash") if live and live.job.startswith("overlap") else _CAUSES
+        ),
         duration_us=dice.choice([0, 5_000, 20_000_000]),
         output=dice.choice([b"out", b"[1,2,3]", b"[]"]),
         log=dice.choice([b"", b"printed"]),

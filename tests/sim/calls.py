@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from tests.sim.children import KILLED, TERMINATED, Execution
 from tests.sim.function_processes import SEGFAULT, Broken, Crash
-from titan.api.states import JobState
+from titan.api.states import SHARED_CRASH, JobState
 from titan.errors import NotFound, TitanError, TransientResult
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from tests.sim.world import World
 
 FIRST_SEED = 21  # the tests of `breaks.py` rely on what the seeds before it do
+OVERLAP_SEED: Final = 43  # From here on, the odd seeds have calls with `calls_per_process`.
 SHARE: Final = 0.35  # of the submitted runs
 _LARGE: Final = OUTPUT_BYTES_MAX + 1000
 _HAND_OVERS_MAX: Final = 2  # that one seed aims at calls
@@ -120,6 +121,7 @@ class Calls:
         self._values: list[tuple[str, str, Any, str]] = []  # run, job, value, and who got it
         self._errors: list[tuple[str, str, BaseException]] = []
         self._hand_overs = 0
+        self._overlaps = world.seed >= OVERLAP_SEED and world.seed % 2 == 1
 
     def is_next(self) -> bool:
         """Whether the next run consists of calls."""
@@ -138,6 +140,8 @@ class Calls:
             else:
                 above = rng.sample(known, min(len(known), rng.choice((0, 1, 1, 2))))
                 graph.add(*self.draw_call({one.id: one for one in above}), {})
+        for _ in range(5 if self._overlaps and not is_transient else 0):
+            graph.add(self._vary(combine), (rng.choice((0, 0, _LARGE)), {}), {})
         return graph
 
     def draw_call(self, inputs: dict[str, Node[Any]]) -> tuple[Task[..., Any], tuple[Any, ...]]:
@@ -169,6 +173,12 @@ class Calls:
     def specs(self, graph: Pipeline) -> tuple[JobSpec, ...]:
         """Its jobs. Those with a project or a secret cannot share a process with the others."""
         workload, rng = self.world.workload, self.rng
+        if self._overlaps and rng.random() < 0.9:
+            shared = {"edition": 3, "calls_per_process": 3, "stop_timeout_ms": 100}
+            return tuple(
+                replace(spec, call=replace(spec.call, isolated=False, keep_warm_ms=1000), **shared)
+                for spec in graph.specs()
+            )
         bundles = [Digest("")] * 4 + workload.bundles[:1]
         return tuple(
             replace(spec, bundle=rng.choice(bundles), secrets=workload.secrecy.for_job())
@@ -281,6 +291,13 @@ class Calls:
             self.world.happened("call lent its slot")
         if spec.call.isolated and any(one.call == "shared" for one in ran):
             yield f"I22 {run.id}/{job.id} is isolated, and ran in a shared process"
+        crashes = [record.attempt for record in job.history if record.cause == SHARED_CRASH]
+        if crashes:
+            self.world.happened("call rerun apart")
+            if crashes[1:] or any(
+                later.has_overlapped for later in ran if later.attempt > crashes[0]
+            ):
+                yield f"I22 {run.id}/{job.id} shared a process again after a crash"
         if any(record.cause == "timeout" for record in job.history):
             self.world.happened("call timed out")
         if job.state is JobState.CANCELLED and ran[-1].exit_code in (KILLED, TERMINATED):

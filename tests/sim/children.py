@@ -16,6 +16,8 @@ from typing import Any, ClassVar, Final
 
 from tests.sim.function_processes import SimFunctionProcess, call_file
 from tests.sim.loop import Life, SimLoop
+from tests.sim.overlapping_processes import SimOverlappingProcess
+from titan.exec.functions.protocol import OVERLAP_VARIABLE
 from titan.exec.handover import records
 from titan.exec.handover.inheritance import Inheritance, OldWarden, catch_up
 from titan.exec.warden.client import WardenListener
@@ -52,6 +54,7 @@ class Execution:
     call: str = ""  # whether a function's process is "shared" or its "own"; "" for other jobs
     value: Any = field(default=None, repr=False)  # what the function returned or raised
     blob: str = ""  # the digest of a result that is too large for the state
+    has_overlapped: bool = False  # with another call in its process
 
 
 class Executions:
@@ -167,7 +170,8 @@ class SimWarden:
         if door is None and call_file(order) is None:
             self._start_program(order, log)
             return
-        self._running[attempt] = SimFunctionProcess(
+        overlaps = door is not None and OVERLAP_VARIABLE.encode() in order.env
+        self._running[attempt] = (SimOverlappingProcess if overlaps else SimFunctionProcess)(
             order,
             door,
             worker=self._life,
@@ -281,6 +285,8 @@ class SimWarden:
             if record.order.spec.call is not None:
                 what = "upload of a result" if record.result else "call"
                 SimFunctionProcess.world.happened(f"{what} handed over")
+                if record.order.process:
+                    SimFunctionProcess.world.happened("overlapping call handed over")
         return found
 
     def _records(self) -> list[records.Record]:

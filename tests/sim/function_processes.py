@@ -114,13 +114,13 @@ class SimFunctionProcess:
     # --- an isolated call ------------------------------------------------------------------
 
     async def _call_once(self, path: Path) -> int:
-        self._begin(is_shared=False)
+        execution = self._begin(is_shared=False)
         order = protocol.order_decoder.decode(path.read_bytes())
         path.unlink()
         unfinished = path.with_name(protocol.UNFINISHED_FILE_NAME)
         unfinished.touch()
         target = self.life.environ["TITAN_OUTPUT"]
-        end = await self._perform(order, target)
+        end = await self._perform(order, target, execution)
         if end.output:
             Path(target).write_bytes(end.output)
         unfinished.unlink()
@@ -142,20 +142,22 @@ class SimFunctionProcess:
             if end is not None:
                 Path(protocol.end_file(self.base)).write_bytes(protocol.encode(end))
 
-    async def _call(self, order: CallOrder) -> CallEnd:
-        before = self.life.environ
-        self.life.environ = before | order.env
-        self.life.environ |= {
+    def _variables(self, order: CallOrder) -> dict[str, str]:
+        return order.env | {
             "TITAN_ATTEMPT": str(order.attempt),
             "TITAN_ATTEMPT_NUMBER": str(order.number),
             "TITAN_FENCE": str(order.fence),
             "TITAN_RUN_ID": order.run,
             "TITAN_JOB_ID": order.job,
         }
+
+    async def _call(self, order: CallOrder) -> CallEnd:
+        before = self.life.environ
+        self.life.environ = before | self._variables(order)
         execution = self._begin(is_shared=True)
         self.world.happened("call in a warm process" if self._calls else "call in a new process")
         self._calls += 1
-        end = await self._perform(order, protocol.value_file(self.base))
+        end = await self._perform(order, protocol.value_file(self.base), execution)
         if not end.is_large:
             forget(protocol.value_file(self.base))
         if end.log_bytes:
@@ -170,6 +172,10 @@ class SimFunctionProcess:
 
     async def _receive(self) -> bytes | None:
         """The next frame; None when the worker has hung up."""
+        (body,) = await self._receive_frames() or [None]  # a worker waits for each answer
+        return body
+
+    async def _receive_frames(self) -> list[bytes]:
         assert self._door is not None
         loop, readable = self.world.loop, asyncio.Event()
         while not (bodies := list(protocol.take_frames(self._inbox))):
@@ -178,10 +184,9 @@ class SimFunctionProcess:
             await readable.wait()
             loop.remove_reader(self._door.fileno())
             if not (data := self._door.recv(1 << 16)):
-                return None
+                return []
             self._inbox += data
-        (body,) = bodies  # a worker waits for each answer
-        return body
+        return bodies
 
     def _send(self, message: CallEnd | int) -> None:
         assert self._door is not None
@@ -204,9 +209,8 @@ class SimFunctionProcess:
     def _print(self, text: str) -> None:
         self.log_bytes += self._output.write(text.encode())
 
-    async def _perform(self, order: CallOrder, path: str) -> CallEnd:
-        execution, calls = self.execution, self.world.workload.calls
-        assert execution is not None
+    async def _perform(self, order: CallOrder, path: str, execution: Execution) -> CallEnd:
+        calls = self.world.workload.calls
         exit_code, detail, is_large, digest = 0, "", False, ""
         lines = self._rng.choice((0, 0, 1, 1, 1, LOG_INLINE_BYTES_MAX // 16))
         self._print(f"printed by {order.run}/{order.job}\n" * lines)

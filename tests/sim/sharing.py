@@ -17,6 +17,7 @@ from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, AttemptRevoked, LoanChanged
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.state.model import State
+from titan.fsm.workers.overlap import overlap_of
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import ON_LIMIT, Concurrency, Rate
@@ -65,6 +66,7 @@ class Sharing:
 class _Live(NamedTuple):
     slots: int
     holders: dict[str, tuple[str, ...]]  # by key: its run, or its job
+    process: object  # equal for calls that hold their slots together
 
 
 class LimitModel:
@@ -74,6 +76,7 @@ class LimitModel:
         self._violate, self._happened = violate, happened
         self._live: dict[AttemptId, _Live] = {}
         self._lent: set[AttemptId] = set()
+        self._processes: dict[AttemptId, object] = {}
         self._starts_ms: list[int] = []
         self._quota: int | None = None
         self._last_assigned = ("", "", 0)
@@ -84,7 +87,7 @@ class LimitModel:
             self._quota = command.quota["slots"]
         for event in outcome.events:
             if isinstance(event, AttemptAssigned):
-                self._assigned(event, state, is_adopted=isinstance(command, JoinWorker))
+                self._assigned(event, state, command)
             elif isinstance(event, AttemptFinished | AttemptRevoked):
                 self._live.pop(event.attempt, None)
             elif isinstance(event, LoanChanged) and isinstance(command, ReturnSlot):
@@ -93,7 +96,8 @@ class LimitModel:
             elif isinstance(event, LoanChanged):
                 self._lent.add(event.attempt)
 
-    def _assigned(self, event: AttemptAssigned, state: State, *, is_adopted: bool) -> None:
+    def _assigned(self, event: AttemptAssigned, state: State, command: Command) -> None:
+        is_adopted = isinstance(command, JoinWorker)
         run = state.runs[event.run]
         if run.namespace != DEFAULT_NAMESPACE:
             return
@@ -101,7 +105,10 @@ class LimitModel:
         spec = decode_spec(job)
         holders = {one.key: (run.id,) for one in run.concurrency}
         holders |= {one.key: (run.id, job.id) for one in spec.concurrency}
-        self._live[event.attempt] = _Live(job.demand.of("slots"), holders)
+        if not is_adopted and (overlap := overlap_of(run, job)):
+            self._processes[event.attempt] = event.worker, overlap.process(command.process)
+        process = self._processes.get(event.attempt, event.attempt)
+        self._live[event.attempt] = _Live(job.demand.of("slots"), holders, process)
         for key in holders:
             at_once = {one.holders[key] for one in self._live.values() if key in one.holders}
             self._judge(f"key {key}", len(at_once), LIMITS[key])
@@ -122,8 +129,10 @@ class LimitModel:
     def _count_slots(self, taker: AttemptId) -> None:
         """A lowered quota stops nothing that runs, so only what takes a slot can exceed it."""
         if self._quota is not None and taker in self._live and self._live[taker].slots:
-            used = sum(one.slots for number, one in self._live.items() if number not in self._lent)
-            self._judge("quota", used, self._quota)
+            running = [live for number, live in self._live.items() if number not in self._lent]
+            if sum(live.process == self._live[taker].process for live in running) <= 1:
+                used = sum({live.process: live.slots for live in running}.values())
+                self._judge("quota", used, self._quota)
 
     def _judge(self, what: str, count: int, limit: int) -> None:
         if count > limit:

@@ -16,6 +16,7 @@ from titan.spec.model import JobSpec
 from tools.docs.pipeline_yaml import job_defaults
 
 UNDECLARED = {
+    "calls_per_process",
     "edition",
     "bundle",
     "call",

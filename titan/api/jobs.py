@@ -11,7 +11,7 @@ from titan.api.states import AttemptRecord, Mark, RankRecord
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
-from titan.spec.versions import Since2, Since5, Since6, Since7, Since8
+from titan.spec.versions import Since2, Since5, Since6, Since7, Since8, Since10
 
 
 class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
@@ -22,6 +22,9 @@ class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
     job: JobId
     worker: WorkerId
     peers: Since7[tuple[WorkerId, ...]] = ()  # of a multi-node job: the workers of ranks 1, 2, …
+    process: Since10[int] = (
+        0  # with `calls_per_process`: which of the worker's processes of its kind
+    )
 
 
 class FinishAttempt(Command, frozen=True, kw_only=True, tag="attempt.finish"):

@@ -97,6 +97,8 @@ class AttemptRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 # The cause of a rank that resumed from other ranks' saves before it had its own. It spends no retry.
 RESUMED_EARLY: Final = "resumed_early"
+# The cause of a call whose process failed while it made other calls too. It spends no retry.
+SHARED_CRASH: Final = "shared_crash"
 # Marks of a success that may lack a part. They follow the code and arguments of an attempt's finding.
 SETUP_KILLED: Final = "setup_killed"  # a background process of its `setup` was killed
 CHILD_KILLED: Final = "child_killed"  # at the memory limit, or as a possible writer of artifacts

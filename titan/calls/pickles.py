@@ -48,6 +48,7 @@ from titan.calls.object_copies import Calling
 from titan.calls.values import MARK, PICKLED
 from titan.lazy_annotations import cloud_pickler
 from titan.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
+from titan.singletons import of_attempt
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
 from titan.user_log import is_silenced
@@ -272,7 +273,7 @@ def _code_pickler() -> type[_Pickler]:
             if _is_plainly_importable(value) and not cloudpickle.list_registry_pickle_by_value():
                 self.contents.code[id(value)] = value
                 return NotImplemented  # the usual function of an executor, without the checks below
-            if (copy := script_classes.copies.get(id(value))) is not None:
+            if (copy := of_attempt(script_classes.copies).get(id(value))) is not None:
                 return loads, (copy,)
             if type(value) is io.TextIOWrapper and "+" in getattr(value, "mode", ""):
                 warn(

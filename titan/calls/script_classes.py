@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
+from titan.singletons import OVERLAPPING, of_attempt
+
 _imported: Final[dict[str, type]] = {}
 copies: Final[dict[int, bytes]] = {}  # the caller's pickles, by the `id` of the imported class
 _published: Final[dict[str, object]] = {}
@@ -66,21 +68,25 @@ def begin_call(script: ModuleType | None, *, has_setup: bool = False) -> None:
         os.register_at_fork(before=_publish_functions)
     _is_in_call = True
     _functions.clear()
-    while _published and not has_setup:
+    while _published and not has_setup and OVERLAPPING.get() is None:
         name, kind = _published.popitem()
         if vars(sys.modules["__main__"]).get(name) is kind:
             delattr(sys.modules["__main__"], name)
-    _imported.clear()
-    copies.clear()
+    of_attempt(_imported).clear()
+    of_attempt(copies).clear()
     if script is not None:
-        _imported.update((one.__name__, one) for one in classes_of(script))
+        of_attempt(_imported).update((one.__name__, one) for one in classes_of(script))
 
 
 def return_as(pickles: Mapping[str, bytes]) -> None:
     """Until the next call. `pickles`: by the name of the class."""
-    copies.update((id(_imported[name]), one) for name, one in pickles.items() if name in _imported)
+    of_attempt(copies).update(
+        (id(of_attempt(_imported)[name]), one)
+        for name, one in pickles.items()
+        if name in of_attempt(_imported)
+    )
 
 
 def imported(name: str) -> type | None:
     """The class that stands for the copies of the script's class of that name."""
-    return _imported.get(name)
+    return of_attempt(_imported).get(name)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, Final
 
+from titan.api.states import SHARED_CRASH
 from titan.exec.attempt import Attempt, CoreFault, Phase
 from titan.exec.core_events import (
     DISCONNECTED,
@@ -87,6 +88,8 @@ class WorkerCore:
         self._queue_max = (slots + 1) * DEEP_PREFILL_PER_SLOT_MAX
         self._queue: dict[AttemptId, Attempt] = {}  # waiting for slots, in order of arrival
         self._live: dict[AttemptId, Attempt] = {}  # with a process, or about to have one
+        # By process, the live calls that share it, each with the slots that it asks for now.
+        self._sharing: dict[str, dict[AttemptId, int]] = {}
         self._unconfirmed: dict[AttemptId, Attempt | None] = dict.fromkeys(outbox)
         # → what was said when it was given back; None when it was not
         self._remembered: OrderedDict[AttemptId, AttemptReleased | None] = OrderedDict()
@@ -148,7 +151,10 @@ class WorkerCore:
     @property
     def slots_taken(self) -> int:
         """By attempts that have, or are about to have, a process."""
-        return sum(map(_slots_held, self._live.values()))
+        taken: int = sum(map(_slots_held, self._live.values()))
+        for calls in self._sharing.values():
+            taken += max(calls.values())
+        return taken
 
     @property
     def queued(self) -> Iterable[Attempt]:
@@ -222,7 +228,10 @@ class WorkerCore:
                 attempt, f"it needs {attempt.slots} slots and this worker has {self.slots}"
             )
             return
-        self._queue[attempt.id] = attempt
+        if order.process and self._fits(attempt, free=0):
+            self._start(attempt)  # It joins a process, and so takes nothing from the queue.
+        else:
+            self._queue[attempt.id] = attempt
 
     def _on_kill(self, message: KillAttempt) -> None:
         if not self._is_current(message.epoch):
@@ -252,6 +261,7 @@ class WorkerCore:
         if self._is_current(message.epoch) and attempt is not None:
             attempt.has_lent = True
             attempt.slots = 0 if message.is_lent else slots_of(attempt.order.spec.resources)
+            self._share_slots(attempt)
             attempt.note("lent" if message.is_lent else "returned", now_ms=self._now_ms)
 
     def _on_confirmed(self, message: Confirmed) -> None:
@@ -324,6 +334,7 @@ class WorkerCore:
 
     def _on_adopted(self, event: Adopted) -> None:
         attempt = self._live[event.order.attempt] = Attempt(event.order, now_ms=self._now_ms)
+        self._share_slots(attempt)
         attempt.resume(event.status, now_ms=self._now_ms)
         self.epoch_seen = max(self.epoch_seen, event.status.epoch_seen)
 
@@ -396,7 +407,7 @@ class WorkerCore:
         attempt = self._live.get(event.attempt)
         if attempt is None or attempt.phase is not Phase.STARTING:
             raise self._surprise(event)
-        del self._live[attempt.id]
+        self._remove_live(attempt)
         if attempt.kill_cause == "timeout":
             detail = f"it was still being prepared after {in_words(attempt.order.spec.timeout_ms)}"
             self._refuse(attempt, detail, cause="timeout", log_bytes=event.log_bytes)
@@ -425,9 +436,10 @@ class WorkerCore:
         attempt = self._live.get(event.attempt)
         if attempt is None or attempt.phase is not Phase.RUNNING:
             raise self._surprise(event)
-        del self._live[attempt.id]
+        self._remove_live(attempt)
         kill_cause = attempt.kill_cause if attempt.kill_cause != _UNWANTED else ""
-        cause = kill_cause or event.cause
+        # Another call may have caused its timeout, by blocking their process.
+        cause = event.cause if event.cause == SHARED_CRASH else kill_cause or event.cause
         # A job that catches TERM may leave with 0. It did not do its work: 0 stays success's own.
         code = event.exit_code
         if cause and not code:
@@ -487,14 +499,39 @@ class WorkerCore:
         if not self._queue:
             return
         free = self.slots - self.slots_taken
-        while (attempt := next(iter(self._queue.values()), None)) and attempt.slots <= free:
+        while (attempt := next(iter(self._queue.values()), None)) and self._fits(
+            attempt, free=free
+        ):
             del self._queue[attempt.id]
-            self._live[attempt.id] = attempt
-            free -= attempt.slots
-            attempt.phase = Phase.STARTING
-            attempt.deadline_ms = self._deadline_ms(attempt)
-            attempt.note("starting", now_ms=self._now_ms)
-            self._out.append(Start(attempt.order))
+            self._start(attempt)
+            free = self.slots - self.slots_taken if attempt.order.process else free - attempt.slots
+
+    def _fits(self, attempt: Attempt, *, free: int) -> bool:
+        if (calls := self._sharing.get(attempt.order.process)) is None:
+            return attempt.slots <= free
+        has_room = len(calls) < attempt.order.spec.calls_per_process
+        return has_room and (attempt.slots <= free or any(calls.values()))
+
+    def _start(self, attempt: Attempt) -> None:
+        self._live[attempt.id] = attempt
+        self._share_slots(attempt)
+        attempt.phase = Phase.STARTING
+        attempt.deadline_ms = self._deadline_ms(attempt)
+        attempt.note("starting", now_ms=self._now_ms)
+        self._out.append(Start(attempt.order))
+
+    def _share_slots(self, attempt: Attempt) -> None:
+        """Move the slots of an overlapping call to its process."""
+        if process := attempt.order.process:
+            self._sharing.setdefault(process, {})[attempt.id] = attempt.slots
+            attempt.slots = 0
+
+    def _remove_live(self, attempt: Attempt) -> None:
+        del self._live[attempt.id]
+        if process := attempt.order.process:
+            del self._sharing[process][attempt.id]
+            if not self._sharing[process]:
+                del self._sharing[process]
 
     def _deadline_ms(self, attempt: Attempt) -> int | None:
         timeout_ms = 0 if attempt.is_service else attempt.order.spec.timeout_ms
@@ -631,7 +668,7 @@ class WorkerCore:
         if sum(one.slots for one in self._live.values() if not one.has_lent) > self.slots:
             raise CoreFault(f"{self.slots_taken} of {self.slots} slots are taken")
         first = next(iter(self._queue.values()), None)
-        if first is not None and first.slots <= self.slots - self.slots_taken:
+        if first is not None and self._fits(first, free=self.slots - self.slots_taken):
             raise first.fault("it fits and does not start")
         for attempt in (*self._queue.values(), *self._live.values()):
             if attempt.is_live != (attempt.id in self._live):

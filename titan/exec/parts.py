@@ -54,6 +54,7 @@ from titan.exec.lifecycle.execution import Executions, Holder, Stage
 from titan.exec.lifecycle.function_pool import FunctionPool
 from titan.exec.lifecycle.idle_processes import IdleProcesses
 from titan.exec.lifecycle.memory_watch import watch_memory
+from titan.exec.lifecycle.overlap import OverlapExecutor
 from titan.exec.lifecycle.processes import ProcessExecutor
 from titan.exec.lifecycle.runner import Runner
 from titan.exec.lifecycle.upward_search import UpwardSearchGuard
@@ -331,6 +332,15 @@ class WorkerParts:
             files=self.files,
             feed=feed,
         )
+        gpus, addresses, memory = reservations
+        overlapping = OverlapExecutor(
+            calls=calls,
+            of_process=(gpus, memory, self.functions),
+            idle=idle,
+            variables=variables,
+            logs=self.logs,
+        )
+        overlapping.resources = (addresses, session, values, overlapping, output)
         processes = ProcessExecutor(
             resources=(
                 *home,
@@ -363,6 +373,7 @@ class WorkerParts:
             executions,
             processes=processes,
             calls=calls,
+            overlapping=overlapping,
             completion=completion,
             workspaces=workspace,
             isolation=isolation,

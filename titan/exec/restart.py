@@ -39,8 +39,9 @@ class Handover:
             self._parts.runner.adopt(record)
             self._feed(Adopted(order=record.order, status=record.status))
         check_output()
-        for process in (record.process for record in records):
-            if process is not None and process.exit is not None:
+        processes = {record.process.key: record.process for record in records if record.process}
+        for process in processes.values():
+            if process.exit is not None:
                 self._wardens.on_exited(process.key, process.exit)
         if records:
             log.info("adopted %d attempts from the previous worker process", len(records))
@@ -80,6 +81,9 @@ class Handover:
         wardens.detach()
         # The next worker process judges the remaining exits, and must find their files unchanged.
         self._parts.executions.cancel(Stage.RUNNING, Stage.JUDGING)
+        for process in self._parts.functions.processes.values():
+            if process.order.process:  # Only their ends are repeated for the next worker process.
+                process.receive_rest()
         self._parts.functions.close()
         log.info(
             "left %d attempts running; they are killed unless a worker starts within %g s",

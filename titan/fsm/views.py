@@ -135,6 +135,7 @@ from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
 from titan.fsm.volumes.views import list_volumes
 from titan.fsm.waits.loans import count_returns
 from titan.fsm.workers import lost_after
+from titan.fsm.workers.overlap import counted_once
 from titan.fsm.workers.pool_views import pool_view
 from titan.ids import JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX, RESULTS_PAGE_BYTES
@@ -267,7 +268,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         capabilities=worker.capabilities,
         slots=worker.slots,
         resources=dict(worker.resources),
-        running=worker.busy,
+        running=len(worker.live) - len(worker.lenders),
         slots_used=_slots_used(state, worker),
         waiting=len(worker.lenders),
         jobs=[f"{attempt.run}/{attempt.job}" for attempt in held],
@@ -291,7 +292,10 @@ def _resources_used(worker: Worker) -> dict[str, int]:
 
 def _slots_used(state: State, worker: Worker) -> int:
     attempts = (state.attempts.get(one) for one in worker.live if one not in worker.lenders)
-    asked = (state.runs[one.run].jobs[one.job].demand.of("slots") for one in attempts if one)
+    asked = (
+        state.runs[one.run].jobs[one.job].demand.of("slots")
+        for one in counted_once(filter(None, attempts))
+    )
     return min(worker.slots, sum(asked))
 
 

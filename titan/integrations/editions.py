@@ -13,6 +13,7 @@ from typing import Any
 from titan.errors import UserError
 from titan.sdk import current
 from titan.sdk.edition import follows_contract
+from titan.singletons import OverlappingCall
 
 
 def frozen_class(name: str) -> type | None:
@@ -55,5 +56,7 @@ def is_in_job() -> bool:
     try:
         current()
     except UserError:
+        if OverlappingCall.count_max:  # It is in a job, but this thread cannot tell in which.
+            raise
         return False
     return True

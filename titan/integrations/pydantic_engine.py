@@ -24,7 +24,7 @@ from titan.errors import Conflict, UserError
 from titan.integrations import pydantic_ai as public
 from titan.integrations.editions import is_in_job
 from titan.sdk import current, step
-from titan.singletons import singleton
+from titan.singletons import per_attempt
 
 _Body = Callable[[], Awaitable[Any]]
 _StateOf = Callable[[Any], object] | None
@@ -220,7 +220,7 @@ async def _begin_run(_prompt: object) -> str:
     return _new_id()
 
 
-@singleton
+@per_attempt
 def _tokens(_attempt: int) -> dict[str | None, str]:
     """Map each `run_id` to its token. Each entry stands for a step, and steps are limited."""
     return {}

@@ -8,6 +8,7 @@ import msgspec
 
 from titan.fsm.jobs.ranks import scaled
 from titan.fsm.state.model import Demand
+from titan.fsm.workers.overlap import Overlap
 from titan.spec.worker_policy import JobTraits
 
 # Requirement, names of resources besides slots, and traits (None until a worker is selective).
@@ -31,6 +32,7 @@ class Need(msgspec.Struct, frozen=True, eq=False, gc=False):
     others: tuple[tuple[str, int], ...]  # resources besides slots, without zeroes
     borrows: Borrows = Borrows.UNUSED
     nodes: int = 1  # on so many different workers at once
+    overlap: Overlap | None = None  # it needs nothing where such a process has room
 
     @property
     def total(self) -> Demand:
@@ -59,6 +61,7 @@ def need_of(
     borrows: Borrows = Borrows.UNUSED,
     traits: JobTraits | None = None,
     nodes: int = 1,
+    overlap: Overlap | None = None,
 ) -> Need:
     """Take a demand apart."""
     others = tuple((name, n) for name, n in demand.resources if name != "slots" and n > 0)
@@ -68,5 +71,11 @@ def need_of(
             slots = amount
     shape = (demand.requirement, tuple(name for name, _ in others), traits)
     return Need(
-        demand=demand, shape=shape, slots=slots, others=others, borrows=borrows, nodes=nodes
+        demand=demand,
+        shape=shape,
+        slots=slots,
+        others=others,
+        borrows=borrows,
+        nodes=nodes,
+        overlap=overlap,
     )

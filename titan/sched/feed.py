@@ -27,6 +27,7 @@ from titan.fsm.services.rollouts import prepared_on, where_to_prepare
 from titan.fsm.services.routes import is_new_since_restore
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
+from titan.fsm.workers.overlap import overlap_of
 from titan.fsm.workers.policies import is_selective, traits_of
 from titan.ids import JobId, RunId, WorkerId
 from titan.limits import INTAKE_PER_PLAN_MAX, TURNS_KEPT_MS
@@ -206,7 +207,13 @@ class Feed:
         if limit and self._queue.turns is None:
             self.start_turns()
         lane = self._queue.add(
-            entry, demand=demand, prefers=prefers, limit=limit, traits=traits, nodes=job.nodes
+            entry,
+            demand=demand,
+            prefers=prefers,
+            limit=limit,
+            traits=traits,
+            nodes=job.nodes,
+            overlap=overlap_of(run, job),
         )
         if lane.parked_in is not None:
             self._look_again(lane)

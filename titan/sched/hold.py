@@ -19,3 +19,9 @@ class Hold(msgspec.Struct, frozen=True, eq=False):
     is_pinned: bool = False  # the job wants this very worker
     is_lent: bool = False  # its task waits: others may have the capacity
     is_recalled: bool = False  # its task wants it back: it is taken, so that nobody else gets it
+    process: str = ""  # the calls of one process hold the capacity together
+
+    @property
+    def owner(self) -> JobKey:
+        """The job, or a key that stands for its shared process."""
+        return (RunId(""), JobId(self.process)) if self.process else self.job

@@ -19,6 +19,7 @@ from titan.fsm.kernel.events import (
 )
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, State
+from titan.fsm.workers.overlap import Overlap, calls_max
 from titan.fsm.workers.policies import is_selective
 from titan.ids import AttemptId, RunId, WorkerId
 from titan.sched.demand import need_of
@@ -176,7 +177,9 @@ class Occupancy:
         turns = self._queue.turns
         if turns is not None and key not in turns.charges and (foreseen := self._hold_of(attempt)):
             turns.charge(foreseen, attempt.worker)
-        if self._fleet.confirm(attempt.worker, attempt.id, key, demand=job.demand):
+        if self._fleet.confirm(
+            attempt.worker, attempt.id, key, demand=job.demand, process=attempt.process
+        ):
             return
         hold = self._hold_of(attempt)
         if hold is not None:
@@ -191,17 +194,20 @@ class Occupancy:
         is_recalled = (
             attempt.id in self._returns.line and attempt.id not in self._returns.over_quota
         )
+        kind = attempt.process.partition(".")[0]
         return Hold(
             job=(run.id, job.id),
             need=need_of(
                 job.demand,
                 traits=self._feed.traits_of(run, job),
                 nodes=job.nodes,
+                overlap=Overlap(kind, calls_max(job)) if kind else None,
             ),
             is_short=short,
             is_pinned=job.affinity and parents_worker(run, job) == attempt.worker,
             is_lent=attempt.lent is not None and not is_recalled,
             is_recalled=is_recalled,
+            process=attempt.process,
         )
 
     def _count_afresh(self, worker: WorkerId) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Any
 
 from titan.api.jobs import AssignAttempt
@@ -48,7 +49,12 @@ from titan.fsm.sharing.quotas import has_quota, is_new_service
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.limits import INTAKE_PER_PLAN_MAX, PLAN_WORK_MAX, REFUSED_REST_MS
+from titan.limits import (
+    INTAKE_PER_PLAN_MAX,
+    PLAN_WORK_MAX,
+    REFUSED_REST_MS,
+    RESERVATION_CANDIDATES_MAX,
+)
 from titan.sched.demand import Need
 from titan.sched.feed import Feed
 from titan.sched.hold import Hold, JobKey
@@ -106,7 +112,13 @@ class Planner:
         self.estimates.preempted = self._preemptions.asked
         self._resumptions = Resumptions(state)
         self._in_flight: dict[JobKey, WorkerId] = {}
-        self._throttle = Throttle(state, self.queue, self.quota_reservations, work=self.fleet.work)
+        self._throttle = Throttle(
+            state,
+            self.queue,
+            self.quota_reservations,
+            work=self.fleet.work,
+            joinable=self.fleet.joinable,
+        )
         self._returns = Returns(state, self.fleet, self._throttle)
         self.services = ServicePlacement(state, self.fleet, self._placement, self._in_flight)
         self._feed = Feed(
@@ -491,6 +503,8 @@ class Planner:
                 self._feed.drop(head)
                 self.reservations.head_left(lane)
                 return None
+        elif lane.need.overlap is not None:
+            load = self._choose_for_overlap(lane, run, job, kind=lane.need.overlap.kind)
         else:
             near = nearest(self._state, run, job)
             if is_warm := job.features & Feature.WARM:
@@ -511,6 +525,19 @@ class Planner:
             self.quota_reservations.placed(run.namespace, lane, head)
         return self._assign(lane, head, run, job, loads=[load, *peers], typical_us=typical_us)
 
+    def _choose_for_overlap(
+        self, lane: Lane, run: Run, job: Job, *, kind: str
+    ) -> WorkerLoad | None:
+        """Fill the processes that run before another one takes a slot."""
+        joinable = list(islice(self.fleet.joinable.get(kind, ()), RESERVATION_CANDIDATES_MAX))
+        near = joinable or self._warm.idle(run, job)
+        load = self._placement.choose(lane, self.queue.head(lane), typical_us=None, near=near)
+        if load is None or load.has_process_for(lane.need):
+            return load
+        if not joinable:
+            self._warm.placed(run, job, load.id)
+        return None if self.lacks_quota(run, job) else load
+
     def _assign(
         self,
         lane: Lane,
@@ -525,9 +552,12 @@ class Planner:
         self.queue.discard(head.seq)
         self._deep.placed(head, load, typical_us=typical_us)
         is_quick = is_short(typical_us, load.cover_us)
-        hold = Hold((head.run, head.job), lane.need, is_quick, lane.prefers == load.id)
+        process = load.shared.choose(lane.need.overlap) if lane.need.overlap else ""
+        is_pinned = lane.prefers == load.id
+        hold = Hold((head.run, head.job), lane.need, is_quick, is_pinned, process=process)
         if is_rated or (self._state.teams and has_quota(self._state, run.namespace)):
-            self._throttle.reserve(run, job, rates.costs_of(self._state, run, job))
+            costs = rates.costs_of(self._state, run, job)
+            self._throttle.reserve(run, job, costs, joins=load.has_process_for(lane.need))
         if self.queue.turns is not None:
             is_queued = lane.need.slots and load.used >= load.slots
             self.queue.turns.charge(
@@ -563,7 +593,10 @@ class Planner:
         for one in (load, *peers):
             self.fleet.reserve(one, hold)
         others = tuple([one.id for one in peers])
-        return AssignAttempt(run=hold.job[0], job=hold.job[1], worker=load.id, peers=others)
+        number = int(hold.process.partition(".")[2]) if hold.process else 0
+        return AssignAttempt(
+            run=hold.job[0], job=hold.job[1], worker=load.id, peers=others, process=number
+        )
 
     def _has_place(self, load: WorkerLoad, lane: Lane) -> bool:
         head = self.queue.head(lane)

@@ -14,6 +14,7 @@ from typing import Any
 
 from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
+from titan.singletons import attempt_variables
 from titan.spec import dates, labels, traceparent
 from titan.spec.call_marks import EACH_RUN, PROGRAM_VARIABLE
 from titan.spec.dates import Day, Parameter
@@ -65,7 +66,7 @@ def trace() -> str:
         if now.is_valid:
             span = (f"{now.trace_id:032x}", f"{now.span_id:016x}", bool(now.trace_flags.sampled))
             return str(traceparent.SpanContext(*span))
-    return os.environ.get(traceparent.VARIABLE, "")
+    return attempt_variables().get(traceparent.VARIABLE, "")
 
 
 def several(given: Iterable[str]) -> tuple[str, ...]:

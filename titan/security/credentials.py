@@ -287,6 +287,7 @@ def trusting(roots: bytes) -> ssl.SSLContext:
     return context
 
 
+@functools.lru_cache(maxsize=1)  # Overlapping calls have a client each.
 def following(roots: bytes) -> ssl.SSLContext:
     """The same for a process that may outlive these authorities, as a job."""
     return _Followed(roots).context

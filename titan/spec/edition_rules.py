@@ -295,6 +295,13 @@ class Rule:
         now="It shares a process with calls that have the same",
         before="It gets a new process, unless it has `setup` or `keep_warm` and no artifacts",
     )
+    OVERLAPPING_CALLS: Final = EditionRule(
+        3,
+        "Calls",
+        case="A task with `calls_per_process`",
+        now="One process makes that many calls at the same time",
+        before="An error",
+    )
     INHERITED_EDITION: Final = EditionRule(
         3,
         "Calls",

@@ -438,6 +438,8 @@ class JobSpec(
     program: Annotated[Since9[str], NoInput(ALL, old_workers=True)] = ""
     # what the job receives, but its cache key leaves out: see `cache.IGNORABLE`
     cache_ignores: Annotated[Since10[tuple[str, ...]], IsInput(ALL, old_workers=True)] = ()
+    # one process, on one slot, makes up to this many such calls at the same time
+    calls_per_process: Annotated[Since10[int], NoInput(ALL & ~(Fast.LOOKAHEAD | Fast.PREFILL))] = 1
 
     @property
     def may_mark_stderr(self) -> bool:

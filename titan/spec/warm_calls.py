@@ -1,9 +1,11 @@
-"""Which calls have the same `setup`. The scheduler and the workers must agree on it."""
+"""Which calls have the same `setup`, and which may overlap. Clients, masters and workers must agree."""
 
 from __future__ import annotations
 
+from titan.limits import CALLS_AT_ONCE_MAX
 from titan.spec.call_marks import BY_VALUE
-from titan.spec.model import Call
+from titan.spec.edition_rules import Rule
+from titan.spec.model import Call, JobSpec
 
 
 def setup_key(call: Call) -> object:
@@ -11,3 +13,25 @@ def setup_key(call: Call) -> object:
     if call.setup is not None and call.module == BY_VALUE and call.blobs:
         return call.blobs[0].digest
     return call.setup
+
+
+def why_not_overlapping(spec: JobSpec) -> str:
+    """Return why the job cannot have its `calls_per_process`, or "" if it can."""
+    call = spec.call
+    if not 1 <= spec.calls_per_process <= CALLS_AT_ONCE_MAX:
+        return f"calls_per_process must be from 1 to {CALLS_AT_ONCE_MAX}"
+    if call is None or not call.keep_warm_ms:
+        return "only a call that keeps its process warm can have calls_per_process"
+    if not Rule.OVERLAPPING_CALLS.applies(spec.edition):
+        return "calls_per_process needs edition 3; call use_edition(3) first"
+    of_a_whole_process = {
+        "isolated": call.isolated,
+        "workspace": call.workspace,
+        "artifacts": spec.artifacts_in or spec.artifacts_out,
+        "volumes": spec.volumes,
+        "limits": spec.limits,
+        "nodes": spec.nodes != 1 or "nodes" in spec.numbers,
+        "preemptible": spec.preemptible,
+    }
+    option = next((name for name, is_set in of_a_whole_process.items() if is_set), "")
+    return option and f"calls_per_process cannot be combined with {option}"

@@ -50,6 +50,7 @@ from titan.limits import (
     OUTPUT_BYTES_MAX,
 )
 from titan.project.edition import current_edition
+from titan.singletons import OVERLAPPING, attempt_variables
 from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import BY_VALUE, EMPTY_NOTES, FOLDER_VARIABLE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel
@@ -96,6 +97,51 @@ class Target:
         return hints_of(self.function).get("return")
 
 
+class BoundCall(typing.NamedTuple):
+    """A function with the arguments of one call."""
+
+    target: Target
+    order: CallOrder
+    args: Sequence[Any]
+    kwargs: dict[str, Any]
+
+    def invoke(self) -> Any:
+        """Call the function, unless its earlier attempts rule out a replay."""
+        if self.order.has_earlier_calls:
+            from titan.sdk.task.call_order import prepare_attempt
+
+            if refusal := prepare_attempt():
+                raise CallFailed(refusal)
+        return self.target.function(*self.args, **self.kwargs)
+
+    def finish(self, result: Any) -> Noted:
+        """Run the coroutine or generator that `invoke` may have returned, and serialize the result."""
+        if isinstance(result, (GeneratorType, AsyncGeneratorType)):
+            return _marked(_streamed(result, self.order), self.order)
+        return self.serialize(
+            run_coroutine(result) if isinstance(result, CoroutineType) else result
+        )
+
+    def serialize(self, result: Any) -> Noted:
+        """Return the call's output. Raises `CallFailed`."""
+        target, order, args, _ = self
+        if type(result) is Noted:  # the result of another job, copied
+            return result
+        if (session := sys.modules.get(_SESSION)) is not None and order.serializer != "pickle":
+            result = session.resolved(result)
+        if order.returns_plain and result is not None:
+            function = args[0] if target.function is operator.call else target.function
+            return _plain(result, order, function) or _marked(_encoded(result, order), order)
+        encoded = _encoded(result, order)
+        if order.serializer == "pickle" or result is None or target.returns is None:
+            return encoded
+        if is_plain(result) and keeps_plain(target.returns, type(result)):
+            return encoded
+        if order.takes_parameters and bytes(encoded.data).startswith(PICKLED):
+            return encoded
+        return _checked(result, encoded, target.returns, order.name)
+
+
 class Functions:
     """Every function that a process has been asked for. `folder` is the bundle's."""
 
@@ -140,22 +186,18 @@ class Functions:
         return self._known[key]
 
     def call(self, target: Target, order: CallOrder) -> Noted:
-        """Call it; its serialized result. Raises whatever the user's code raises, and `CallFailed`.
-
-        The calls that it has made with `task.submit` end before it does.
-        """
+        """Call it; its serialized result. Raises whatever the user's code raises, and `CallFailed`."""
         if order.inherited:
             from titan.calls.inherited import applied
 
             with applied(order.inherited):
                 return self.call(target, msgspec.structs.replace(order, inherited=b""))
-        try:
-            if order.has_earlier_calls:
-                from titan.sdk.task.call_order import prepare_attempt
+        return self.conclude(lambda: self._call(target, order), order)
 
-                if refusal := prepare_attempt():
-                    raise CallFailed(refusal)
-            result = self._call(target, order)
+    def conclude(self, get_result: Callable[[], Noted], order: CallOrder) -> Noted:
+        """Return the call's result, once the calls that it has made with `task.submit` have ended."""
+        try:
+            result = get_result()
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish_task()
             _raise_refusal()
@@ -177,6 +219,11 @@ class Functions:
                 session.finish()
 
     def _call(self, target: Target, order: CallOrder) -> Noted:
+        bound = self.bind(target, order)
+        return bound.finish(bound.invoke())
+
+    def bind(self, target: Target, order: CallOrder) -> BoundCall:
+        """Load the call's arguments, which can import the user's modules."""
         args: Sequence[Any] = ()
         kwargs: dict[str, Any] = {}
         if order.takes_parameters:
@@ -185,26 +232,7 @@ class Functions:
         elif order.args or order.args_are_blob:
             args, kwargs = _arguments(order, target, self._files.read)
         CONSOLE.set_loggers()
-        result = target.function(*args, **kwargs)
-        if isinstance(result, CoroutineType):
-            result = run_coroutine(result)
-        elif isinstance(result, (GeneratorType, AsyncGeneratorType)):
-            return _marked(_streamed(result, order), order)
-        if type(result) is Noted:  # the result of another job, copied
-            return result
-        if (session := sys.modules.get(_SESSION)) is not None and order.serializer != "pickle":
-            result = session.resolved(result)
-        if order.returns_plain and result is not None:
-            function = args[0] if target.function is operator.call else target.function
-            return _plain(result, order, function) or _marked(_encoded(result, order), order)
-        encoded = _encoded(result, order)
-        if order.serializer == "pickle" or result is None or target.returns is None:
-            return encoded
-        if is_plain(result) and keeps_plain(target.returns, type(result)):
-            return encoded
-        if order.takes_parameters and bytes(encoded.data).startswith(PICKLED):
-            return encoded
-        return _checked(result, encoded, target.returns, order.name)
+        return BoundCall(target, order, args, kwargs)
 
     def _unpickled(self, order: CallOrder) -> Any:
         """Anew for each call, so that it sees its variables as they were sent."""
@@ -219,11 +247,11 @@ class Functions:
             raise _refusal(order, error) from None
 
     def _imported(self, order: CallOrder) -> ModuleType:
-        os.environ[IMPORTING] = order.path or order.module
+        attempt_variables()[IMPORTING] = order.path or order.module
         try:
             return self._module(order)
         finally:
-            del os.environ[IMPORTING]
+            del attempt_variables()[IMPORTING]
 
     def _find(self, order: CallOrder) -> Callable[..., Any]:
         found: Any = self._imported(order)
@@ -481,6 +509,8 @@ def run_coroutine(work: Coroutine[Any, Any, T]) -> T:
     working. Tasks that `work` leaves behind are cancelled: they would act as the next call."""
     import asyncio
 
+    if (call := OVERLAPPING.get()) is not None and call.run_coroutine is not None:
+        return typing.cast("T", call.run_coroutine(work))
     runner = _runner(os.getpid())
     try:
         return runner.run(work, context=contextvars.copy_context())

@@ -33,6 +33,7 @@ from titan.exec.functions.output import forget, notes_of, put_out, put_out_hashe
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     LOADED,
+    OVERLAP_VARIABLE,
     SOCKET_FD,
     SOCKET_VARIABLE,
     SPARE_ANSWER,
@@ -119,7 +120,7 @@ class Host:
             before = set(threading.enumerate())
             result = self._functions.call(target, order)
             notes = notes_of(result, self._value)
-            output, is_large, digest = self._put_out(result.data, order)
+            output, is_large, digest = self._put_out(result.data, order, self._value)
             del result  # it refers to the memory of arrays, which would count as growth
         except BaseException as error:
             exit_code, detail, output = _report(error, order, is_fork=os.getpid() != self._pid)
@@ -174,13 +175,13 @@ class Host:
         self._link.sendall(frame(number), _NO_SIGNAL)
         self._link.recv(len(SPARE_ANSWER), socket.MSG_WAITALL)
 
-    def _put_out(self, result: Serialized, order: CallOrder) -> tuple[bytes, bool, str]:
+    def _put_out(self, result: Serialized, order: CallOrder, path: str) -> tuple[bytes, bool, str]:
         if os.getpid() != self._pid:
             _end(0)  # a fork must not write into the result of its parent
         if order.is_confined:
-            return (*put_out(result, self._value), "")
+            return (*put_out(result, path), "")
         spare = self._take_spare if order.has_last_inputs else None
-        return put_out_hashed(result, self._value, is_fast=order.has_fast_digest, take_spare=spare)
+        return put_out_hashed(result, path, is_fast=order.has_fast_digest, take_spare=spare)
 
     def _take_spare(self, size: int) -> None:
         """Overwriting a file's pages is faster than allocating new ones, and needs no more memory."""
@@ -216,6 +217,9 @@ class Host:
                     return "its calls have kept more than a quarter of its memory limit"
         if self._calls % _LOOK_EVERY_CALLS and duration_us < _LONG_US and self._rss_first:
             return ""
+        return self._why_too_large(order)
+
+    def _why_too_large(self, order: CallOrder) -> str:
         rss = _rss_bytes()
         self._rss_first = self._rss_first or rss
         # A model's buffers grow with its largest batch, in proportion to the model.
@@ -373,8 +377,14 @@ def main() -> NoReturn:
     sys.argv = [""]
     keep_from_job()
     hash_seed.keep_from_children()
+    logs = os.environ.pop("TITAN_CALL_LOGS")
     try:
-        Host(link, logs=os.environ.pop("TITAN_CALL_LOGS")).serve()
+        if calls_max := int(os.environ.pop(OVERLAP_VARIABLE, "0")):
+            from titan.exec.functions.overlap import OverlappingHost
+
+            OverlappingHost(link, logs=logs, calls_max=calls_max).serve()
+        else:
+            Host(link, logs=logs).serve()
     except ConnectionError:
         pass
     finally:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from titan.exec.functions.import_path import ONLY_DECLARED
-from titan.exec.functions.protocol import CallOrder
+from titan.exec.functions.protocol import OVERLAP_VARIABLE, CallOrder
 from titan.ids import Digest
 from titan.project.edition import EDITION_VARIABLE
 from titan.spec import environments, fast_paths, traceparent
@@ -51,6 +51,8 @@ def process_env(order: RunAttempt) -> dict[str, str]:
         is_saved = call.takes_parameters or order.spec.program == EACH_RUN
         if program := order.run if is_saved else order.spec.program:
             env[PROGRAM_VARIABLE] = program
+    if order.process:
+        env[OVERLAP_VARIABLE] = str(order.spec.calls_per_process)
     if has_only_declared(order.spec):
         env[ONLY_DECLARED] = "1"
     if Rule.INHERITED_EDITION.applies(order.spec.edition):

@@ -8,10 +8,13 @@ an input that nobody needs any more to `spare_file`, if there is one, and answer
 It answers `LOADED` in the same way, once it has noted what is in the process's folder.
 
 An order can bring the descriptor of a log file: see `call_logs.py`.
+
+A process with overlapping calls sends only `Report`s, and takes an attempt's ID as the order to stop it.
 """
 
 from __future__ import annotations
 
+import enum
 import struct
 from collections.abc import Iterator
 from typing import Final
@@ -23,6 +26,10 @@ from titan.limits import CALL_FRAME_BYTES_MAX
 HEADER: Final = struct.Struct("<I")
 SOCKET_FD: Final = 3  # where a function's process finds its end
 SOCKET_VARIABLE: Final = "TITAN_CALL_SOCKET"  # in a sandbox or container, it connects there instead
+OVERLAP_VARIABLE: Final = "TITAN_CALLS_PER_PROCESS"
+DETACHED_POLL_S: Final = (
+    0.1  # After a worker's restart, overlapping calls are reached through files.
+)
 
 
 class CallOrder(msgspec.Struct, array_like=True, frozen=True):
@@ -64,6 +71,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     is_confined: bool = False  # the worker hashes a large result itself
     memory_mb: int = 0  # the limit of its process
     project: bytes = b""  # for a process of its own: the project's paths, with NUL between
+    hidden: tuple[bytes, ...] = ()  # what an overlapping call masks in its own log
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""
@@ -109,6 +117,26 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     leaves_log: bool = False
 
 
+class News(enum.IntEnum):
+    """What a `Report` says. An upgraded worker reads these numbers from `end_file`."""
+
+    LOADED = 0
+    PRINTED = 1
+    ENDED = 2  # Its data is a `CallEnd`.
+    CANCELLING = 3
+    UNSTOPPABLE = 4  # The call runs in a thread.
+
+
+class Report(msgspec.Struct, array_like=True, frozen=True):
+    """A message about one overlapping call."""
+
+    news: News
+    attempt: int
+    data: bytes
+
+
+news_decoder = msgspec.msgpack.Decoder(Report)
+overlap_decoder: msgspec.msgpack.Decoder[CallOrder | int] = msgspec.msgpack.Decoder(CallOrder | int)
 encode = msgspec.msgpack.Encoder().encode
 order_decoder = msgspec.msgpack.Decoder(CallOrder)
 end_decoder = msgspec.msgpack.Decoder(CallEnd)
@@ -117,7 +145,7 @@ LOADED: Final = -1  # imports and `setup` have run, and the first call is about 
 SPARE_ANSWER: Final = HEADER.pack(0)
 
 
-def frame(message: CallOrder | CallEnd | int) -> bytes:
+def frame(message: CallOrder | CallEnd | Report | int) -> bytes:
     """A message as it goes through the socket."""
     body = encode(message)
     return HEADER.pack(len(body)) + body
@@ -166,3 +194,8 @@ def given_file(stem: str) -> str:
 def end_file(base: str) -> str:
     """Where an exiting process leaves its last `CallEnd`, in case its worker was restarted."""
     return f"{base}.end"
+
+
+def stop_file(base: str) -> str:
+    """Return the file by which a restarted worker stops an overlapping call."""
+    return f"{base}.stop"

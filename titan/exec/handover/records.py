@@ -41,6 +41,8 @@ class CallRecord(msgspec.Struct, frozen=True, kw_only=True):
     cpu_us: int  # used by earlier calls
     oom_kills: int = 0  # in its control group, before this call
     number: int = 0  # see `ProcessContext.number`
+    journal_bytes: int = 0  # These two are as in `SharedProcess`.
+    is_accompanied: bool = False
 
 
 class ProcessRecord(msgspec.Struct, frozen=True, kw_only=True):

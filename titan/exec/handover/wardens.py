@@ -131,7 +131,9 @@ class Wardens:
             if record != known:
                 self.kept[attempt] = (warden, record)
                 key = AttemptId(0) if record.process is None else record.process.key
-                warden.keep(attempt, key, records.encode(record), *record.status.signals_due_ms)
+                # The timeout of an overlapping call waits for a worker: a signal would hit the others.
+                due_ms = (0, 0) if record.order.process else record.status.signals_due_ms
+                warden.keep(attempt, key, records.encode(record), *due_ms)
 
     def forget(self, attempt: AttemptId) -> None:
         """Drop a record. Call it before removing the attempt's files, or a crash could replay its
@@ -140,7 +142,7 @@ class Wardens:
             return
         warden, record = self.kept.pop(attempt)
         warden.forget(attempt)
-        if record.process is not None:
+        if record.process is not None and not record.order.process:  # or other calls still need it
             self._parents.pop(record.process.key, None)
         if warden is not self.own:
             self._retire_if_unused(warden)

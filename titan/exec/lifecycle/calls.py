@@ -78,23 +78,7 @@ class CallExecutor:
         self.wardens.forget(execution.key)  # the process's files will be its next call's
         if execution.stage is Stage.STARTING:  # it was quicker than the warden's report
             self.on_started(execution.process.key, 0)
-        detail = end.detail
-        if execution.order.secrets:  # only the log is masked on its way from the process
-            detail = secret_env.masked(execution.order, detail)
-        ended = ProcessEnded(
-            attempt=execution.key,
-            exit_code=end.exit_code,
-            duration_us=end.duration_us,
-            # Masters assume that a short call used as much as it lasted, so their log can omit it.
-            cpu_us=end.cpu_us if end.duration_us >= SHORT_US else 0,
-            memory_mb=in_mb(end.memory_kb),
-            log_bytes=end.log_bytes,
-            output=end.output,
-            output_notes=end.notes,
-            detail=detail,
-            cause=end.cause,
-        )
-        self.completion.finish(execution, ended)
+        self.completion.finish(execution, ended_event(execution, end))
 
     # --- the warden's reports -----------------------------------------------------------------
 
@@ -106,15 +90,18 @@ class CallExecutor:
             process.folder.changes.pid = pid
         if not process.is_up:
             process.is_up = True
-            if process.execution is not None:
+            if process.execution is not None and process.on_gone is None:
                 self.executions.on_started(process.execution)
 
     def on_start_failed(self, key: AttemptId, error: OSError) -> None:
         """A process could not be made."""
         process = self.pool.processes[key]
         process.has_exited = True
+        detail = f"its process could not be started: {error.strerror}"
+        if process.on_gone is not None:
+            process.on_gone(exit_code=NO_RESULT, cause="not_prepared", detail=detail)
+            return
         if process.execution is not None:
-            detail = f"its process could not be started: {error.strerror}"
             self.executions.on_not_started(process.execution, detail, cause="not_prepared")
         self.pool.remove(process)
 
@@ -124,7 +111,7 @@ class CallExecutor:
         if not process.is_container:
             self._on_gone(process, exited, ExitCause())
             return
-        process.receive()
+        process.receive_rest()
         process.close()
         work = self._remove_container(process, exited)
         process.removal = asyncio.create_task(work, name=f"remove the container of process {key}")
@@ -141,6 +128,11 @@ class CallExecutor:
 
     def _on_gone(self, process: FunctionProcess, exited: Exit, verdict: ExitCause) -> None:
         process.has_exited = True
+        if process.on_gone is not None:
+            self.pool.note_exit(process, exit_code=exited[0])
+            detail = verdict.detail or ENDED_MID_CALL
+            process.on_gone(exit_code=exited[0], cause=verdict.cause, detail=detail)
+            return
         process.receive_last(on_end=self._on_end)
         if process.collecting is None:
             self._finish_process(process, exited, verdict)
@@ -215,3 +207,23 @@ class CallExecutor:
 
 def _has_value(process: FunctionProcess) -> bool:
     return process.end is not None and process.end.is_large
+
+
+def ended_event(execution: Execution, end: CallEnd) -> ProcessEnded:
+    """Return what the core is told of a call that has returned or raised."""
+    detail = end.detail
+    if execution.order.secrets:  # only the log is masked on its way from the process
+        detail = secret_env.masked(execution.order, detail)
+    return ProcessEnded(
+        attempt=execution.key,
+        exit_code=end.exit_code,
+        duration_us=end.duration_us,
+        # Masters assume that a short call used as much as it lasted, so their log can omit it.
+        cpu_us=end.cpu_us if end.duration_us >= SHORT_US else 0,
+        memory_mb=in_mb(end.memory_kb),
+        log_bytes=end.log_bytes,
+        output=end.output,
+        output_notes=end.notes,
+        detail=detail,
+        cause=end.cause,
+    )

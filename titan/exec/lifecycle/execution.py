@@ -116,7 +116,8 @@ class Execution(Holder):
     __slots__ = (
         "began_ns", "end", "executor", "exit", "function_process", "has_daemonized", "is_signalled",
         "is_standby", "left_running", "lost_process", "names_above", "names_inside", "of_git",
-        "preparation_log_bytes", "stage", "task", "unkept", "value", "was_forced",
+        "preparation_log_bytes", "stage", "stop", "task", "unkept", "value", "value_digest",
+        "was_forced",
     )  # fmt: skip
 
     def __init__(self, order: RunAttempt, *, executor: Executor, user: JobUser | None) -> None:
@@ -142,11 +143,22 @@ class Execution(Holder):
         # Of a call in a shared process:
         self.function_process: Holder | None = None
         self.value: Path | None = None  # its large result, until that is stored
+        # Of a call that overlaps with others:
+        self.value_digest = ""
+        self.stop: Callable[[], None] | None = None  # in place of a signal to their process
 
     @property
     def process(self) -> ProcessContext:
         """The process that runs it."""
         return self.function_process or self
+
+    @property
+    def call_log(self) -> Path | None:
+        """The file that it prints to until it ends, if it is a call in a function process."""
+        if self.function_process is None:
+            return None
+        log = self.function_process.log
+        return log.with_suffix(f".{self.key}.log") if self.order.process else log
 
     @property
     def may_have_cut_artifacts(self) -> bool:
@@ -234,13 +246,19 @@ class Executions:
         """
         execution = self._interrupt(attempt, cancels=Stage.PREPARING)
         if execution is not None and not is_told:
-            self._wardens.terminate(execution.process.key)
+            self._signal(execution, self._wardens.terminate)
 
     def kill(self, attempt: AttemptId) -> None:
         """Send KILL to its processes, or stop storing what it has left."""
         if (execution := self._interrupt(attempt, cancels=Stage.STORING)) is not None:
             execution.was_forced = True
-            self._wardens.kill(execution.process.key)
+            self._signal(execution, self._wardens.kill)
+
+    def _signal(self, execution: Execution, send: Callable[[AttemptId], None]) -> None:
+        if execution.stop is None:
+            send(execution.process.key)
+        else:
+            execution.stop()
 
     def _interrupt(self, attempt: AttemptId, *, cancels: Stage) -> Execution | None:
         """Returns the execution if it has a process to signal."""

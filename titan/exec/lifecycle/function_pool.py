@@ -278,7 +278,7 @@ class FunctionPool(Resource[Execution]):
             separator = b"\0" + os.urandom(_SEPARATOR_BYTES)
             env[b"TITAN_CALL_SEPARATOR"] = separator.hex().encode()
             how |= {"hidden": hidden, "rotation": [separator, os.fsencode(next_output_file(stem))]}
-        program = _OWN_TITAN + _PROGRAM if process.is_confined else _PROGRAM
+        program = _OWN_TITAN + _PROGRAM if process.is_confined or order.process else _PROGRAM
         if process.given is None or order.spec.isolation == "process":
             ours, theirs = socket.socketpair()
         else:

@@ -118,14 +118,19 @@ class FunctionProcess(Holder):
         self.has_exited = False
         # A sandbox or an engine needs a moment after the hang-up to report the exit code.
         self.has_grace = order.spec.isolation != "process"
+        # If its calls overlap, a `SharedProcess` is its execution, and takes its reports and its end.
+        self.on_frame: Callable[[bytes], None] | None = None
+        self.on_gone: Callable[..., None] | None = None
+        self.shown_bytes = 0  # of its own log, in the logs of such calls
         self._printed = 0
         self._is_masked = bool(secret_env.hidden(order))
         self._needs_log = not self._is_masked  # see `CallLogs`
         self._unsent_logs: list[int] = []
-        self._is_loaded = False
+        self.is_loaded = False
         self._is_listening = order.spec.isolation != "process"
         self._on_end: OnEnd | None = None
         self._lend: LendSpare | None = None
+        self._is_ending = False
         self._inbox = bytearray()
         self._outbox = bytearray()
         self._is_blocked = False  # the loop waits for room in the socket
@@ -195,9 +200,13 @@ class FunctionProcess(Holder):
             self._open_log(self._printed + 1)
             self._needs_log = False
         self._on_end, self._lend = on_end, lend
-        if self.call_env:
-            order = replace(order, env=order.env | self.call_env)
-        self._outbox += frame(order)
+        self.send(order)
+
+    def send(self, message: CallOrder | int) -> None:
+        """Send a message, or keep it until the process can take it."""
+        if self.call_env and isinstance(message, CallOrder):
+            message = replace(message, env=message.env | self.call_env)
+        self._outbox += frame(message)
         self._send()
 
     def _open_log(self, count: int) -> None:
@@ -237,12 +246,12 @@ class FunctionProcess(Holder):
     def _ended(self, end: CallEnd) -> None:
         on_end, execution = self._on_end, self.execution
         is_expected = execution is not None and end.attempt == execution.key
-        if not (on_end and execution and is_expected) or (self.is_confined and not _is_valid(end)):
+        if not (on_end and execution and is_expected) or (self.is_confined and not is_valid(end)):
             self._refuse()
             return
         self._on_end = None  # a call ends once
         if self.is_confined:
-            end = self._measured(end, execution)
+            end = self.measured(end, execution)
         if (self._is_masked and end.leaves_log) or (self.is_confined and end.is_large):
             work = self._collect(end, execution, on_end)
             self.collecting = asyncio.create_task(work, name=f"collect attempt {end.attempt}")
@@ -255,7 +264,7 @@ class FunctionProcess(Holder):
         self.libraries.note(end.libraries)
         on_end(execution, end)
 
-    def _measured(self, end: CallEnd, execution: Execution) -> CallEnd:
+    def measured(self, end: CallEnd, execution: Execution) -> CallEnd:
         """Correct the claims of a confined process by what the worker can see itself."""
         cpu_us, libraries = end.cpu_us, end.libraries
         if self.pid and time.time_ns() - execution.began_ns > _MEASURED_FROM_NS:
@@ -290,7 +299,7 @@ class FunctionProcess(Holder):
             if self._is_masked:
                 end = replace(end, log_bytes=self.log_bytes())
             if self.is_confined and end.is_large:
-                end = replace(end, digest=await self._copy_value(execution.order))
+                end = replace(end, digest=await self.copy_value(execution.order))
             if self._is_masked and not self.has_exited:
                 following.rename(output_file(self.stem, self._printed + bool(end.log_bytes)))
         except OSError as error:
@@ -301,11 +310,12 @@ class FunctionProcess(Holder):
         if self.after_collecting is not None:
             self.after_collecting()
 
-    async def _copy_value(self, order: RunAttempt) -> str:
-        source = Path(value_file(self.stem_in(self.workspace.root)))
+    async def copy_value(self, order: RunAttempt, *, suffix: str = "") -> str:
+        """Move a large result out of the reach of a confined process, and return its digest."""
+        source = Path(value_file(self.stem_in(self.workspace.root) + suffix))
         size = source.lstat().st_size
         is_fast = order.has_fast_digests and size >= FAST_DIGEST_BYTES_MIN
-        target = Path(value_file(self.stem))
+        target = Path(value_file(self.stem + suffix))
         target.unlink(missing_ok=True)
         copy = partial(take_large_output, source, target, is_fast=is_fast, bytes_max=size)
         digest = copy() if size <= _COPIED_AT_ONCE_BYTES else await undisturbed(copy)
@@ -328,6 +338,9 @@ class FunctionProcess(Holder):
                 return
             self._inbox += data
             try:
+                if self.on_frame is not None:
+                    for body in list(take_frames(self._inbox)):
+                        self.on_frame(body)
                 reports = [report_decoder.decode(body) for body in take_frames(self._inbox)]
             except (ValueError, msgspec.MsgspecError):
                 self._refuse()
@@ -337,14 +350,23 @@ class FunctionProcess(Holder):
                     return
                 if not isinstance(report, int):
                     self._ended(report)
-                elif report == LOADED and not self._is_loaded:
-                    self._mark_loaded()
+                elif report == LOADED and not self.is_loaded:
+                    self.mark_loaded()
                 elif self.is_confined:
                     self._refuse()
                 else:
                     self._offer_spare(report)
-            if len(data) < _READ_BYTES:
+            # Overlapping calls can print without a pause, and the worker has other things to do.
+            if len(data) < _READ_BYTES or (self.on_frame and not self._is_ending):
                 return
+
+    def receive_rest(self) -> None:
+        """Take in all that it has said so far, and let it say no more."""
+        self._is_ending = True
+        if not self.is_closed and not self._is_listening:
+            with contextlib.suppress(OSError):
+                self._link.shutdown(socket.SHUT_RD)
+            self.receive()
 
     def _accept(self) -> None:
         link, _ = self._link.accept()
@@ -360,8 +382,9 @@ class FunctionProcess(Holder):
             log.warning("function process %d sent an invalid message", self.key)
             self._hang_up()
 
-    def _mark_loaded(self) -> None:
-        self._is_loaded = True
+    def mark_loaded(self) -> None:
+        """Note what imports and `setup` have left in its folder, and let it continue."""
+        self.is_loaded = True
         if self.folder is not None:
             self.folder.mark_loaded(keeps_files=self._keeps_files)
         self._outbox += SPARE_ANSWER
@@ -439,6 +462,9 @@ class FunctionProcess(Holder):
         Path(output_file(self.stem, self._printed + 1)).unlink(missing_ok=True)
         for file in (value_file, spare_file, next_output_file, end_file, given_file):
             Path(file(self.stem)).unlink(missing_ok=True)
+        if self.order.process:
+            for left in Path(self.stem).parent.glob(f"{-self.key}.*"):
+                left.unlink(missing_ok=True)
 
     def close(self) -> None:
         """Hang up: it ends when it is done with what it does."""
@@ -474,7 +500,7 @@ class FunctionProcess(Holder):
         self._is_blocked = bool(self._outbox)
 
 
-def _is_valid(end: CallEnd) -> bool:
+def is_valid(end: CallEnd) -> bool:
     """Tell whether an honest process could have sent this. The worker passes it on to the masters."""
     return (
         end.cause in ("", CALL_FAILED)

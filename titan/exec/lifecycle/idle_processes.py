@@ -62,6 +62,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
         key += (order.authority or order.attempt, run, spec.isolation, spec.image, spec.network)
     if spec.artifacts_in or spec.artifacts_out:  # What a later import creates would be removed.
         key += (call.module, call.name, call.path)
+    if order.process:  # These apply to the whole process.
+        key += (call.inherited, spec.console)
     if spec.secrets:
         key += (frozenset(spec.secrets.items()), frozenset(order.secrets.items()))
     if call.keep_warm_ms:

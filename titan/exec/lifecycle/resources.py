@@ -160,14 +160,12 @@ class LogResource(Resource[Execution]):
     wall_clock_ns: Callable[[], int]
 
     def acquire(self, execution: Execution) -> None:
-        order, shared = execution.order, execution.function_process
-        at = None if shared is None else shared.log
+        order, at = execution.order, execution.call_log
         execution.log = self.logs.begin(order.run, order.spec.id, order.attempt, at=at)
 
     def adopt(self, execution: Execution, record: Record) -> None:
-        order, shared = execution.order, execution.function_process
+        order, at = execution.order, execution.call_log
         if record.process is not None:
-            at = None if shared is None else shared.log
             execution.log = self.logs.resume(order.run, order.spec.id, order.attempt, at=at)
 
     def release(self, execution: Execution) -> None:

@@ -34,6 +34,7 @@ class Runner:
         *,
         processes: ProcessExecutor,
         calls: CallExecutor,
+        overlapping: Executor,
         completion: Completion,
         workspaces: WorkspaceResource,
         isolation: IsolationLauncher,
@@ -42,6 +43,7 @@ class Runner:
         self._executions = executions
         self._processes = processes
         self._calls = calls
+        self._overlapping = overlapping
         self._completion = completion
         self._workspaces = workspaces
         self._isolation = isolation
@@ -53,9 +55,10 @@ class Runner:
         user = self._isolation.user_of(order)
         # An older leader does not say whose call it is, so `--run-as` could not keep authors apart.
         is_call = is_shared(order.spec) and (user is None or bool(order.authority))
-        execution = self._add(order, self._calls if is_call else self._processes, user=user)
+        calls = self._overlapping if order.process else self._calls
+        execution = self._add(order, calls if is_call else self._processes, user=user)
         is_light = is_call and not (
-            order.spec.resources or order.services or has_artifacts(order.spec)
+            order.process or order.spec.resources or order.services or has_artifacts(order.spec)
         )
         resources = iter(self._calls.unreserved if is_light else execution.executor.resources)
         try:
@@ -75,7 +78,8 @@ class Runner:
         process = record.process
         is_call = process is None or process.call is not None
         user = self._isolation.user_of(record.order, is_named=record.is_of_named_user)
-        execution = self._add(record.order, self._calls if is_call else self._processes, user=user)
+        calls = self._overlapping if record.order.process and process else self._calls
+        execution = self._add(record.order, calls if is_call else self._processes, user=user)
         execution.adopt(execution.executor.resources, record)
         if process is not None:
             execution.stage, execution.pid = Stage.RUNNING, process.pid

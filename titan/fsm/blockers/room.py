@@ -12,6 +12,7 @@ from titan.fsm.services.capacity import ends_with_run
 from titan.fsm.services.deployments import key_of
 from titan.fsm.services.replicas import name_of, wanted
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State, Worker
+from titan.fsm.workers.overlap import counted_once
 from titan.fsm.workers.policies import accepts
 from titan.limits import DEADLOCK_ABSENCE_MS
 from titan.spec.gpu_shares import taken
@@ -71,7 +72,7 @@ def _holders_on(state: State, worker: Worker, run: Run, job: Job) -> list[Attemp
         elif job.id in run.services if attempt.lent is not None else attempt.claims:
             waiting.append(attempt)  # for a lock, or with a loan that a service cannot use
     for holders in (services, services + waiting):
-        demands = (state.runs[one.run].jobs[one.job].demand for one in holders)
+        demands = (state.runs[one.run].jobs[one.job].demand for one in counted_once(holders))
         if not _fits(worker, job.demand, beside=demands):
             return [one for one in holders if not is_permanent(state, one)]
     return None

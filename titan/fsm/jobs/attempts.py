@@ -11,8 +11,15 @@ from collections.abc import Iterable
 from titan.api.blockers import BlockerKind
 from titan.api.files import KeepRankFiles
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
-from titan.api.states import KILL_MARKS, RESUMED_EARLY, AttemptRecord, JobState, RankRecord
-from titan.fsm.blockers.find import first_blocker, may_be_limited
+from titan.api.states import (
+    KILL_MARKS,
+    RESUMED_EARLY,
+    SHARED_CRASH,
+    AttemptRecord,
+    JobState,
+    RankRecord,
+)
+from titan.fsm.blockers.find import blockers, may_be_limited
 from titan.fsm.budgets import payments
 from titan.fsm.coordination import locks
 from titan.fsm.files import artifacts, blob_refs
@@ -40,6 +47,7 @@ from titan.fsm.transient.consumers import is_intermediate
 from titan.fsm.volumes import claims as volume_claims
 from titan.fsm.volumes import placement as volumes
 from titan.fsm.waits.loans import needs_lent_cards
+from titan.fsm.workers.overlap import overlap_of
 from titan.fsm.workers.policies import accepts
 from titan.fsm.workers.resources import occupy, vacate
 from titan.ids import AttemptId, WorkerId
@@ -83,9 +91,14 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
         return Rejected("not_ready", f"'{cmd.job}' is {job.state.value} and not ready")
     if run.services and (why := exits.why_waits(state, run, job)):
         return Rejected("not_ready", why)
-    if may_be_limited(state, run, job) and (refusal := _why_blocked(state, run, job)):
+    worker, process, joins = state.workers.get(cmd.worker), "", False
+    if job.features & Feature.OVERLAPS and worker and (overlap := overlap_of(run, job)):
+        process = overlap.process(cmd.process)
+        joins = process in worker.shared
+        if joins and worker.shared[process] >= overlap.calls_max:
+            return Rejected("worker_busy", f"process {process} of worker {worker.id} is full")
+    if may_be_limited(state, run, job) and (refusal := _why_blocked(state, run, job, joins=joins)):
         return refusal
-    worker = state.workers.get(cmd.worker)
     if worker is None:
         return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
     if job.features & Feature.VOLUME and (refusal := volumes.why_not(state, run, job, worker)):
@@ -101,15 +114,18 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
         return _assign_service(turn, run, job, worker)
     if not accepts(worker, run, job):
         return Rejected("not_capable", f"the policy or version of {worker.id} excludes the job")
-    refusal = _why_not(worker, job.demand, version=state.version)
+    refusal = _why_not(worker, job.demand, version=state.version, joins=joins)
     if refusal is not None:
         return refusal
-    return _started(turn, run, job, attempt=_open(turn, run, job, worker=worker))
+    return _started(turn, run, job, attempt=_open(turn, run, job, worker=worker, process=process))
 
 
-def _why_blocked(state: State, run: Run, job: Job) -> Rejected | None:
+def _why_blocked(state: State, run: Run, job: Job, *, joins: bool) -> Rejected | None:
     """The pause, key, quota or rate that keeps a ready job from starting."""
-    blocker = first_blocker(state, run, job)
+    found = blockers(state, run, job)
+    blocker = next(found, None)
+    if joins and blocker is not None and blocker.kind is BlockerKind.QUOTA:
+        blocker = next(found, None)  # the process that it joins is already counted
     if blocker is None or blocker.kind in (BlockerKind.WORKER, BlockerKind.VOLUME):
         return None
     if blocker.kind is BlockerKind.PAUSED:
@@ -174,7 +190,9 @@ def _started(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> Outcome:
     return turn.done(attempt.id)
 
 
-def _why_not(worker: Worker, demand: Demand, *, version: int) -> Rejected | None:
+def _why_not(
+    worker: Worker, demand: Demand, *, version: int, joins: bool = False
+) -> Rejected | None:
     """Why the worker cannot take one more such job; None when it can."""
     if not worker.online or worker.mode != "open":
         mode = worker.mode if worker.online else "offline"
@@ -182,6 +200,8 @@ def _why_not(worker: Worker, demand: Demand, *, version: int) -> Rejected | None
     for tag in demand.requirement:
         if tag not in worker.capabilities:
             return Rejected("not_capable", f"worker {worker.id} does not offer {tag}")
+    if joins:
+        return None  # its process already has all that it needs
     depth = DEEP_PREFILL_PER_SLOT_MAX if version >= Since.DEEP_PREFILL else PREFILL_PER_SLOT_MAX
     if worker.busy >= worker.slots * (1 + depth):
         return Rejected("worker_busy", f"worker {worker.id} holds {len(worker.live)} attempts")
@@ -210,7 +230,14 @@ def _queued_cpus(worker: Worker, demand: Demand) -> int:
 
 
 def _open(
-    turn: Turn, run: Run, job: Job, *, worker: Worker, port: int = 0, rank: int = 0
+    turn: Turn,
+    run: Run,
+    job: Job,
+    *,
+    worker: Worker,
+    port: int = 0,
+    rank: int = 0,
+    process: str = "",
 ) -> Attempt:
     state, at = turn.state, turn.at
     attempt = Attempt(
@@ -226,11 +253,12 @@ def _open(
         machine=worker.machine if port else "",
         rank=rank,
         authors=job.authors,
+        process=process,
     )
     state.next_attempt += 1
     state.attempts[attempt.id] = attempt
     worker.live[attempt.id] = None
-    occupy(worker, job)
+    occupy(worker, job, attempt)
     if worker.lenders:
         attempt.borrows_cards = needs_lent_cards(state, worker, attempt)
     if run.suspended:
@@ -395,6 +423,8 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
         if attempt.ranks:
             detail = ranks.with_remarks(attempt, detail)
         _complete(turn, run, job, attempt=attempt, left=cmd.artifacts, detail=detail)
+    elif cause == SHARED_CRASH and attempt.process and _is_first_shared_crash(job):
+        jobs.give_back(turn, run, job)  # it runs alone next, which shows whether it is to blame
     else:
         rank = attempt.rank if ranks.is_rank(attempt) else None
         # A failed recomputation keeps the lost manifest, so that consumers still miss it.
@@ -403,6 +433,10 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
             call_records.note_failure(state, job, attempt=attempt.id, output=cmd.output)
         _fail(turn, run, job, cause=cause, detail=detail, left=left, rank=rank)
     jobs.refresh_run(turn, run)
+
+
+def _is_first_shared_crash(job: Job) -> bool:
+    return all(record.cause != SHARED_CRASH for record in job.history[:-1])
 
 
 def _is_empty_result(state: State, left: Manifest) -> bool:
@@ -642,7 +676,7 @@ def _close(
     if is_exclusive and exit_code == -1 and cause != "retracted":
         unconfirmed.note(turn, attempt)
     job.live = AttemptId(0)
-    is_metered = job.demand.resources != usage.ONE_SLOT or job.nodes > 1
+    is_metered = job.demand.resources != usage.ONE_SLOT or job.nodes > 1 or attempt.process
     record = AttemptRecord(
         first.id,
         state.workers[first.worker].id,
@@ -673,7 +707,7 @@ def _vacate(turn: Turn, attempt: Attempt, job: Job) -> None:
     del state.attempts[attempt.id]
     del worker.live[attempt.id]
     if attempt.lent is None:
-        vacate(worker, job)
+        vacate(worker, job, attempt)
     else:
         del worker.lenders[attempt.id]
     if state.teams and attempt.lent is None:

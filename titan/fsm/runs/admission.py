@@ -36,6 +36,7 @@ from titan.spec.model import (
 from titan.spec.more_memory import MEMORY
 from titan.spec.service import DEFAULT_HEALTH, DEFAULT_RESTART, HEALTH_KINDS, NO_LIMIT
 from titan.spec.version_gates import Since
+from titan.spec.warm_calls import why_not_overlapping
 
 PLAIN: Final = Demand((DEFAULT_CAPABILITY,), (("slots", 1),))
 
@@ -136,6 +137,8 @@ def _why_not(spec: JobSpec, *, version: int, rules: int) -> Rejected | None:
     if spec.nodes != 1 or spec.numbers:
         problem = problem or multi_node.problem_of(spec)
     problem = problem or replicas.problem_of(spec)
+    if spec.calls_per_process != 1:
+        problem = problem or why_not_overlapping(spec)
     if spec.cache_ignores:
         problem = problem or cache.why_not_ignores(spec.cache_ignores, edition=spec.edition)
     if spec.cache_files:

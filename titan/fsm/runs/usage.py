@@ -13,6 +13,7 @@ from titan.api.usage import HOUR_MS
 from titan.fsm.state.model import Job, Run, State, Worker
 from titan.fsm.state.records import Spell
 from titan.fsm.state.watched import read_only
+from titan.fsm.workers.overlap import calls_max
 from titan.ids import AttemptId, WorkerId
 from titan.limits import USAGE_SPANS_MAX
 from titan.spec.gpu_shares import GPUS, MEMORY, WHOLE, share_of
@@ -29,12 +30,13 @@ def held_by(state: State, job: Job, *, worker: WorkerId) -> tuple[int, ...]:
 
 
 def _held(job: Job, worker: Worker | None) -> tuple[int, int]:
-    """A slot counts as a CPU, unless the job asks for CPUs."""
+    """A slot counts as a CPU, unless the job asks for CPUs. Overlapping calls get equal parts."""
     asked, offered = dict(job.demand.resources), worker.resources if worker else {}
     card_mb = offered.get(MEMORY, 0) // (offered.get(GPUS) or 1)
     cpus = asked.get("cpu_milli") or asked.get("slots", 0) * WHOLE
     gpus = asked.get(GPUS, 0) * WHOLE or share_of(asked, card_mb=card_mb)
-    return cpus * job.nodes, gpus * job.nodes
+    calls = calls_max(job)
+    return cpus * job.nodes // calls, gpus * job.nodes // calls
 
 
 def keep_dropped(state: State, run: Run, job: Job) -> None:
@@ -87,11 +89,12 @@ def running(state: State, *, now_ms: int) -> dict[AttemptId, Spell]:
     """The live attempts until now, without those that wait on their worker for a slot."""
     found = {}
     for worker in state.workers.values():
-        free = worker.slots
+        free = worker.slots - len(worker.shared)
         for attempt in map(state.attempts.__getitem__, worker.live):
             job = state.runs[attempt.run].jobs[attempt.job]
-            free -= 0 if attempt.lent else job.demand.of("slots")
-            if free >= 0 or attempt.lent or not job.demand.of("slots"):
+            slots = 0 if attempt.lent or attempt.process else job.demand.of("slots")
+            free -= slots
+            if free >= 0 or not slots:
                 length_ms, (cpus, gpus) = max(0, now_ms - attempt.assigned_ms), _held(job, worker)
                 found[attempt.id] = Spell(
                     attempt.assigned_ms,

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from titan.fsm.jobs.ranks import total_demand
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State
 from titan.fsm.state.sharing import Team
+from titan.fsm.workers.overlap import counted_once
 from titan.spec import portable
 from titan.spec.messages import SIZES, msg, quantity, resource_name
 from titan.spec.sharing import counted, written_amounts
@@ -36,8 +37,10 @@ def team_for(state: State, namespace: str, *, is_service: bool) -> Team | None:
         return team
     used = dict(team.used)
     for worker in state.workers.values():
-        for attempt in map(state.attempts.get, worker.lenders):  # a namespace sees only its own
-            if attempt is not None and (run := state.runs[attempt.run]).namespace == namespace:
+        lenders = map(state.attempts.get, worker.lenders)  # a namespace sees only its own
+        for attempt in counted_once(filter(None, lenders)):
+            run = state.runs[attempt.run]
+            if run.namespace == namespace and attempt.process not in worker.shared:
                 add(used, run.jobs[attempt.job].demand)
     return Team(share=team.share, quota=team.quota, used=used)
 
@@ -76,6 +79,8 @@ def why_not(state: State, run: Run, job: Job) -> str:
 def fits_again(state: State, attempt: Attempt, *, beside: Mapping[str, int] | None = None) -> bool:
     """Whether an attempt may take back what it has lent, `beside` what is about to be taken. One whose
     quota was lowered below its own needs goes on when no other attempt of its team uses that resource."""
+    if attempt.process in state.workers[attempt.worker].shared:
+        return True
     run = state.runs[attempt.run]
     team = state.teams.get(run.namespace)
     return team is None or all(
@@ -86,7 +91,14 @@ def fits_again(state: State, attempt: Attempt, *, beside: Mapping[str, int] | No
 
 
 def count(state: State, attempt: Attempt, *, sign: int) -> None:
-    """The attempt takes its resources (1), or gives them back or lends them (-1)."""
+    """The attempt takes its resources (1), or gives them back or lends them (-1).
+
+    Call it once the worker has counted that. Only the first and last calls of a process change anything.
+    """
+    if attempt.process and state.workers[attempt.worker].shared.get(attempt.process, 0) > max(
+        sign, 0
+    ):
+        return
     run = state.runs[attempt.run]
     team = state.teams.get(run.namespace)
     if team is not None and team.quota:
@@ -104,10 +116,9 @@ def add(used: dict[str, int], demand: Demand, *, sign: int = 1) -> None:
 def in_use(state: State) -> dict[str, dict[str, int]]:
     """What each namespace takes now, counted afresh from the attempts."""
     found: dict[str, dict[str, int]] = {}
-    for attempt in state.attempts.values():
+    for attempt in counted_once(live for live in state.attempts.values() if live.lent is None):
         run = state.runs[attempt.run]
-        if attempt.lent is None:
-            add(found.setdefault(run.namespace, {}), run.jobs[attempt.job].demand)
+        add(found.setdefault(run.namespace, {}), run.jobs[attempt.job].demand)
     return found
 
 

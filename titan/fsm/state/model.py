@@ -286,6 +286,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     building: Since7[str] = ""  # its environment or setup, while it waits for that
     rank_files: Since8[dict[int, Manifest]] = {}  # of rank 0 only: what the ranks have left so far
     authors: Since8[Authors] = ()  # its job's, when it was assigned
+    process: Since10[str] = ""  # that it shares with other calls: see `workers/overlap.py`
 
 
 class LostAttempt(msgspec.Struct, kw_only=True):
@@ -361,6 +362,7 @@ class Worker(msgspec.Struct, kw_only=True):
     is_awaited: Since8[bool] = False  # it has not reported its folders since the cluster's restore
     stopping: Since8[dict[AttemptId, Exiting]] = {}  # see `services/unconfirmed.py`
     unconfirmed: Since8[dict[AttemptId, UnconfirmedJob]] = {}
+    shared: Since10[dict[str, int]] = {}  # an index: attempts that are not lent, by their `process`
 
     @property
     def is_overdue(self) -> bool:
@@ -385,7 +387,8 @@ class Worker(msgspec.Struct, kw_only=True):
     @property
     def busy(self) -> int:
         """How many attempts take a slot here, or are queued for one."""
-        return len(self.live) - len(self.lenders)
+        joined = sum(self.shared.values()) - len(self.shared) if self.shared else 0
+        return len(self.live) - len(self.lenders) - joined
 
 
 class KvItem(msgspec.Struct, kw_only=True):

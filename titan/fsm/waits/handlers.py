@@ -36,7 +36,7 @@ def lend_slot(state: State, cmd: LendSlot, at: Stamp) -> Outcome:
         worker = state.workers[attempt.worker]
         in_order = sorted([*worker.lenders, attempt.id])  # as after a snapshot
         worker.lenders = dict.fromkeys(in_order)
-        vacate(worker, state.runs[attempt.run].jobs[attempt.job])
+        vacate(worker, state.runs[attempt.run].jobs[attempt.job], attempt)
         quotas.count(state, attempt, sign=-1)
     elif attempt.lent.recalled:
         return Applied(attempt.returns)
@@ -69,7 +69,7 @@ def return_slot(state: State, cmd: ReturnSlot, at: Stamp) -> Outcome:
         return Rejected("no_capacity", f"others use the {lacking} of attempt {attempt.id}")
     worker = state.workers[attempt.worker]
     del worker.lenders[attempt.id]
-    occupy(worker, state.runs[attempt.run].jobs[attempt.job])
+    occupy(worker, state.runs[attempt.run].jobs[attempt.job], attempt)
     quotas.count(state, attempt, sign=1)
     attempt.lent = None
     attempt.returns += 1

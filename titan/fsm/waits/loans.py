@@ -8,6 +8,7 @@ from typing import Final
 from titan.api.waits import CountReturns, LendSlot
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import Attempt, Demand, State, Worker
+from titan.fsm.workers.overlap import counted_once
 from titan.spec.gpu_shares import MILLI, taken
 
 QUOTA: Final = "quota"  # in place of a resource: its team has no room for it
@@ -21,7 +22,10 @@ def why_not_back(state: State, attempt: Attempt, *, kept: Sequence[Demand] = ())
     if not quotas.fits_again(state, attempt):
         return QUOTA
     worker = state.workers[attempt.worker]
-    others = [state.attempts[number] for number in worker.live if number not in worker.lenders]
+    if attempt.process in worker.shared:
+        return ""  # other calls have kept the slot of its process
+    running = (state.attempts[number] for number in worker.live if number not in worker.lenders)
+    others = list(counted_once(running))
     used = {**worker.used, "slots": sum(_demand(state, one).of("slots") for one in others)}
     for demand in kept:
         for name, amount in taken(demand.resources, worker.resources):
@@ -39,7 +43,8 @@ def needs_lent_cards(state: State, worker: Worker, attempt: Attempt) -> bool:
     """Whether an attempt that has just been counted fits only on cards of tasks that wait."""
     if not _cards(state, attempt):
         return False
-    lent = sum(_cards(state, state.attempts[number]) for number in worker.lenders)
+    lenders = counted_once(state.attempts[number] for number in worker.lenders)
+    lent = sum(_cards(state, lender) for lender in lenders if lender.process not in worker.shared)
     return worker.used.get(MILLI, 0) + lent > worker.resources.get(MILLI, 0)
 
 

@@ -113,7 +113,7 @@ def _has_room(state: State, worker: Worker, attempt: Attempt) -> bool:
         state, run, attempt.job, target=worker, port=attempt.port
     ):
         return False
-    return not quotas.why_not(state, run, run.jobs[attempt.job])
+    return attempt.process in worker.shared or not quotas.why_not(state, run, run.jobs[attempt.job])
 
 
 def _reopen(turn: Turn, worker: Worker, attempt: Attempt) -> None:
@@ -124,7 +124,7 @@ def _reopen(turn: Turn, worker: Worker, attempt: Attempt) -> None:
     attempt.incarnation = worker.incarnation
     state.attempts[attempt.id] = attempt
     worker.live[attempt.id] = None
-    occupy(worker, job)
+    occupy(worker, job, attempt)
     if state.teams:
         quotas.count(state, attempt, sign=1)
     turn.events.append(AttemptAssigned(attempt.id, attempt.fence, run.id, job.id, worker.id))

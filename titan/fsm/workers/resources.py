@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
-from titan.fsm.state.model import Job, State, Worker
+from titan.fsm.state.model import Attempt, Job, State, Worker
 from titan.spec.gpu_shares import MILLI, taken
 
 
-def occupy(worker: Worker, job: Job) -> None:
+def occupy(worker: Worker, job: Job, attempt: Attempt) -> None:
     """Count one more attempt of the job in what its worker has `used`."""
+    if attempt.process in worker.shared:
+        worker.shared[attempt.process] += 1
+        return
+    if attempt.process:  # sorted, so that the order is the same after a snapshot
+        worker.shared = dict(sorted([*worker.shared.items(), (attempt.process, 1)]))
     used, asked = worker.used, job.demand.resources
     if MILLI in worker.resources:
         asked = taken(asked, worker.resources)
@@ -16,8 +21,13 @@ def occupy(worker: Worker, job: Job) -> None:
             used[name] = used.get(name, 0) + amount
 
 
-def vacate(worker: Worker, job: Job) -> None:
+def vacate(worker: Worker, job: Job, attempt: Attempt) -> None:
     """Count one attempt of the job less; nothing is left of what nobody uses."""
+    if attempt.process:
+        worker.shared[attempt.process] -= 1
+        if worker.shared[attempt.process]:
+            return
+        del worker.shared[attempt.process]
     used, asked = worker.used, job.demand.resources
     if MILLI in worker.resources:
         asked = taken(asked, worker.resources)
@@ -30,10 +40,10 @@ def vacate(worker: Worker, job: Job) -> None:
 
 def count_anew(state: State, worker: Worker) -> None:
     """What attempts take may depend on what their worker offers, which has changed."""
-    worker.used, worker.lenders = {}, {}
+    worker.used, worker.lenders, worker.shared = {}, {}, {}
     for number in worker.live:
         attempt = state.attempts[number]
         if attempt.lent is None:
-            occupy(worker, state.runs[attempt.run].jobs[attempt.job])
+            occupy(worker, state.runs[attempt.run].jobs[attempt.job], attempt)
         else:
             worker.lenders[number] = None

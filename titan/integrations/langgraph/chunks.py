@@ -17,6 +17,7 @@ import msgspec
 from titan.errors import NotFound
 from titan.limits import KV_VALUE_BYTES_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.sdk import TitanClient
+from titan.singletons import for_thread
 
 Ref = bytes  # one of these marks, then the data, a digest, or the reference to a list of parts
 _INLINE: Final = b"i"
@@ -66,7 +67,8 @@ class Chunks:
         """Writes the new chunks."""
         new = [digest for digest in self.used if digest not in self._known]
         with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
-            list(pool.map(lambda one: self._client.store_put(self._key(one), self.used[one]), new))
+            put = for_thread(lambda one: self._client.store_put(self._key(one), self.used[one]))
+            list(pool.map(put, new))
 
     def read(self, ref: Ref) -> bytes:
         """The data that was given to `add`. Raises `NotFound` if a chunk was deleted."""

@@ -14,7 +14,6 @@ import asyncio
 import builtins
 import contextlib
 import hashlib
-import os
 import threading
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -42,6 +41,7 @@ from titan.integrations.langgraph.stream_items import StreamItems
 from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
 from titan.record_threads import in_record_thread
 from titan.sdk import TitanClient, current
+from titan.singletons import attempt_variables, for_thread
 
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
@@ -127,7 +127,7 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
             chunks = self._chunks(thread, self._recent.get((thread, namespace), ("", {}))[1])
             found = self._tuple(thread, row, chunks)
             self._remember(thread, row, chunks)
-            if os.environ.get("TITAN_ATTEMPT_NUMBER", "1") != "1":
+            if attempt_variables().get("TITAN_ATTEMPT_NUMBER", "1") != "1":
                 with contextlib.suppress(UserError):  # it is no task
                     current()._resumes_own_state()
                     found = current()._moved(found)
@@ -262,7 +262,9 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
             keys = [target + item.key.removeprefix(source) for item in items]
             with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
                 builtins.list(
-                    pool.map(self._client.store_put, keys, [item.value for item in items])
+                    pool.map(
+                        for_thread(self._client.store_put), keys, [item.value for item in items]
+                    )
                 )
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
@@ -509,7 +511,7 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
 
     def _delete(self, keys: Sequence[str]) -> None:
         with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
-            builtins.list(pool.map(self._client.store_delete, keys))
+            builtins.list(pool.map(for_thread(self._client.store_delete), keys))
 
 
 def _place(config: RunnableConfig) -> tuple[str, str, str | None]:

@@ -201,6 +201,7 @@ def _order(
         generation=generation_of(state, run.namespace),
         has_earlier_calls=attempt.number > 1 and has_past(state, run, run.jobs[attempt.job]),
         borrows_cards=attempt.borrows_cards,
+        process=attempt.process,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),
         inputs=_inputs(state, run, spec) if spec.artifacts_in else {},
         checkpoint=checkpoint.manifest if checkpoint is not None else None,

@@ -69,7 +69,11 @@ class Offers:
         for position, (name, _) in enumerate(lanes[0].need.others):
             if name not in filters.CARD_RESOURCES:
                 free = load.room_for(name)
-                lanes = [lane for lane in lanes if lane.need.others[position][1] <= free]
+                lanes = [
+                    lane
+                    for lane in lanes
+                    if lane.need.others[position][1] <= free or lane.need.overlap
+                ]
         self._fleet.work.done += len(lanes)
         for lane in lanes:
             offered = self.pending.get(lane)

@@ -128,6 +128,8 @@ class Retractions:
         for attempt, hold in reversed(list(load.held.items())):
             if attempt in load.started or hold.is_lent or hold.is_recalled or not hold.need.slots:
                 continue
+            if hold.process:
+                continue  # overlapping calls are never queued
             beyond -= hold.need.slots
             if beyond < 0:
                 break

@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import heapq
 import itertools
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from titan.api.blockers import BlockerKind
 from titan.fsm.blockers.find import Uncommitted, limit_blockers
+from titan.fsm.jobs.kinds import NOBODY
 from titan.fsm.jobs.ranks import total_demand
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.state.model import Demand, Job, Run, State
 from titan.fsm.state.sharing import Team, WindowId
+from titan.fsm.workers.overlap import Overlap, overlap_of
 from titan.limits import LANES_WOKEN_AT_ONCE_MAX
 from titan.sched.hold import JobKey
 from titan.sched.ready.accounts import Account
@@ -32,9 +34,16 @@ class Throttle:
     """Quotas and rates, as the planner heeds them."""
 
     def __init__(
-        self, state: State, queue: ReadyQueue, reservations: QuotaReservations, *, work: Work
+        self,
+        state: State,
+        queue: ReadyQueue,
+        reservations: QuotaReservations,
+        *,
+        work: Work,
+        joinable: Container[str],
     ) -> None:
         self._work = work
+        self._joinable = joinable  # as in `Fleet`
         self._reservations = reservations
         self.state = state
         self._queue = queue
@@ -56,9 +65,9 @@ class Throttle:
         """When a rate that is waited for has room again."""
         return self._alarms[0][0] if self._alarms else None
 
-    def reserve(self, run: Run, job: Job, costs: list[rates.Cost]) -> None:
+    def reserve(self, run: Run, job: Job, costs: list[rates.Cost], *, joins: bool = False) -> None:
         """Count what the state does not count yet."""
-        demand = total_demand(job)
+        demand = NOBODY if joins else total_demand(job)
         self.reserved[run.id, job.id] = (run.namespace, demand, costs)
         quotas.add(self._amounts.setdefault(run.namespace, {}), demand)
         for cost in costs:
@@ -117,7 +126,11 @@ class Throttle:
         found = list(limit_blockers(self.state, run, job, now_ms=now_ms, beside=beside))
         if any(blocker.kind is BlockerKind.RATE for blocker in found):
             return self.limit_of(run, job)
-        return run.namespace if found else None
+        return run.namespace if found and not self._may_join(overlap_of(run, job)) else None
+
+    def _may_join(self, overlap: Overlap | None) -> bool:
+        """A call needs no quota to join a process."""
+        return overlap is not None and overlap.kind in self._joinable
 
     def advance(self, now_ms: int) -> None:
         """Ease the lanes whose rates have room by now."""
@@ -213,7 +226,7 @@ class Throttle:
         """When a rate has none, an alarm is set for the lane."""
         if isinstance(lane.limit, str):
             head = self._queue.head(lane)
-            fits = self.fits_quota(
+            fits = self._may_join(lane.need.overlap) or self.fits_quota(
                 lane.limit, (head.run, head.job), lane.need.total, is_service=lane.is_of_services
             )
             return fits and not self._reservations.refuses(lane.limit, lane, head)

@@ -59,6 +59,11 @@ class Returns:
         first_left: dict[str, AttemptId] = {}  # by team
         for number in self.line:
             attempt = self._state.attempts[number]
+            if attempt.process in self._state.workers[attempt.worker].shared:
+                if number not in self._proposed:  # Its process has a slot, so it passes nobody.
+                    self._proposed[number] = None
+                    yield ReturnSlot(attempt=number)
+                continue
             if attempt.worker in held_up and not self._state.teams:
                 continue
             run = self._state.runs[attempt.run]

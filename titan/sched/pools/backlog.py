@@ -39,6 +39,8 @@ def backlogs(planner: Planner) -> list[Backlog]:
             continue
         urgency = planner.queue.head(lane).urgency
         key, count = (lane.need.demand, lane.need.nodes, lane.need.traits), waiting
+        if lane.need.overlap is not None:  # each process needs a place, not each call
+            count = -(-waiting // lane.need.overlap.calls_max)
         if (known := found.get(key)) is not None:
             count, urgency = known.count + count, min(urgency, known.urgency)
         found[key] = Backlog(lane.need, count, urgency, with_room=_with_room(planner, lane.need))

@@ -7,6 +7,7 @@ from typing import Final
 
 from titan.fsm.state.model import Demand
 from titan.fsm.state.sharing import WindowId
+from titan.fsm.workers.overlap import Overlap
 from titan.ids import WorkerId
 from titan.sched.demand import Borrows, Need
 from titan.sched.hold import JobKey
@@ -14,7 +15,9 @@ from titan.sched.ready.fair_line import FairLine
 from titan.sched.ready.priority_line import PriorityLine, ReadyJob
 from titan.spec.worker_policy import JobTraits
 
-LaneKey = tuple[Demand, WorkerId, int, Borrows, JobTraits | None, int, JobKey | None]
+LaneKey = tuple[
+    Demand, WorkerId, int, Borrows, JobTraits | None, int, JobKey | None, Overlap | None
+]
 Limit = str | tuple[WindowId, ...]  # the quota of a team, or all rates of a job
 Standing = tuple[tuple[float, ...], ReadyJob]  # the lowest goes first
 NO_SERVICE: Final = -1  # in place of a port

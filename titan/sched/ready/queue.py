@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from titan import limits
 from titan.fsm.state.model import Demand
+from titan.fsm.workers.overlap import Overlap
 from titan.ids import WorkerId
 from titan.limits import TURNS_RERANKED_MAX
 from titan.sched.demand import Borrows, Shape, need_of
@@ -64,12 +65,13 @@ class ReadyQueue:
         traits: JobTraits | None = None,
         nodes: int = 1,
         service: JobKey | None = None,
+        overlap: Overlap | None = None,
     ) -> Lane:
         """Queue a job; one that is queued already moves when its place has changed. Answers its lane."""
         borrows = Borrows.ALL if entry.height else Borrows.UNUSED
         if port != NO_SERVICE:
             borrows = Borrows.NOTHING
-        key = (demand, prefers, port, borrows, traits, nodes, service)
+        key = (demand, prefers, port, borrows, traits, nodes, service, overlap)
         known = self._where.get(entry.seq)
         if known is not None:
             if known[0] == entry and known[1].key == key:
@@ -267,7 +269,9 @@ class ReadyQueue:
         lane = lanes.get(key)
         if lane is None:
             lane = lanes[key] = Lane(
-                key, need=need_of(key[0], borrows=key[3], traits=key[4], nodes=key[5]), number=0
+                key,
+                need=need_of(key[0], borrows=key[3], traits=key[4], nodes=key[5], overlap=key[7]),
+                number=0,
             )
             lane.limit, lane.line = limit, self._fair_line(lane)
         if lane.passed is not None and entry.urgency < lane.passed.urgency:
@@ -303,7 +307,7 @@ class ReadyQueue:
         self._lane_count += 1
         lane = self.lanes[key] = Lane(
             key,
-            need=need_of(key[0], borrows=key[3], traits=key[4], nodes=key[5]),
+            need=need_of(key[0], borrows=key[3], traits=key[4], nodes=key[5], overlap=key[7]),
             number=self._lane_count,
         )
         if self.turns is not None:

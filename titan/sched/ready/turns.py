@@ -39,6 +39,7 @@ class _Charge(msgspec.Struct, eq=False):
     slots: int
     queued_ms: float  # what it is expected to take, if it was queued on its worker; else 0
     since_ms: int | None = None  # when it got its slots
+    process: str = ""  # the first call of a shared process pays for its slots
 
 
 class Turns:
@@ -56,6 +57,7 @@ class Turns:
         self._of_run: dict[RunId, Account] = {}  # since the last tick
         self.charges: dict[tuple[RunId, JobId], _Charge] = {}
         self._queued: dict[WorkerId, dict[_Charge, None]] = {}  # in the order in which they start
+        self._sharing: dict[tuple[WorkerId, str], dict[_Charge, None]] = {}  # by process
 
     def account_of(self, run: RunId) -> Account:
         """The account of the run's pipeline."""
@@ -104,6 +106,10 @@ class Turns:
         slots *= hold.need.nodes
         charge = _Charge(self.account_of(hold.job[0]), worker, slots, queued_ms)
         self.charges[hold.job] = charge
+        if hold.process:
+            calls = self._sharing.setdefault((worker, hold.process), {})
+            charge.slots = slots = 0 if calls else slots
+            charge.process, calls[charge] = hold.process, None
         if queued_ms:
             self._queued.setdefault(worker, {})[charge] = None
         else:
@@ -136,10 +142,24 @@ class Turns:
             return
         self._book(charge.account, slots=-charge.slots)
         self._long_until_ms = max(self._long_until_ms, self._now_ms + took_us // 1000)
+        if charge.process and self._pass_on(charge):
+            return
         for _ in range(charge.slots if charge.worker in self._queued else 0):
             if following := next(iter(self._queued.get(charge.worker, ())), None):
                 following.since_ms = self._now_ms
                 self._leave_queue(following, slots=following.slots)
+
+    def _pass_on(self, charge: _Charge) -> bool:
+        """Let another call of its process pay for the slots. Returns whether there is one."""
+        calls = self._sharing[charge.worker, charge.process]
+        del calls[charge]
+        if not calls:
+            del self._sharing[charge.worker, charge.process]
+        elif charge.slots:
+            heir = next(reversed(calls))
+            heir.slots = charge.slots
+            self._book(heir.account, slots=heir.slots)
+        return bool(calls)
 
     def _leave_queue(self, charge: _Charge, *, slots: int) -> None:
         queued = self._queued[charge.worker]

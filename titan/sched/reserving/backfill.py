@@ -8,7 +8,7 @@ starve the reserved job: once the jobs that were there first have ended, nothing
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
@@ -125,3 +125,13 @@ def holds_of(load: WorkerLoad) -> Iterator[tuple[AttemptId | None, Hold]]:
     """The worker's attempts, and with None its proposals and what services keep there."""
     yield from load.held.items()
     yield from ((None, hold) for hold in (*load.proposed.values(), *load.kept))
+
+
+def holders_of(load: WorkerLoad, *, passed: Container[JobKey]) -> Container[Hold]:
+    """Return the call that stands for each shared process: its newest, which is likely to end last.
+
+    Calls that have passed must not move the reserved start, so they count only once no other is left.
+    """
+    calls = [hold for _, hold in holds_of(load) if hold.process]
+    calls.sort(key=lambda hold: (not hold.is_lent, hold.job not in passed))
+    return dict.fromkeys({hold.process: hold for hold in calls}.values())

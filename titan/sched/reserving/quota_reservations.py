@@ -14,7 +14,15 @@ from titan.sched.hold import JobKey
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
-from titan.sched.reserving.backfill import Occupant, Pass, Window, holds_of, how_to_pass, window_of
+from titan.sched.reserving.backfill import (
+    Occupant,
+    Pass,
+    Window,
+    holders_of,
+    holds_of,
+    how_to_pass,
+    window_of,
+)
 from titan.sched.reserving.idle_limit import IdleLimit
 from titan.sched.reserving.reservations import Reservations
 from titan.sched.timing.estimates import FOREVER_MS, Estimates, Remaining
@@ -163,6 +171,7 @@ class QuotaReservations:
         spare = {name: quota[name] - amount for name, amount in wanted.items() if name in quota}
         occupants = []
         for load in self._fleet.loads.values():
+            holders = holders_of(load, passed=passed) if load.shared else ()
             for attempt, hold in holds_of(load):
                 run = runs.get(hold.job[0])
                 if (
@@ -171,7 +180,8 @@ class QuotaReservations:
                     or (hold.is_lent and not lane.is_of_services)
                 ):
                     continue
-                amounts = counted(hold.need.demand.resources)
+                is_counted = not hold.process or hold in holders
+                amounts = counted(hold.need.demand.resources) if is_counted else {}
                 left = self._estimates.left(hold.job, attempt, now_ms=now_ms)
                 if hold.is_lent:  # a service cannot use it
                     left = Remaining(FOREVER_MS, is_known=False)

@@ -23,7 +23,15 @@ from titan.sched.hold import JobKey
 from titan.sched.ready.lane import Lane, LaneKey
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
-from titan.sched.reserving.backfill import Occupant, Pass, Window, holds_of, how_to_pass, window_of
+from titan.sched.reserving.backfill import (
+    Occupant,
+    Pass,
+    Window,
+    holders_of,
+    holds_of,
+    how_to_pass,
+    window_of,
+)
 from titan.sched.reserving.idle_limit import IdleLimit
 from titan.sched.timing.estimates import Estimates, Remaining
 from titan.sched.work import COMPARISONS_PER_UNIT, DECISION
@@ -360,7 +368,7 @@ class Reservations:
         self, load: WorkerLoad, need: Need, passed: dict[JobKey, Pass], *, now_ms: int
     ) -> Window | None:
         """A waiting task may wait for anything, so what it does not lend never comes free."""
-        self._fleet.work.done += (2 + load.count) * DECISION
+        self._fleet.work.done += (2 + max(load.count, len(load.held))) * DECISION
         if filters.has_too_many_lenders(load, need):
             return None
         spare = {
@@ -370,10 +378,13 @@ class Reservations:
         }
         if spare.get(MILLI, -1) >= 0 and filters.lacks_card(load, need):
             spare[MILLI] = -1  # the sum suffices, but a job must leave one of the cards
+        holders = holders_of(load, passed=passed) if load.shared else ()
         occupants = [
             Occupant(
                 hold.job,
-                taken(hold.need.demand.resources, load.totals),
+                ()
+                if hold.process and hold not in holders
+                else taken(hold.need.demand.resources, load.totals),
                 self._estimates.left(hold.job, attempt, now_ms=now_ms),
             )
             for attempt, hold in holds_of(load)

@@ -81,7 +81,7 @@ class WhatIf:
 
 
 def _queue(twin: Planner, entry: ReadyJob, key: LaneKey) -> None:
-    demand, prefers, port, _, traits, nodes, service = key
+    demand, prefers, port, _, traits, nodes, service, overlap = key
     twin.queue.add(
         entry,
         demand=demand,
@@ -90,6 +90,7 @@ def _queue(twin: Planner, entry: ReadyJob, key: LaneKey) -> None:
         traits=traits,
         nodes=nodes,
         service=service,
+        overlap=overlap,
     )
 
 

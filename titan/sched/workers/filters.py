@@ -86,6 +86,8 @@ def lacks_room(load: WorkerLoad, need: Need, *, queued: bool = False) -> str:
     `attempts`: it holds as many as the state machine allows, whatever they need. A job that may be
     `queued` on the worker can wait there for its CPUs.
     """
+    if need.overlap and load.has_process_for(need):
+        return TIME_LIMIT if lacks_time(load, need) else ""
     if load.count >= load.count_max:
         return "attempts"
     if load.ends_ms and lacks_time(load, need):
@@ -163,6 +165,8 @@ def withholders(load: WorkerLoad, state: State, *, port: int, service: JobKey) -
 
 def lacks_slots(load: WorkerLoad, need: Need) -> str:
     """`slots` when too few are free now; a job that takes no slot always finds enough."""
+    if need.overlap and load.has_process_for(need):
+        return ""
     return "slots" if need.slots and need.slots > load.slots - load.used else ""
 
 

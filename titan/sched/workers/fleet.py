@@ -124,6 +124,9 @@ class Fleet:
         self.resting: dict[WorkerId, None] = {}
         self.reserved: dict[WorkerId, LaneKey] = {}  # kept by `reserving/reservations.py`
         self.kept: dict[WorkerId, list[Hold]] = {}  # `placing/kept.py`; also of unknown workers
+        # By kind, the workers that take work and have a shared process with room; and the reverse.
+        self.joinable: dict[str, dict[WorkerId, None]] = {}
+        self._joinable_on: dict[WorkerId, tuple[str, ...]] = {}
         self._pools: dict[Shape, Pool] = {}
         self._pools_of: dict[WorkerId, list[Pool]] = {}
         self._serial = 0
@@ -179,6 +182,7 @@ class Fleet:
             for pool in self._pools_of.pop(worker):
                 del pool.members[worker]
             self.crowded.pop(worker, None)
+            self._index_processes(worker, ())
             self.roomy.pop(worker, None)
             self.resting.pop(worker, None)
             self.freed.pop(worker, None)
@@ -250,8 +254,8 @@ class Fleet:
     def reserve(self, load: WorkerLoad, hold: Hold) -> None:
         """Take room for a proposal."""
         load.proposed[hold.job] = hold
-        if load.cards is not None and hold.need.others:
-            load.cards.choose(hold.job, taken(hold.need.others, load.totals))
+        if load.cards is not None and hold.need.others and not load.has_process_for(hold.need):
+            load.cards.choose(hold.owner, taken(hold.need.others, load.totals))
         load.take(hold)
         self._reindex(load)
 
@@ -264,7 +268,15 @@ class Fleet:
             self._reindex(load)
             self.freed[worker] = None
 
-    def confirm(self, worker: WorkerId, attempt: AttemptId, job: JobKey, *, demand: Demand) -> bool:
+    def confirm(
+        self,
+        worker: WorkerId,
+        attempt: AttemptId,
+        job: JobKey,
+        *,
+        demand: Demand,
+        process: str = "",
+    ) -> bool:
         """Turn a proposal into the attempt that came of it; answers whether the attempt is counted.
 
         The job may have been changed since it was proposed: then the proposal is given back."""
@@ -276,7 +288,8 @@ class Fleet:
         hold = load.proposed.get(job)
         if hold is None:
             return False
-        if hold.need.demand is not demand and hold.need.demand != demand:
+        is_other = hold.need.demand is not demand and hold.need.demand != demand
+        if is_other or hold.process != process:
             self.unreserve(worker, job)
             return False
         del load.proposed[job]
@@ -323,7 +336,7 @@ class Fleet:
         load = self.loads.get(worker)
         if load is None or load.cards is None or load.cards.count != len(cards):
             return False
-        jobs = [[load.held[one].job for one in card if one in load.held] for card in cards]
+        jobs = [[load.held[one].owner for one in card if one in load.held] for card in cards]
         if is_news := load.cards.correct(jobs):
             self.freed[worker] = None
         return is_news
@@ -348,6 +361,8 @@ class Fleet:
 
     def _reindex(self, load: WorkerLoad) -> None:
         level = OUT_OF_USE if filters.closed(load) else load.measure()
+        if load.shared.open or self._joinable_on:
+            self._index_processes(load.id, () if level == OUT_OF_USE else tuple(load.shared.open))
         if load.session and load.used > load.slots:
             self.crowded[load.id] = None
         else:
@@ -362,6 +377,17 @@ class Fleet:
         if level != OUT_OF_USE:
             for pool in self._pools_of[load.id]:
                 pool.push(load)
+
+    def _index_processes(self, worker: WorkerId, kinds: tuple[str, ...]) -> None:
+        if kinds == self._joinable_on.get(worker, ()):
+            return
+        for kind in self._joinable_on.pop(worker, ()):
+            del self.joinable[kind][worker]
+            if not self.joinable[kind]:
+                del self.joinable[kind]
+        for kind in kinds:
+            self.joinable.setdefault(kind, {})[worker] = None
+            self._joinable_on[worker] = kinds
 
     # --- pools --------------------------------------------------------------------------------
 

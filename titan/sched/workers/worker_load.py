@@ -14,10 +14,12 @@ from titan.limits import (
     PREFILL_PER_SLOT_MAX,
     PREFILL_PLENTY,
 )
+from titan.sched.demand import Need
 from titan.sched.hold import Hold, JobKey
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.volumes import tags_of
 from titan.sched.workers.cards import Cards
+from titan.sched.workers.shared_processes import SharedProcesses
 from titan.spec.gpu_shares import GPUS, MEMORY, MILLI, WHOLE, taken
 from titan.spec.version_gates import Since
 
@@ -66,6 +68,7 @@ class WorkerLoad:
         "rooms",
         "serial",
         "session",
+        "shared",
         "slots",
         "slow",
         "started",
@@ -110,6 +113,7 @@ class WorkerLoad:
         self.proposed: dict[JobKey, Hold] = {}  # proposals in flight
         self.kept: list[Hold] = []  # by services between attempts
         self.started: dict[AttemptId, None] = {}  # what the worker said it has started
+        self.shared = SharedProcesses()
         self.level = OUT_OF_USE
         self.rooms: list[dict[int, Lane]] = []  # the parked lanes of each pool that it is in
         self.waiting: dict[int, Lane] = {}  # lanes that want this worker and no other
@@ -137,12 +141,17 @@ class WorkerLoad:
             and self.used >= self.slots * (1 + PREFILL_PLENTY)
         )
 
+    def has_process_for(self, need: Need) -> bool:
+        """Tell whether such a call can join a process that runs here."""
+        return need.overlap is not None and need.overlap.kind in self.shared.open
+
     def queued(self) -> dict[AttemptId, None]:
         """The attempts that wait for a slot there, as far as the leader knows. They start in order."""
         found: dict[AttemptId, None] = {}
-        slots = 0
+        shared = (hold for hold in self.held.values() if hold.process and not hold.is_lent)
+        slots = sum({hold.process: hold.need.slots for hold in shared}.values())
         for attempt, hold in self.held.items():
-            needed = 0 if hold.is_lent else hold.need.slots
+            needed = 0 if hold.is_lent or hold.process else hold.need.slots
             slots += needed
             if needed and slots > self.slots and attempt not in self.started:
                 found[attempt] = None
@@ -195,6 +204,12 @@ class WorkerLoad:
         self._count(hold, sign=-1)
 
     def _count(self, hold: Hold, *, sign: int) -> None:
+        if hold.process:
+            before, after = self.shared.count(hold, sign=sign)
+            for whole, change in ((before, -1), (after, 1)):
+                if whole is not None and before is not after:
+                    self._count(whole, sign=change)
+            return
         if self.cards is not None and hold.need.others:
             if sign > 0:
                 self.cards.take(hold, taken(hold.need.others, self.totals))

@@ -38,6 +38,7 @@ from titan.sdk.open_runs.edges import CallFuture, error_of
 from titan.sdk.source_lines import is_printing
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.looks import AskedFuture
+from titan.singletons import of_attempt
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -429,14 +430,14 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         return [_Yielded(self._made_by, one, f"{self.job_id}[{n}]") for n, one in enumerate(items)]
 
     def _may_fail_unseen(self) -> bool:
-        return not self._is_seen and (not Future.done(self) or self in unseen_failures)
+        return not self._is_seen and (not Future.done(self) or self in of_attempt(unseen_failures))
 
     def _cancel_again(self) -> None:
         """A replay learns of the cancellation before it asks for it."""
         with self._condition:
             if getattr(self._exception, "state", "") == "CANCELLED":
                 self._state, self._is_seen = "CANCELLED_AND_NOTIFIED", True
-                unseen_failures.pop(self, None)
+                of_attempt(unseen_failures).pop(self, None)
 
     def set_running_or_notify_cancel(self) -> bool:
         """The sender takes the call."""
@@ -450,10 +451,10 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
             Future.cancel(self)
             Future.set_running_or_notify_cancel(self)
             return
-        if len(unseen_failures) < _UNSEEN_MAX or attempt_id(os.environ):
-            unseen_failures[self] = None
+        if len(of_attempt(unseen_failures)) < _UNSEEN_MAX or attempt_id(os.environ):
+            of_attempt(unseen_failures)[self] = None
         if self._is_seen:  # checked last, since another thread may be marking it
-            unseen_failures.pop(self, None)
+            of_attempt(unseen_failures).pop(self, None)
         super().set_exception(exception)
 
     def _view(self) -> ResultView:
@@ -811,7 +812,7 @@ def _note_seen(calls: Iterable[CallFuture[Any]]) -> None:
         call = left.pop()
         if isinstance(call, JobFuture):
             call._is_seen = True
-            unseen_failures.pop(call, None)
+            of_attempt(unseen_failures).pop(call, None)
             if call._sender is not None:
                 cast("Sender", call._sender).seen.add(JobId(call.job_id))
         left += call._needed

@@ -26,7 +26,7 @@ from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
 from titan.sdk.task.context import attempt_id, current_step
-from titan.singletons import singleton
+from titan.singletons import of_attempt, singleton
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
 from titan.user_log import warn
@@ -53,7 +53,7 @@ class _ProcessRun(OpenRun):
 
 def _has_handled_errors() -> bool:
     """Tell whether the program has ended without an uncaught exception or an unread failure."""
-    return _AT_EXIT.has_begun and not (unseen_failures or hasattr(sys, "last_value"))
+    return _AT_EXIT.has_begun and not (of_attempt(unseen_failures) or hasattr(sys, "last_value"))
 
 
 _lock = threading.RLock()
@@ -106,14 +106,14 @@ def _reader(_key: tuple[object, ...]) -> TitanClient:
 
 
 def _current() -> _ProcessRun:
-    if (run := _runs.get(_key())) is not None and not run._sender.is_closing:
+    if (run := of_attempt(_runs).get(_key())) is not None and not run._sender.is_closing:
         return run
     main_guard.refuse_while_importing()  # before a cluster is looked for or started
     with _lock:
         if not attempt_id(os.environ):
             temporary_cluster.start_if_needed()
-        if (run := _runs.get(_key())) is None or run._sender.is_closing:
-            run = _runs[_key()] = _ProcessRun()
+        if (run := of_attempt(_runs).get(_key())) is None or run._sender.is_closing:
+            run = of_attempt(_runs)[_key()] = _ProcessRun()
             _report_after_cells()
         return run
 
@@ -200,8 +200,8 @@ def finish(*, cancels: bool = False) -> list[JobFuture[Any]]:
 def _close_runs(*, cancels: bool) -> bool:
     """Returns whether there were any."""
     with _lock:
-        runs = [run for key, run in _runs.items() if key[0] == os.getpid()]
-        _runs.clear()
+        runs = [run for key, run in of_attempt(_runs).items() if key[0] == os.getpid()]
+        of_attempt(_runs).clear()
     for run in runs:
         run.cancel() if cancels else run.close()
     return bool(runs)
@@ -216,7 +216,7 @@ async def finish_step(futures: Sequence[JobFuture[Any]]) -> None:
     """The same for the calls of a step, which a replay will not submit again."""
     for one in futures:
         await one._ended()
-    unseen = [one for one in futures if one in unseen_failures]
+    unseen = [one for one in futures if one in of_attempt(unseen_failures)]
     for one in unseen:
         one.exception()
     _raise_first(unseen)
@@ -229,8 +229,8 @@ def _raise_first(unseen: Sequence[JobFuture[Any]]) -> None:
 
 
 def _take_unseen() -> list[JobFuture[Any]]:
-    unseen = list(unseen_failures)
-    unseen_failures.clear()
+    unseen = list(of_attempt(unseen_failures))
+    of_attempt(unseen_failures).clear()
     return unseen
 
 

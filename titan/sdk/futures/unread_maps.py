@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
+from titan.singletons import of_attempt
 from titan.user_log import warn
 
 
@@ -21,8 +22,8 @@ class MapUse:
 
     def note_iterated(self) -> None:
         """The program has got the futures of the items."""
-        if (known := _iterated.get(self.name)) is None or known.is_used:
-            _iterated[self.name] = self
+        if (known := of_attempt(_iterated).get(self.name)) is None or known.is_used:
+            of_attempt(_iterated)[self.name] = self
 
 
 _iterated: Final[dict[str, MapUse]] = {}  # one for each function
@@ -30,8 +31,8 @@ _iterated: Final[dict[str, MapUse]] = {}  # one for each function
 
 def report() -> None:
     """The program or task ends."""
-    unread = [name for name, one in _iterated.copy().items() if not one.is_used]
-    _iterated.clear()
+    unread = [name for name, one in of_attempt(_iterated).copy().items() if not one.is_used]
+    of_attempt(_iterated).clear()
     for name in unread:
         warn(
             "unread_map",

@@ -10,7 +10,6 @@ from __future__ import annotations
 import functools
 import hashlib
 import itertools
-import os
 import re
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
@@ -21,7 +20,7 @@ from titan.calls import maps
 from titan.calls.arguments import is_reused
 from titan.ids import JobId
 from titan.sdk.fingerprint import Walk
-from titan.singletons import singleton
+from titan.singletons import attempt_variables, per_attempt
 
 if TYPE_CHECKING:
     from titan.spec.model import JobSpec
@@ -40,7 +39,7 @@ def child_id(
     `pickled`: the values of a call that travel as a pickle, whose bytes differ from process to process.
     `files`: stands for the changes to the project that the call gets.
     """
-    parent = os.environ.get("TITAN_JOB_ID", "")
+    parent = attempt_variables().get("TITAN_JOB_ID", "")
     found = id_below(parent, spec=spec, name=name, pickled=pickled, files=files)
     number = next(_made_by(attempt).setdefault(found, itertools.count(1)))
     return found if number == 1 else f"{found}-{number}"
@@ -83,7 +82,7 @@ def variant_of(job: str, *salt: object) -> str:
     return f"{name}.{key}{rest[_KEY_CHARS:]}"
 
 
-@singleton
+@per_attempt
 def _made_by(attempt: int) -> dict[str, Iterator[int]]:  # noqa: ARG001 - each counts its own
     return {}
 

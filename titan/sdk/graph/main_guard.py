@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Final
 
 from titan.calls.by_value import IMPORTING
 from titan.errors import UserError
 from titan.project.edition import follows_contract
+from titan.singletons import attempt_variables
 
 _HINT: Final = 'move the submitting code under `if __name__ == "__main__":`'
 
 
 def refuse_while_importing() -> None:
     """Raise `UserError` in a worker's process that only imports a module to find a function in it."""
-    if module := os.environ.get(IMPORTING):
+    if module := attempt_variables().get(IMPORTING):
         raise UserError(
             f"{module} submits work while a worker imports it for one of its functions",
             hint=_HINT,

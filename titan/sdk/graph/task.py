@@ -44,6 +44,7 @@ from titan.sdk.graph.callables import signature_of, with_name
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice
+from titan.singletons import attempt_variables
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
@@ -107,6 +108,9 @@ OPTIONS_ELSEWHERE: Final = {
         "no option: results are always kept; cache='1d' reuses them",
     ),
     **dict.fromkeys(("schedule", "cron"), "`titan deploy FILE.py:TASK --cron …`"),
+    **dict.fromkeys(
+        ("max_concurrency", "allow_concurrent_inputs", "max_inputs"), "calls_per_process=100"
+    ),
     "task_runner": "no option: calls run on the cluster",
     "log_prints": "no option: what a call prints is always logged",
 }
@@ -167,6 +171,7 @@ class TaskOptions(_OlderOptions, total=False):
     environment: str | Mapping[str, Any]
     setup: str | Mapping[str, Any] | Callable[[], Any]
     keep_warm: Duration
+    calls_per_process: int
     isolation: str
     image: str
     network: bool
@@ -182,6 +187,7 @@ _OWN: Final = (
     "detach",
     "detached",
     "keep_warm",
+    "calls_per_process",
     "retry_on",
     "idempotency_key",
 )
@@ -235,7 +241,7 @@ class Task(Submits[P, R]):
         if graph is None:
             if self.setup is not None:
                 run_once(self.setup)
-            if "TITAN_ATTEMPT_NUMBER" in os.environ:
+            if "TITAN_ATTEMPT_NUMBER" in attempt_variables():
                 self._note_direct_call()
             if self.task_options:
                 self._warn_of_ignored()
@@ -371,7 +377,7 @@ class Task(Submits[P, R]):
 
         from titan.ids import JobId
 
-        return msgspec.structs.replace(
+        spec = msgspec.structs.replace(
             self._template,
             id=JobId(job_id),
             depends_on=tuple(map(JobId, parents)),
@@ -379,6 +385,12 @@ class Task(Submits[P, R]):
             call=call,
             edition=current_edition() if follows_contract() else 1,
         )
+        if spec.calls_per_process != 1:
+            from titan.spec.warm_calls import why_not_overlapping
+
+            if problem := why_not_overlapping(spec):
+                raise UserError(f"{self.__qualname__}: {problem}")
+        return spec
 
     @functools.cached_property
     def _shapes(self) -> dict[tuple[object, ...], list[str]]:
@@ -655,6 +667,8 @@ def task(function: Any = None, /, **options: Any) -> Any:
       model. `Task.setup_result` returns its result. A string is a command, as in `TitanJob`.
     - `keep_warm`: how long an idle process waits for the next call, such as `"10m"`. With this or a
       `setup` function, calls reuse a process even if they have secrets or resource limits.
+    - `calls_per_process`: how many calls one process makes at the same time, on one slot: as asyncio
+      tasks, or in threads for a plain function. It needs edition 3.
     - `workspace`: gives each call its own empty directory.
     - `detach`: makes each call a run of its own, which is durable when `submit` returns and outlives
       its caller. Any process can get its future with `client.future(future.id)`.
@@ -726,7 +740,12 @@ def _template(name: str, options: TaskOptions) -> JobSpec:
         raise UserError(
             f"{name}: unknown serializer {serializer!r}", hint='"pickle" or "cloudpickle"'
         )
-    return TitanJob(_job_name(name), command=["true"], **fields).to_spec()
+    spec = TitanJob(_job_name(name), command=["true"], **fields).to_spec()
+    if type(count := options.get("calls_per_process", 1)) is not int:
+        raise UserError(f"{name}: calls_per_process must be a whole number, not {count!r}")
+    from msgspec.structs import replace
+
+    return replace(spec, calls_per_process=count)
 
 
 def _instead_of(option: str) -> str:
@@ -873,10 +892,11 @@ def _is_named(setup: Callable[[], Any]) -> bool:
 
 
 def keep_warm_ms(name: str, options: Mapping[str, Any]) -> int:
-    """Returns how long an idle process is kept; 0 for a task with neither option."""
+    """Returns how long an idle process is kept; 0 for a task whose options do not ask for that."""
     given = options.get("keep_warm")
     if given is None:
-        return round(CALL_PROCESS_IDLE_S * 1000) if callable(options.get("setup")) else 0
+        is_kept = callable(options.get("setup")) or options.get("calls_per_process", 1) != 1
+        return round(CALL_PROCESS_IDLE_S * 1000) if is_kept else 0
     from datetime import timedelta
 
     from titan.spec.durations import seconds_in

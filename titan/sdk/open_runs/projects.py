@@ -17,6 +17,7 @@ from titan.sdk.graph.projects import bundle_here
 from titan.sdk.open_runs.files import Sent
 from titan.sdk.open_runs.sender import Uploaded
 from titan.sdk.task.folder import changed_project
+from titan.singletons import for_thread
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -48,7 +49,7 @@ class CallProjects:
             # Not in the sender's loop, where a callback may wait for a lock that the caller holds.
             thread = ThreadPoolExecutor(1, "titan-upload")
             try:
-                upload = thread.submit(asyncio.run, self._upload(layout))
+                upload = thread.submit(for_thread(asyncio.run), self._upload(layout))
                 self._uploaded[bundle] = upload.result()
             except TitanError as error:
                 if not error.retryable:

@@ -36,6 +36,7 @@ from titan.sdk.open_runs.sender import Queued, Sender
 from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
+from titan.singletons import for_thread
 from titan.spec.isolation import needs_provisioning
 from titan.user_log import warn
 
@@ -208,7 +209,7 @@ class OpenRun:
                 )
 
         with ThreadPoolExecutor(1, "titan-download") as thread:  # a notebook already runs a loop
-            return thread.submit(asyncio.run, download()).result()
+            return thread.submit(for_thread(asyncio.run), download()).result()
 
     def close(self, *, wait: bool = True, cancel_queued: bool = False) -> None:
         """Accepts no more calls. `cancel_queued` cancels those that have not been sent."""
@@ -269,7 +270,7 @@ class _SenderThread:
             if self._thread is None:
                 self._loop = _SenderLoop()
                 self._thread = threading.Thread(
-                    target=self._run, name="titan-open-run", daemon=True
+                    target=for_thread(self._run), name="titan-open-run", daemon=True
                 )
                 self._thread.start()
                 self._sender.has_begun.wait()  # as in a pool, the first call starts at once

@@ -42,6 +42,7 @@ from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key
 from titan.sdk.task.steps import Doing, count_units, steps_of
 from titan.sdk.task.waiting import Waiting
+from titan.singletons import attempt_variables
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.version_gates import Since
 
@@ -98,7 +99,7 @@ class AsyncTaskContext(TaskFacts):
                 f"the output is {len(data)} bytes; the limit is {OUTPUT_BLOB_BYTES_MAX}",
                 hint="publish it as an artifact",
             )
-        await asyncio.to_thread(Path(os.environ["TITAN_OUTPUT"]).write_bytes, data)
+        await asyncio.to_thread(Path(attempt_variables()["TITAN_OUTPUT"]).write_bytes, data)
         await self._write(SetOutput(value=b""))  # what was set before does not count any more
 
     async def progress(self, fraction: float, note: str = "") -> None:

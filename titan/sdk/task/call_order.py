@@ -47,6 +47,7 @@ from titan.sdk.graph.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.sdk.task.history import UNDONE, History, error_chain
 from titan.sdk.task.retried_errors import ContractHistory
+from titan.singletons import OVERLAPPING
 from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.spec.version_gates import Since
 from titan.user_log import warn
@@ -555,6 +556,8 @@ _current: dict[int, CallOrder] = {}
 
 
 def _of(attempt: int) -> CallOrder:
+    if (call := OVERLAPPING.get()) is not None:
+        return call.own(CallOrder, CallOrder)
     if (order := _current.get(attempt)) is None:
         order = _current.setdefault(attempt, CallOrder())  # atomic: threads must get the same one
         for other in _current.keys() - {attempt}:

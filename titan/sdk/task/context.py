@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.errors import UserError
-from titan.singletons import singleton
+from titan.singletons import OVERLAPPING, OverlappingCall, attempt_variables, per_attempt
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext
@@ -53,11 +53,11 @@ def identity() -> Identity:
             hint="titan.sdk.current() works in jobs; in tests, use titan.testing.task_context()",
         )
     return Identity(
-        run=os.environ.get("TITAN_RUN_ID", ""),
-        job=os.environ.get("TITAN_JOB_ID", ""),
+        run=attempt_variables().get("TITAN_RUN_ID", ""),
+        job=attempt_variables().get("TITAN_JOB_ID", ""),
         attempt=attempt_id(os.environ),
-        number=_number(os.environ, "TITAN_ATTEMPT_NUMBER"),
-        fence=_number(os.environ, "TITAN_FENCE"),
+        number=_number(attempt_variables(), "TITAN_ATTEMPT_NUMBER"),
+        fence=_number(attempt_variables(), "TITAN_FENCE"),
     )
 
 
@@ -84,7 +84,7 @@ class Shared:
         self.replays = False  # later attempts are to reuse its calls
 
 
-@singleton
+@per_attempt
 def shared_by(attempt: int) -> Shared:  # noqa: ARG001 - each has its own
     """That of the attempt which this process is."""
     return Shared()
@@ -188,7 +188,7 @@ def current() -> TaskContext:
     return STAND_IN.task or _context(identity(), os.getpid())
 
 
-@singleton
+@per_attempt
 def _context(me: Identity, pid: int) -> TaskContext:  # noqa: ARG001 - a fork is another process
     from titan.sdk.sync_client import TaskContext
 
@@ -197,6 +197,13 @@ def _context(me: Identity, pid: int) -> TaskContext:  # noqa: ARG001 - a fork is
 
 def attempt_id(environment: Mapping[str, str]) -> int:
     """The attempt that writes from this process belong to; 0 outside a task."""
+    if (call := OVERLAPPING.get()) is not None:
+        environment = call.variables
+    elif OverlappingCall.count_max:  # Its steps would silently not be recorded.
+        raise UserError(
+            "this thread belongs to none of the calls that share its process (calls_per_process)",
+            hint="start it with asyncio.to_thread, or through contextvars.copy_context().run",
+        )
     return _number(environment, "TITAN_ATTEMPT")
 
 

@@ -28,7 +28,7 @@ from titan.project.bundle import Bundle, bundle_entries
 from titan.project.bundle_entry import Entry, changed
 from titan.project.ignore import walk
 from titan.project.stat_index import TICK_S
-from titan.singletons import singleton
+from titan.singletons import attempt_variables, singleton
 from titan.spec.call_marks import FOLDER_VARIABLE, GIVEN_VARIABLE, LOADED_VARIABLE, STARTED_VARIABLE
 from titan.spec.file_names import readable
 from titan.spec.secret_forms import forms_of
@@ -48,7 +48,9 @@ def changed_project() -> Bundle | None:
 def changes_key() -> bytes:
     """Stands for what this attempt has changed in the project; no bytes if that is nothing."""
     folder = _own_folder()
-    return b"" if folder is None else folder.key(int(os.environ.get(STARTED_VARIABLE, "0")))
+    return (
+        b"" if folder is None else folder.key(int(attempt_variables().get(STARTED_VARIABLE, "0")))
+    )
 
 
 def _own_folder() -> _Folder | None:

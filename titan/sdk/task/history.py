@@ -40,6 +40,7 @@ from titan.ids import AttemptId
 from titan.sdk.task.context import current_step, identity, part_here, shared_by
 from titan.sdk.task.files.places import Move, places
 from titan.sdk.task.turns import CANCELLED, Turns, is_main_coroutine
+from titan.singletons import is_main_thread
 from titan.spec.file_names import readable
 from titan.spec.version_gates import Since
 from titan.user_log import listeners, warn
@@ -166,7 +167,7 @@ class History:
         """Where the calling code is: in the main line, beside it, or where a replay need not go."""
         if current_step.get() or self.is_in_child():
             return b""
-        if threading.current_thread() is not threading.main_thread():
+        if not is_main_thread():
             return b"" if shared_by(self._attempt).doing else _BESIDE  # a step may have started it
         return _MAIN if is_main_coroutine() else _BESIDE
 

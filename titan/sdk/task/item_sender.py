@@ -21,6 +21,7 @@ from titan.errors import TitanError, UserError
 from titan.ids import Digest
 from titan.limits import OUTPUT_BYTES_MAX, STREAM_BATCH_BYTES, STREAM_BYTES_MAX, STREAM_PAUSE_S
 from titan.sdk.task.context import STAND_IN, attempt_id, current
+from titan.singletons import for_thread
 from titan.spec.version_gates import Since
 from titan.user_log import warn
 
@@ -42,7 +43,9 @@ class ItemSender:
     def __enter__(self) -> ItemSender:
         is_first_rank = "TITAN_HOSTS" not in os.environ or os.environ.get("NODE_RANK") == "0"
         if attempt_id(os.environ) and STAND_IN.task is None and is_first_rank:
-            self._thread = threading.Thread(target=self._run, name="titan-sdk-stream", daemon=True)
+            self._thread = threading.Thread(
+                target=for_thread(self._run), name="titan-sdk-stream", daemon=True
+            )
             self._thread.start()
         return self
 

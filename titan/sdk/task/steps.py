@@ -74,6 +74,7 @@ from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_previews import preview_of_call, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
+from titan.singletons import attempt_variables, is_main_thread
 from titan.spec.call_values import CannotTravel
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
@@ -136,7 +137,7 @@ class Doing:
         self.value: Any = None
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
-        self.is_in_main = threading.current_thread() is threading.main_thread()
+        self.is_in_main = is_main_thread()
         self.is_sequential = self.is_in_main and is_main_coroutine()
         self._began_s = time.monotonic()
         self.effects: InferredEffects | None = None  # only in editions 1 and 2
@@ -209,7 +210,7 @@ class Doing:
 
     def beside(self, part: str = "", *, is_async: bool = False) -> Turn:
         """The turn of a step that blocks, or of a `part` of its stream, outside the main line."""
-        if threading.current_thread() is threading.main_thread():
+        if is_main_thread():
             is_beside = is_async and not is_main_coroutine()
         else:  # a step of the main thread may have started this one
             is_beside = not any(
@@ -796,7 +797,7 @@ class OwnSecrets:
             for variable, template in declared.items()
         }
         every = [form for forms in self._forms.values() for form in forms]
-        every += forms_of([os.environ.get("TITAN_JOB_TOKEN", "")])
+        every += forms_of([attempt_variables().get("TITAN_JOB_TOKEN", "")])
         self._longest_first = [form.decode() for form in sorted(every, key=len, reverse=True)]
 
     def found_in(self, data: bytes) -> str:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk.task.context import current_step
+from titan.singletons import OVERLAPPING
 
 if TYPE_CHECKING:
     from titan.sdk.task.history import History
@@ -305,6 +306,8 @@ def is_main_coroutine() -> bool:
 
 def is_main_task(task: object) -> bool:
     """Whether its event loop was started for it."""
+    if (call := OVERLAPPING.get()) is not None and task is not None and task is call.task:
+        return True
     callbacks = getattr(task, "_callbacks", None) or ()
     return any(getattr(one[0], "__name__", "") == "_run_until_complete_cb" for one in callbacks)
 
@@ -312,6 +315,8 @@ def is_main_task(task: object) -> bool:
 def _timers() -> list[Any]:
     """Those that the code around this await has set, as far as the loop shows them."""
     scheduled, step = getattr(asyncio.get_running_loop(), "_scheduled", ()), current_step.get()
+    if (call := OVERLAPPING.get()) is not None:
+        scheduled = [timer for timer in scheduled if timer._context.get(OVERLAPPING) is call]
     return [
         one
         for one in (scheduled if len(scheduled) <= _TIMERS_MAX else ())

@@ -35,6 +35,7 @@ from titan.errors import (
     TitanError,
     Unavailable,
     UnknownOutcome,
+    UserError,
 )
 from titan.files.outage_marker import is_worker_disconnected
 from titan.ids import DEFAULT_NAMESPACE
@@ -53,6 +54,7 @@ from titan.limits import (
 from titan.polling import Poll
 from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import namespace_of_process
+from titan.singletons import OVERLAPPING, attempt_variables
 from titan.spec.namespaces import checked_namespace
 from titan.spec.version_gates import Since
 from titan.user_log import warn
@@ -139,7 +141,9 @@ class _Patience:
 def _job_token() -> str:
     """What the job that this process is shows to a safe cluster; "" outside of one, and where the job was
     given credentials of somebody."""
-    return "" if "TITAN_CREDENTIALS" in os.environ else os.environ.get("TITAN_JOB_TOKEN", "")
+    return (
+        "" if "TITAN_CREDENTIALS" in os.environ else attempt_variables().get("TITAN_JOB_TOKEN", "")
+    )
 
 
 def _credentials(masters: Sequence[str]) -> Credentials | None:
@@ -165,6 +169,7 @@ class Transport:
     ) -> None:
         self.deadline_s = deadline_s
         self._client_id = client_id
+        self._call = OVERLAPPING.get()
         self._namespace = checked_namespace(namespace) if namespace else ""
         # A function's process is one job after the other: only there the environment is read each time.
         self._follows_job = not namespace and "TITAN_ATTEMPT" in os.environ
@@ -379,6 +384,11 @@ class Transport:
             await self._connection.wait_closed()
 
     async def _connected(self, left_s: float) -> Connection:
+        if self._call is not OVERLAPPING.get():
+            raise UserError(
+                "calls that share a process (calls_per_process) cannot share an AsyncClient",
+                hint="create it inside the call, or use a TitanClient",
+            )
         if self._token != _job_token():
             self._become()
         known = self._connection

@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from typing import Any, TypeVar
 
 from titan.errors import ProtocolError
+from titan.singletons import is_main_thread
 
 T = TypeVar("T")
 _NOTES: ContextVar[list[str]] = ContextVar("for the thread that waits for this coroutine")
@@ -56,7 +57,7 @@ class ThreadLoop:
         """Run a coroutine to its end; an interrupt here cancels it there."""
         notes: list[str] = []
         _NOTES.set(notes)  # the coroutine gets a copy of this context
-        token = BLOCKS_MAIN.set(threading.current_thread() is threading.main_thread())
+        token = BLOCKS_MAIN.set(is_main_thread())
         try:
             future = self.start(work)
         finally:

@@ -209,6 +209,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     submitted_ms: int = 0  # of the run, if it has had other code
     # Equal for calls with the same authors, access tokens and pipeline. Older leaders send none.
     authority: bytes = msgspec.field(default=b"", name="by")
+    process: str = ""  # calls with the same name share one process and its slots
 
     @property
     def tenant(self) -> str:

@@ -79,6 +79,7 @@ Internal:
   TITAN_CALL_SOCKET: Where a function process in a sandbox or container reaches its worker.
   TITAN_PROCESS_TAG: Tells a worker without `/proc` which job a process belongs to.
   TITAN_CALLER_PYTHON: The Python version of a call's caller, if it differs from the worker's.
+  TITAN_CALLS_PER_PROCESS: Tells a function process how many calls it makes at the same time.
   TITAN_CALL_SEPARATOR: Separates the logs of calls in a function process with secrets.
   TITAN_IMPORTING: Prevents submissions while a function's module is imported.
   TITAN_PADDING: Reserves space for a job's environment in a warm interpreter.

@@ -249,6 +249,8 @@ Workers, pools and services:
   OUTSIDE_CHANGE_BYTES_MAX: Size of a tool's recorded changes outside `deps`
   REPLAYED_ORDER_WAIT_S: Time that a replay waits for the recorded order while nothing else moves
   WAITING_KINDS_MAX: Tasks that a worker remembers to have waited, so that it forks their processes
+  CALLS_AT_ONCE_MAX: Largest `calls_per_process`
+  CALL_SHARED_OUTPUT_BYTES_MAX: Output of subprocesses and native code in a process with `calls_per_process`. It is replaced at half of this, and killed beyond it
   CALL_KEEP_WARM_S_MAX: Longest `keep_warm`
   POOLS_MAX: Number of pools
   POOL_WORKERS_MAX: Workers per pool

@@ -1,0 +1,122 @@
+"""`calls_per_process`, through the public API. The calls meet at barriers, so they must overlap."""
+
+import pytest
+
+from tests.contract.programs import PYPROJECT, run_main
+from titan.errors import UserError
+from titan.sdk import pipeline, task
+
+TASKS = """
+import asyncio, os, threading
+from concurrent.futures import ThreadPoolExecutor
+from titan.sdk import TitanClient, current, step, task
+
+CLIENT = TitanClient()
+together, in_threads, before_crash = asyncio.Barrier(6), threading.Barrier(4), asyncio.Barrier(3)
+
+def load():
+    return asyncio.run(asyncio.sleep(0, os.urandom(4).hex()))
+
+async def number():
+    return current().number
+
+@task
+def double(n):
+    if n == 3:
+        raise KeyError(n)
+    return 2 * n
+
+@task(calls_per_process=6, setup=load, retries=1, retry_backoff="10ms")
+async def stepping(n):
+    recorded = await step("number", number)
+    if current().number == 1:
+        await together.wait()
+    print("printed by", n)
+    await asyncio.to_thread(CLIENT.store_put, f"key{n}", current().job)
+    if n % 2 and current().number == 1:
+        raise ValueError(n)
+    return stepping.setup_result(), recorded, current().number, current().job
+
+@task(calls_per_process=4)
+def nesting(n):
+    child = double.submit(n)
+    in_threads.wait()
+    return child.result() if n < 2 else "unread"
+
+@task(calls_per_process=4)
+def in_a_bare_thread():
+    with ThreadPoolExecutor() as pool:
+        return pool.submit(step, "lost", int).result()
+
+@task(calls_per_process=4)
+async def counting(n):
+    for item in range(n):
+        yield await asyncio.sleep(0, item)
+
+@task(calls_per_process=3)
+async def crashing(n):
+    if current().number == 1:
+        await before_crash.wait()
+    if n == 0:
+        os._exit(7)
+    await asyncio.sleep(60 if current().number == 1 else 0)
+    return current().number
+"""
+MAIN = """
+import json
+from tasks import *
+
+def outcome(future):
+    return type(error).__name__ if (error := future.exception()) else future.result()
+
+"""
+
+
+async def run(cluster, folder, code):
+    return await run_main(cluster, folder, {**PYPROJECT, "tasks.py": TASKS, "main.py": MAIN + code})
+
+
+async def test_each_call_has_its_own_identity_steps_log_and_retries(shared, tmp_path):
+    code = """
+futures = [stepping.submit(n) for n in range(6)]
+rows = [(*f.result(), f.job_id, CLIENT.fetch_logs(f.job_id, f.run_id)) for f in futures]
+print(json.dumps(rows))
+"""
+    outcome = await run(shared, tmp_path, code)
+    assert len({row[0] for row in outcome.value}) == 1
+    for n, (_, recorded, number, seen_job, job, log) in enumerate(outcome.value):
+        assert (recorded, number, seen_job, log) == (1, 1 + n % 2, job, f"printed by {n}\n")
+    assert outcome.warnings == []
+
+
+async def test_threads_have_their_own_nested_calls_and_generators_stream(shared, tmp_path):
+    code = """
+nested = [outcome(future) for future in [nesting.submit(n) for n in range(4)]]
+streams = [list(future.stream()) for future in [counting.submit(n) for n in (2, 3)]]
+print(json.dumps([nested, streams, outcome(in_a_bare_thread.submit())]))
+"""
+    outcome = await run(shared, tmp_path, code)
+    assert outcome.value == [[0, 2, "unread", "KeyError"], [[0, 1], [0, 1, 2]], "UserError"]
+
+
+async def test_detached_calls_share_a_process_although_each_has_its_own_run(shared, tmp_path):
+    code = """
+tickets = [stepping.options(detach=True).submit(n).id for n in range(6)]
+print(json.dumps([CLIENT.future(ticket).result()[0] for ticket in tickets]))
+"""
+    assert len(set((await run(shared, tmp_path, code)).value)) == 1
+
+
+async def test_a_crash_fails_only_its_culprit(shared, tmp_path):
+    code = "print(json.dumps([outcome(f) for f in [crashing.submit(n) for n in range(3)]]))"
+    assert (await run(shared, tmp_path, code)).value == ["CallFailed", 2, 2]
+
+
+def nothing():
+    pass
+
+
+@pytest.mark.parametrize("options", [{"calls_per_process": "2"}, {"isolated": True}])
+def test_invalid_options_are_refused_before_anything_is_sent(options):
+    with pytest.raises(UserError), pipeline("refused"):
+        task(**{"calls_per_process": 2} | options)(nothing)()

@@ -1,0 +1,144 @@
+"""Calls that overlap in one process: their logs and values, stops, crashes, and restarts of the worker."""
+
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from tests.exec.fake_master import read_log
+from tests.exec.running import bundle, result
+from tests.exec.support import RUN, order, until
+from tests.exec.test_functions import call
+from tests.exec.test_large_values import BIG, put, put_out
+from titan.api.states import SHARED_CRASH
+from titan.calls.values import decode_result, encode_result
+from titan.spec.call_values import Ref
+from titan.wire.messages import ReadLog
+
+CODE = """
+import asyncio, os, time
+IDENTITY = os.urandom(8).hex()
+
+async def wait(name, value=None):
+    print("before", name, os.environ.get("K"))
+    open(f"{name}.waits", "w").close()
+    try:
+        while not os.path.exists(f"{name}.go"):
+            await asyncio.sleep(0.02)
+    finally:
+        print("after", name)
+        os.unlink(f"{name}.waits")
+    return value or IDENTITY
+
+def in_thread(source="pass"):
+    exec(source)
+    return IDENTITY
+
+async def on_loop(source):
+    exec(source)
+"""
+
+
+@pytest.fixture
+def place():
+    """The worker's options and the job's fields. `test_isolated_calls.py` has others."""
+    return {}, {}
+
+
+class Overlapping:
+    def __init__(self, master, running, **fields):
+        self.master, self.data = master, running.data
+        code = bundle(master, mod_py=CODE)
+        self._order = partial(order, bundle=code, calls_per_process=8, edition=3, **fields)
+
+    def send(self, attempt, *what, inputs=(), **fields):
+        called = call(*what, keep_warm_ms=60_000, inputs=inputs)
+        self.master.say(replace(self._order(attempt, call=called, **fields), process="kind.0"))
+
+    async def waiting(self, name):
+        return (await until(lambda: list(self.data.glob(f"work/*/cwd/{name}.waits"))))[0]
+
+    async def release(self, name):
+        mark = await self.waiting(name)
+        mark.with_suffix(".go").touch()
+        await until(lambda: not mark.exists())
+
+    async def value(self, attempt):
+        ended = await result(self.master, attempt)
+        assert (ended.exit_code, ended.cause) == (0, ""), ended
+        return decode_result(ended.output)
+
+
+async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(master, start, place):
+    running = await start(slots=1, **place[0])
+    secret = {"secrets": {"K": "${{ secrets.K }}"}, "given": {"K": "a-secret"}}
+    calls = Overlapping(master, running, **secret, **place[1])
+    large = {"results": (b"",), "large_results": {0: put(master, encode_result(BIG))}}
+    for attempt in (1, 2, 3):
+        calls.send(attempt, "wait", str(attempt))
+    for attempt in (4, 5):
+        calls.send(attempt, "wait", str(attempt), Ref(0), inputs=("a",), **large)
+    await calls.release("4")
+    assert put_out(master, await result(master, 4)) == BIG
+    calls.send(6, "wait", "6", timeout_ms=3000, stop_timeout_ms=20_000)
+    await calls.waiting("6")
+    await running.hand_over()
+    await calls.release("1")
+
+    running = await start(slots=1, **place[0])
+    process = await calls.value(1)
+    assert (await result(master, 6)).cause == "timeout"
+    so_far, _ = await read_log(master, ReadLog(run=RUN, job="job2", attempt=2))
+    assert so_far == b"before 2 ***\n"
+    await running.hand_over()
+    running = await start(slots=1, **place[0])
+    for name in ("2", "3", "5"):
+        await calls.release(name)
+    assert [await calls.value(2), await calls.value(3)] == [process, process]
+    assert put_out(master, await result(master, 5)) == BIG
+    for attempt in range(1, 6):
+        assert master.result(attempt).log == b"before %d ***\nafter %d\n" % (attempt, attempt)
+    await until(lambda: not list(running.data.glob("**/calls/*")))
+    await running.stop()
+
+
+async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(master, start):
+    calls = Overlapping(master, await start(slots=1))
+    calls.send(1, "wait", "first")
+    await calls.waiting("first")
+    master.say(order(9))  # It needs the slot.
+    calls.send(2, "wait", "late", timeout_ms=200, stop_timeout_ms=20_000)
+    assert (await result(master, 2)).cause == "timeout"
+    calls.send(3, "in_thread", "os.system('echo child')")
+    process = await calls.value(3)
+    assert master.result(3).log.endswith(b"\nchild\n")
+
+    calls.send(4, "in_thread", "time.sleep(600)", timeout_ms=1000, stop_timeout_ms=2000)
+    assert (await result(master, 4)).cause == "timeout"
+    calls.send(5, "in_thread")
+    assert await calls.value(5) != process
+    assert master.result(9) is None
+    await calls.release("first")
+    assert await calls.value(1) == process
+    assert (await result(master, 9)).exit_code == 0
+    await until(lambda: len(list(calls.data.glob("**/calls/*.0"))) == 1)
+
+
+@pytest.mark.parametrize(
+    ("source", "timeout_ms", "alone"),
+    [
+        ("os.abort()", 0, ""),
+        ("time.sleep(600)", 1000, "timeout"),
+        ("x = b'x' * 2**28; time.sleep(9)", 0, "out_of_memory"),
+    ],
+)
+async def test_only_a_call_that_was_alone_is_blamed(master, start, source, timeout_ms, alone):
+    running = await start(slots=1, resources={"memory_mb": 150})
+    calls = Overlapping(master, running, resources={"memory_mb": 150}, stop_timeout_ms=200)
+    calls.send(1, "wait", "innocent")
+    await calls.waiting("innocent")
+    calls.send(2, "on_loop", source, timeout_ms=timeout_ms)
+    assert [(await result(master, attempt)).cause for attempt in (1, 2)] == [SHARED_CRASH] * 2
+    calls.send(3, "on_loop", source, timeout_ms=timeout_ms)
+    ended = await result(master, 3)
+    assert (ended.cause, bool(ended.exit_code)) == (alone, True)

@@ -1,0 +1,368 @@
+"""A function process that makes many calls at once, for tasks with `calls_per_process`.
+
+Each call has its own context. Its arguments and its result are converted in a thread, since that can block.
+A plain function runs in that thread too, and a coroutine on the main thread's event loop.
+
+If the worker goes away, the calls continue. The process then reports to a file, and exits after its last
+call. `titan/exec/lifecycle/shared_process.py` is the other end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import io
+import os
+import socket
+import sys
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from types import CoroutineType
+from typing import Any, Final
+
+from titan.calls import console, inherited
+from titan.calls.values import Noted
+from titan.exec.functions.codec import BoundCall, CallFailed
+from titan.exec.functions.host import _NO_SIGNAL, Host, _end, _report
+from titan.exec.functions.output import forget, notes_of
+from titan.exec.functions.protocol import (
+    CALL_FAILED,
+    DETACHED_POLL_S,
+    CallEnd,
+    CallOrder,
+    News,
+    Report,
+    encode,
+    end_file,
+    frame,
+    overlap_decoder,
+    stop_file,
+    take_frames,
+    value_file,
+)
+from titan.exec.warden.masking import Masker
+from titan.limits import CALLS_AT_ONCE_MAX
+from titan.singletons import OVERLAPPING, OverlappingCall
+from titan.spec import traceparent
+from titan.spec.call_marks import STARTED_VARIABLE
+from titan.system_calls import FILE_CLOCK
+from titan.wire.log_streams import MARKS
+from titan.wire.room import make_room
+
+_PIECE_BYTES: Final = 1 << 16
+
+
+class _Reports:
+    """Sends reports from any thread: to the worker, or to a file once that has gone."""
+
+    def __init__(self, link: socket.socket, *, path: str) -> None:
+        self._link, self._path = link, path
+        self._lock = threading.RLock()
+        self._file: io.BufferedWriter | None = None
+        # The worker may not have read these yet. It cannot be more than a full process behind.
+        self._ends: deque[bytes] = deque(maxlen=OverlappingCall.count_max)
+
+    def send(self, news: News, attempt: int, data: bytes = b"") -> None:
+        message = frame(Report(news, attempt, data))
+        with self._lock:
+            if self._file is None:
+                try:
+                    self._link.sendall(message, _NO_SIGNAL)
+                except ConnectionError:
+                    self.detach()
+            if self._file is not None:
+                self._file.write(message)
+                self._file.flush()
+            elif news is News.ENDED:
+                self._ends.append(message)
+
+    def detach(self) -> None:
+        with self._lock:
+            if self._file is None:
+                self._file = open(self._path, "ab")  # noqa: SIM115 - until the process exits
+                self._file.writelines(self._ends)
+                self._file.flush()
+
+
+class _Call(OverlappingCall):
+    """One call, from its order until its end is reported."""
+
+    def __init__(self, order: CallOrder, *, reports: _Reports, stem: str) -> None:
+        self.order, self.stem = order, f"{stem}.{order.attempt}"
+        variables = {
+            "TITAN_ATTEMPT": str(order.attempt),
+            "TITAN_ATTEMPT_NUMBER": str(order.number),
+            "TITAN_FENCE": str(order.fence),
+            "TITAN_RUN_ID": order.run,
+            "TITAN_JOB_ID": order.job,
+            "TITAN_JOB_TOKEN": order.token,
+            "TITAN_OUTPUT": value_file(self.stem),
+            STARTED_VARIABLE: str(time.clock_gettime_ns(FILE_CLOCK)),
+        }
+        super().__init__(order.env | variables)
+        self.bound: BoundCall | None = None
+        self.outcome: Future[Any] = Future()
+        self.began_s = time.monotonic()
+        self.is_stopped = self.has_ended = False
+        self._reports = reports
+        self._masker = Masker(list(order.hidden)) if order.hidden else None
+        self._marks_stderr = bool(order.console) and console.opened(order.console).separates
+        self._printing = threading.RLock()
+
+    def result(self) -> Noted:
+        value = self.outcome.result()
+        assert self.bound is not None
+        return self.bound.finish(value)
+
+    def print(self, data: bytes, *, is_stderr: bool) -> None:
+        with self._printing:
+            text = data if self._masker is None else self._masker.feed(data)
+            text = text.join(MARKS) if text and is_stderr and self._marks_stderr else text
+            for start in range(0, len(text), _PIECE_BYTES):
+                piece = text[start : start + _PIECE_BYTES]
+                self._reports.send(News.PRINTED, self.order.attempt, piece)
+
+    def end(self, end: CallEnd) -> None:
+        with self._printing:
+            self.has_ended = True
+            if self._masker is not None and (rest := self._masker.close()):
+                self._reports.send(News.PRINTED, end.attempt, rest)
+        self._reports.send(News.ENDED, end.attempt, encode(end))
+        # A connection or a background task can keep the context, and with it this object.
+        self.outcome, self.bound, self.task = Future(), None, None
+
+    async def settle(self, work: Coroutine[Any, Any, Any], outcome: Future[Any]) -> None:
+        """Await the call's coroutine. No exception escapes, because `SystemExit` would end the loop."""
+        self.thread, self.task = threading.current_thread(), asyncio.current_task()
+        try:
+            if self.is_stopped:
+                work.close()
+                raise asyncio.CancelledError
+            outcome.set_result(await work)
+        except BaseException as error:
+            outcome.set_exception(error)
+
+
+class _Output(io.RawIOBase):
+    """Leads to the log of the call that writes, and outside any call to the process's own output."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd, self._pid = fd, os.getpid()
+        self.name = "<stdout>" if fd == 1 else "<stderr>"
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def writable(self) -> bool:
+        return True
+
+    def close(self) -> None:
+        """Stay open for the other calls."""
+
+    def write(self, data: Any) -> int:
+        call, text = OVERLAPPING.get(), bytes(data)
+        if not isinstance(call, _Call) or call.has_ended or os.getpid() != self._pid:
+            return os.write(self._fd, text)
+        call.print(text, is_stderr=self._fd == 2)
+        return len(text)
+
+
+class OverlappingHost(Host):
+    """Serves up to `calls_max` calls at once."""
+
+    def __init__(self, link: socket.socket, *, logs: str, calls_max: int) -> None:
+        super().__init__(link, logs=logs)
+        OverlappingCall.count_max = calls_max
+        self._reports = _Reports(link, path=end_file(logs))
+        self._inbox = bytearray()
+        self._received: deque[bytes] = deque()
+        self._running: dict[int, _Call] = {}
+        self._loop = asyncio.new_event_loop()
+        self._threads = ThreadPoolExecutor(2 * CALLS_AT_ONCE_MAX, thread_name_prefix="titan-call")
+        # The default of a few threads would make the calls take turns in `asyncio.to_thread`.
+        self._loop.set_default_executor(ThreadPoolExecutor(calls_max + 32))
+        self._loader = ThreadPoolExecutor(1, thread_name_prefix="titan-loader")
+        self._has_setup = False
+        self._measuring = threading.Lock()
+        self._inherited = contextlib.ExitStack()
+
+    def serve(self) -> None:
+        """Serve until the worker has hung up and the last call has ended."""
+        make_room()
+        sys.stdout, sys.stderr = (
+            io.TextIOWrapper(_Output(fd), stream.encoding, stream.errors, write_through=True)
+            for fd, stream in ((1, sys.stdout), (2, sys.stderr))
+        )
+        while not self._received:
+            if not self._receive():
+                return
+        order = overlap_decoder.decode(self._received.popleft())
+        assert isinstance(order, CallOrder)
+        first = self._load(order)
+        asyncio.set_event_loop(self._loop)
+        try:
+            self._loop.run_until_complete(self._serve(first))
+        except BaseException as error:  # such as `SystemExit` in a task that a call has created
+            _end(_report(error, order, is_fork=True)[0])
+
+    def _load(self, order: CallOrder) -> _Call:
+        """Run imports and `setup` as in any other process: in the main thread, without a running loop."""
+        if order.token:
+            os.environ.pop("TITAN_CREDENTIALS", None)  # the worker's own
+        call = _Call(order, reports=self._reports, stem=self._logs)
+        token = OVERLAPPING.set(call)
+        self._bind(call)
+        OVERLAPPING.reset(token)
+        self._report_loaded()
+        return call
+
+    def _bind(self, call: _Call) -> None:
+        """Load the function and its arguments, for one call at a time."""
+        order = call.order
+        for (
+            name,
+            value,
+        ) in order.env.items():  # Some change when an idle process gets a new project.
+            if name != traceparent.VARIABLE and os.environ.get(name) != value:
+                os.environ[name] = value
+        try:
+            target = self._functions.find(order)
+            self._has_setup = True
+            if order.inherited and not inherited.running:  # It is equal for all calls.
+                self._inherited.enter_context(inherited.applied(order.inherited))
+            call.bound = self._functions.bind(target, order)
+        except BaseException as error:
+            call.outcome.set_exception(error)
+
+    def _ask(self, number: int) -> None:
+        self._reports.send(News.LOADED, 0)
+        while b"" not in self._received and self._receive():
+            pass
+
+    def _receive(self) -> bool:
+        """Read from the worker. Returns whether it is still there."""
+        try:
+            data = self._link.recv(_PIECE_BYTES)
+        except ConnectionError:
+            return False
+        self._inbox += data
+        self._received += take_frames(self._inbox)
+        return bool(data)
+
+    async def _serve(self, first: _Call) -> None:
+        hung_up = asyncio.Event()
+        async with asyncio.TaskGroup() as self._tasks:
+            self._start(first)
+            self._obey()
+            self._loop.add_reader(
+                self._link, lambda: self._obey() if self._receive() else hung_up.set()
+            )
+            await hung_up.wait()
+            self._loop.remove_reader(self._link)
+            self._reports.detach()
+            while self._running:
+                for call in self._running.values():
+                    if not call.is_stopped and Path(stop_file(call.stem)).exists():
+                        self._stop(call)
+                await asyncio.sleep(DETACHED_POLL_S)
+
+    def _obey(self) -> None:
+        while self._received:
+            message = overlap_decoder.decode(body) if (body := self._received.popleft()) else 0
+            if isinstance(message, CallOrder):
+                self._start(_Call(message, reports=self._reports, stem=self._logs))
+            elif message in self._running:
+                self._stop(self._running[message])
+
+    def _start(self, call: _Call) -> None:
+        self._running[call.order.attempt] = call
+        call.run_coroutine = partial(self._run_on_loop, call)
+        self._tasks.create_task(self._make(call), name=f"attempt {call.order.attempt}")
+
+    def _stop(self, call: _Call) -> None:
+        call.is_stopped = True
+        is_cancelled = call.thread is None or (call.task is not None and call.task.cancel())
+        self._reports.send(
+            News.CANCELLING if is_cancelled else News.UNSTOPPABLE, call.order.attempt
+        )
+
+    async def _make(self, call: _Call) -> None:
+        in_thread: Callable[..., Any] = partial(self._loop.run_in_executor, self._threads)
+        context = contextvars.copy_context()  # with what imports and `setup` have set
+        context.run(OVERLAPPING.set, call)
+        if call.bound is None and not call.outcome.done():
+            await self._loop.run_in_executor(self._loader, context.run, self._bind, call)
+        if (work := await in_thread(context.run, self._begin, call)) is not None:
+            await asyncio.create_task(call.settle(work, call.outcome), context=context)
+            await in_thread(context.copy().run, self._conclude, call)
+        del self._running[call.order.attempt]
+
+    def _run_on_loop(self, call: _Call, work: Coroutine[Any, Any, Any]) -> Any:
+        outcome: Future[Any] = Future()
+        asyncio.run_coroutine_threadsafe(call.settle(work, outcome), self._loop)
+        return outcome.result()
+
+    def _begin(self, call: _Call) -> Coroutine[Any, Any, Any] | None:
+        """Call the function. Returns its coroutine, or None if the call has ended without one."""
+        call.thread = threading.current_thread()
+        if call.bound is not None:
+            try:
+                if call.is_stopped:
+                    raise asyncio.CancelledError
+                if isinstance(result := call.bound.invoke(), CoroutineType):
+                    call.thread = None
+                    return result
+                call.outcome.set_result(result)
+            except BaseException as error:
+                call.outcome.set_exception(error)
+        self._conclude(call)
+        return None
+
+    def _conclude(self, call: _Call) -> None:
+        call.thread = threading.current_thread()
+        order, path = call.order, value_file(call.stem)
+        exit_code, output, detail, cause, is_large = 0, b"", "", "", False
+        digest, notes = "", b""
+        try:
+            result = self._functions.conclude(call.result, order)
+            notes = notes_of(result, path)
+            output, is_large, digest = self._put_out(result.data, order, path)
+        except BaseException as error:
+            exit_code, detail, output = _report(error, order, is_fork=os.getpid() != self._pid)
+            is_final = isinstance(error, CallFailed) or order.rules_out_retry(error)
+            cause = CALL_FAILED if is_final else ""
+        if os.getpid() != self._pid:
+            _end(exit_code)
+        if not is_large:
+            forget(path)
+        call.at_end.close()
+        duration_us = round((time.monotonic() - call.began_s) * 1e6)
+        with self._measuring:
+            cpu_us, memory_kb = self._use.ended(duration_us)
+            has_no_setup = order.setup and not self._has_setup
+            last_because = "its setup failed" if has_no_setup else self._why_too_large(order)
+            libraries = self._imports.news()
+        end = CallEnd(
+            attempt=order.attempt,
+            exit_code=exit_code,
+            output=output,
+            detail="" if call.is_stopped else detail,
+            duration_us=duration_us,
+            log_bytes=0,
+            is_last=bool(last_because),
+            last_because=last_because,
+            is_large=is_large,
+            cause=cause,
+            cpu_us=cpu_us,
+            memory_kb=memory_kb,
+            digest=digest,
+            notes=b"" if exit_code else notes,
+            libraries=libraries,
+        )
+        call.end(end)

@@ -1,0 +1,199 @@
+"""The executor of calls with `calls_per_process`: each joins the process that the leader has named.
+
+A process that drains takes no more calls, and a new one takes its name. `shared_process.py` follows the
+calls until they end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from titan.api.states import SHARED_CRASH
+from titan.errors import Unavailable
+from titan.exec.core_events import ProcessEnded
+from titan.exec.functions.orders import call_of
+from titan.exec.handover.records import ProcessRecord, Record
+from titan.exec.isolation.context import JobVariables
+from titan.exec.launch import secret_env
+from titan.exec.lifecycle.calls import CallExecutor
+from titan.exec.lifecycle.completion import with_dropped_files
+from titan.exec.lifecycle.execution import Execution, Resource, Upload, Wait
+from titan.exec.lifecycle.function_process import process_of
+from titan.exec.lifecycle.idle_processes import IdleProcesses
+from titan.exec.lifecycle.shared_process import SharedProcess
+from titan.exec.logs.store import LogStore
+from titan.ids import AttemptId
+
+
+@dataclass(kw_only=True, eq=False)
+class OverlapExecutor(Resource[Execution]):
+    """An `Executor`, and the resource that gives each of its calls a place in a process."""
+
+    calls: CallExecutor
+    of_process: Sequence[Resource[Execution]]  # what the calls of a process hold together
+    idle: IdleProcesses
+    variables: JobVariables
+    logs: LogStore
+    resources: Sequence[Resource[Execution]] = ()
+    _open: dict[object, SharedProcess] = field(default_factory=dict)
+    _joined: dict[AttemptId, SharedProcess] = field(default_factory=dict)
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        """Join the call's process, which the first call takes from the pool."""
+        key = self._key(execution)
+        shared = self._open.get(key)
+        if shared is None or self._why_closed(shared, execution):
+            shared = self._open[key] = SharedProcess(execution, calls=self.calls)
+            work = self._prepare(shared)
+            shared.task = asyncio.create_task(work, name=f"process of attempt {execution.key}")
+            shared.task.add_done_callback(partial(self._prepared, shared))
+        shared.members.add(execution.key)
+        self._joined[execution.key] = shared
+        if shared.task is not None:
+            return self._wait(execution, shared.task)
+        self._enter(execution)
+        return None
+
+    def _key(self, execution: Execution) -> object:
+        return execution.order.process, self.idle.key_of(execution.order)
+
+    def _why_closed(self, shared: SharedProcess, execution: Execution) -> str:
+        if shared.function_process is not None and not shared.drains_because:
+            process = process_of(shared)
+            if process.is_closed:
+                shared.drains_because = "it has hung up"
+            elif process.cluster != self.variables.cluster:
+                shared.drains_because = "the cluster's masters or certificates changed"
+            elif process.run != execution.order.run and process.libraries.changed():
+                shared.drains_because = "a library that it had imported has changed"
+        return shared.drains_because
+
+    async def _prepare(self, shared: SharedProcess) -> None:
+        await shared.acquire(iter(self.of_process))
+        process_of(shared).on_gone = shared.on_gone
+
+    def _prepared(self, shared: SharedProcess, task: asyncio.Task[None]) -> None:
+        shared.task = None
+        if task.cancelled() or task.exception() is not None:
+            shared.drains_because = "it could not be started"
+        if shared.key not in shared.members:
+            self.logs.abandon(shared.key)  # a build prints to the log of the first call
+        if not shared.members:
+            self._close(shared)
+
+    async def _wait(self, execution: Execution, preparation: asyncio.Task[None]) -> None:
+        await asyncio.shield(preparation)
+        self._enter(execution)
+
+    def _enter(self, execution: Execution) -> None:
+        shared = self._joined[execution.key]
+        execution.function_process, execution.workspace = process_of(shared), shared.workspace
+        # The cards are held for the process, but the next worker process needs them in every record.
+        execution.gpus = shared.gpus
+
+    def adopt(self, execution: Execution, record: Record) -> None:
+        """Take over a running call. Its process takes no new ones."""
+        assert record.process is not None
+        assert record.process.call is not None
+        known = self.calls.pool.processes.get(record.process.key)
+        shared = known and known.execution
+        if not isinstance(shared, SharedProcess):
+            shared = SharedProcess(execution, calls=self.calls)
+            shared.adopt(self.of_process, record)
+            process_of(shared).on_gone = shared.on_gone
+        shared.journal_bytes = max(shared.journal_bytes, record.process.call.journal_bytes)
+        if record.process.call.is_accompanied:
+            shared.accompanied.add(execution.key)
+        shared.members.add(execution.key)
+        self._joined[execution.key] = shared
+        self._enter(execution)
+        shared.add(execution)
+
+    def release(self, execution: Execution) -> None:
+        """Leave the process. The last call gives it back to the pool."""
+        shared = self._joined.pop(execution.key)
+        shared.members.remove(execution.key)
+        shared.accompanied.discard(execution.key)
+        if execution.function_process is not None:
+            execution.python.remark = execution.function_process.python.remark
+        execution.function_process = execution.stop = None
+        if shared.members:
+            return
+        if self._open.get(key := self._key(shared)) is shared:
+            del self._open[key]
+        if shared.task is None:
+            self._close(shared)
+        else:
+            shared.task.cancel()
+
+    def _close(self, shared: SharedProcess) -> None:
+        shared.close()
+        if shared.function_process is not None:
+            process = process_of(shared)
+            process.on_gone = None
+            if shared.drains_because and not process.has_exited:
+                self.idle.retire(process, secret_env.masked(shared.order, shared.drains_because))
+                if shared.is_signalled:  # a call that could not be stopped still runs
+                    self.calls.wardens.kill(process.key)
+        shared.release()
+
+    def start(self, execution: Execution) -> None:
+        """Send the call to its process."""
+        order, process, shared = execution.order, process_of(execution), self._joined[execution.key]
+        if process.has_exited:
+            raise Unavailable("its process ended before the call began")
+        paths = self.calls.files.values.paths(order.attempt)
+        if process.given is not None and paths:
+            needed = map(self.calls.files.values.paths, shared.members)
+            paths = process.given.offer(dict(item for held in needed for item in held.items()))
+        call = call_of(order, paths, is_confined=process.is_confined)
+        process.send(replace(call, has_last_inputs=False, hidden=tuple(secret_env.hidden(order))))
+        shared.add(execution)
+        self.calls.executions.on_started(execution)
+
+    def record(self, execution: Execution) -> ProcessRecord | None:
+        """Return None once the call has returned. Only its result is then handed over."""
+        shared = self._joined.get(execution.key)
+        found = shared and process_of(shared).record()
+        if shared is None or found is None or found.call is None:
+            return None
+        is_accompanied = execution.key in shared.accompanied
+        call = replace(
+            found.call, journal_bytes=shared.journal_bytes, is_accompanied=is_accompanied
+        )
+        return replace(found, call=call)
+
+    def read_output(
+        self, execution: Execution, end: ProcessEnded
+    ) -> tuple[ProcessEnded, Path | None]:
+        """A small output came with the end."""
+        return end, execution.value
+
+    def conclude(
+        self, execution: Execution, end: ProcessEnded
+    ) -> tuple[ProcessEnded, Upload | None]:
+        """Store a large result. Files are only reported, since nobody knows which call wrote them."""
+        shared, folder = self._joined[execution.key], process_of(execution).folder
+        if end.cause == "out_of_memory":
+            shared.drains_because = "it ran out of memory"
+            if execution.key in shared.accompanied:
+                end = replace(end, cause=SHARED_CRASH, detail=f"out of memory: {end.detail}")
+        if not execution.has_succeeded(end):
+            return end, None
+        is_last = (
+            len(shared.members) == 1
+        )  # Until then, a file may be another call's temporary one.
+        if is_last and folder and (names := [*execution.workspace.strays, *folder.take_names()]):
+            end = with_dropped_files(execution, end, names)
+        if execution.value is None:
+            return end, None
+        execution.end = end
+        execution.release(down_to=self)
+        order, digest = execution.order, execution.value_digest
+        return end, partial(self.calls.files.finish_call, order, execution.value, digest=digest)

@@ -1,0 +1,76 @@
+"""Calls with `calls_per_process`: which of them may share a process, and how they are counted.
+
+Each such attempt names its process, as a kind and a number. The attempts of one process hold one job's
+slots, resources and quota together, from the first assignment until the last has ended or waits.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+import msgspec
+
+from titan.api.states import SHARED_CRASH
+from titan.fsm.state.features import Feature
+from titan.fsm.state.model import Attempt, Job, Run
+from titan.spec.model import JobSpec
+from titan.spec.warm_calls import setup_key
+
+_decode_spec: Final = msgspec.msgpack.Decoder(JobSpec).decode
+
+
+class Overlap(NamedTuple):
+    """Up to `calls_max` calls of one `kind` run in one process at the same time."""
+
+    kind: str
+    calls_max: int
+
+    def process(self, number: int) -> str:
+        """Return the name of one of a worker's processes of this kind."""
+        return f"{self.kind}.{number}"
+
+
+def overlap_of(run: Run, job: Job) -> Overlap | None:
+    """Return how the job shares a process, or None if it does not.
+
+    The kind only decides what is counted together. A worker still compares its own key before it lets
+    two calls into one process. Changing the digest needs a version gate.
+    """
+    if not job.features & Feature.OVERLAPS:
+        return None
+    spec = _decode_spec(job.spec)
+    call, count = spec.call, calls_max(job, spec)
+    assert call is not None
+    parts = (
+        (run.namespace, run.name, run.pipeline, run.owner, job.authors or run.authors),
+        (spec.bundle, spec.bundle_times, run.bundle, run.bundle_times),
+        (run.parameters, run.date, job.demand, count),
+        (call.module, call.name, call.path, setup_key(call), call.inherited, spec.console),
+        (spec.env, spec.secrets, spec.isolation, spec.image, spec.network),
+        (spec.python, spec.requirements, spec.requirements_file, spec.environment, spec.setup),
+    )
+    return Overlap(
+        hashlib.blake2b(msgspec.msgpack.encode(parts), digest_size=12).hexdigest(), count
+    )
+
+
+def calls_max(job: Job, spec: JobSpec | None = None) -> int:
+    """Return how many calls the job's process may have. After a shared crash, the job runs alone."""
+    if not job.features & Feature.OVERLAPS:
+        return 1
+    if any(record.cause == SHARED_CRASH for record in job.history):
+        return 1
+    return (spec or _decode_spec(job.spec)).calls_per_process
+
+
+def counted_once(attempts: Iterable[Attempt]) -> Iterator[Attempt]:
+    """Yield the attempts, but only the first of those that share a process."""
+    seen: set[tuple[str, str]] = set()
+    for attempt in attempts:
+        if attempt.process:
+            if (attempt.worker, attempt.process) in seen:
+                continue
+            seen.add((attempt.worker, attempt.process))
+        yield attempt
