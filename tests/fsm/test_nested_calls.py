@@ -438,3 +438,22 @@ def test_a_future_is_skipped_only_with_its_task(machine, jobs):
     assert read(machine.state, query).runs[0].repeated_calls == 0
     machine.do(RepairRun(run=run, action="skip", jobs=jobs))
     assert (machine.run_view(run).state, machine.states(run)["bad"]) == ("COMPLETED", "FAILED")
+
+
+def test_the_first_step_of_a_task_does_not_search_its_run(machine, monkeypatch):
+    class Unsearchable(dict):
+        values = None
+
+    run = machine.submit([job("top"), job("other")])
+    attempt = machine.assign(run, "top")
+    with monkeypatch.context() as patch:
+        patch.setattr("titan.fsm.runs.added.read_only", Unsearchable)
+        assert earlier(machine, run) == EarlierCalls(may_have_secrets=False)
+    machine.do(AddJobs(run=run, jobs=(job("call"),)), attempt=attempt)
+    assert list(earlier(machine, run).calls) == ["call"]
+
+
+def test_a_task_with_secrets_is_told_to_look_for_them_in_its_steps(machine, monkeypatch):
+    run, spec = machine.submit([job("top")]), job("top", secrets={"KEY": "${{ secrets.key }}"})
+    monkeypatch.setattr("titan.fsm.runs.added.decode_spec", lambda _: spec)
+    assert earlier(machine, run).may_have_secrets

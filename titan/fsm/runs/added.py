@@ -100,6 +100,9 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             return not (_is_resumed_for(job, task) or _is_replayed(run, job, task))
         return _is_stale(run, job, task.id) or _runs_again(run, job, task)
 
+    progress, steps = progress_of(run, task), steps_of(state, run, task)
+    # Every task with a step asks, so a search of the run would make a map of them quadratic.
+    has_added_nothing = task.attempts == 1 and progress is None
     calls = {
         job.id: EarlierCall(
             attempt_of(job.added),
@@ -108,10 +111,9 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             job.state.is_over,
             job.added.is_outdated,
         )
-        for job in read_only(run.jobs).values()
+        for job in (() if has_added_nothing else read_only(run.jobs).values())
         if job.added is not None and job.added.by == task.id
     }
-    progress, steps = progress_of(run, task), steps_of(state, run, task)
     around = dict.fromkeys(one.above for one in steps.values() if one.work != WAIT_WORK)
     jobs = map(read_only(run.jobs).__getitem__, calls if progress and progress.replays_ms else ())
     cleanup = steps.get(CLEANUP_AFTER_STEPS)
@@ -127,6 +129,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         has_failed=has_raised(task) or _was_not_retried(task),
         has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
         replaced_calls=_replaced_calls(run, task),
+        may_have_secrets=bool(decode_spec(task).secrets),
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import os
 from collections.abc import Callable, Iterable
+from types import FunctionType
 from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from titan.sdk.task.context import STAND_IN, attempt_id, current
@@ -94,6 +95,8 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
 def is_async(work: Callable[..., Any]) -> bool:
     """Also behind a plain decorator, as the methods of the asynchronous clients of models are."""
     work = unwrapped(work)
+    if type(work) is FunctionType and not vars(work):  # It wraps nothing.
+        return bool(work.__code__.co_flags & inspect.CO_COROUTINE)
     return any(map(inspect.iscoroutinefunction, (work, inspect.unwrap(work), type(work).__call__)))
 
 

@@ -36,7 +36,7 @@ from contextvars import ContextVar
 from io import BytesIO
 from itertools import islice
 from pathlib import Path
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -448,7 +448,8 @@ class Steps:
         return record
 
     async def _follow_history(self, doing: Doing, order: CallOrder, *, is_known: bool) -> None:
-        await order.load(self._client)
+        if not (await order.load(self._client)).may_have_secrets:
+            self._secrets = self._secrets or OwnSecrets({})
         order.history.note_places()
         if doing.place is not None:
             doing.secrets = secrets = None if is_known else await self.secrets()
@@ -678,6 +679,10 @@ def _by_key() -> None:
 
 
 def _parameters(work: Callable[..., Any]) -> list[str]:
+    if type(work) is FunctionType and not vars(work):  # No decorator has changed its signature.
+        code = work.__code__
+        if not code.co_flags & inspect.CO_VARARGS:
+            return list(code.co_varnames[: code.co_argcount])
     try:
         return list(read_signature(work).parameters)
     except (TypeError, ValueError):
