@@ -294,8 +294,8 @@ CASES = (
         ),
         sizes={"steps": 600, "tasks": 300},
         quick={"steps": 200, "tasks": 100},
-        sides=_sides("steps", "functions", "dbos", "temporal", temporal={"steps": 40, "tasks": 50}),
-        note="Temporal is asked for 40 steps and 50 tasks. Its steps are activities.",
+        sides=_sides("steps", "functions", "dbos", "temporal", temporal={"steps": 20, "tasks": 20}),
+        note="Temporal is asked for 20 steps and 20 tasks. Its steps are activities.",
     ),
     Case(
         name="Q1",

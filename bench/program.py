@@ -59,7 +59,7 @@ def step_figures(run: Callable[[range, int], list[int]], sizes: Mapping[str, Any
         assert sums == list(range(steps, steps + tasks))
         return took_s
 
-    seconds(20, 2)  # This warms the system up.
+    seconds(sizes["tasks"] // 10, 2)  # This warms the system up.
     return {
         "step_ms": seconds(1, sizes["steps"]) * 1e3 / sizes["steps"],
         "per_s": sizes["tasks"] / seconds(sizes["tasks"], 3),
