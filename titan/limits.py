@@ -781,6 +781,7 @@ BLOB_UNASKED_BYTES: Final = 256 * KIB  # cheaper to send than to ask whether it 
 OBJECT_PLACE_KNOWN_S: Final = 30.0  # an uploader remembers which sizes go to the masters
 BLOB_GROUP_BYTES_MAX: Final = 8 * MIB  # of small blobs that share one upload
 BLOB_GROUP_BLOBS_MAX: Final = 64
+BLOB_GROUP_WAIT_S: Final = 0.02  # for more results of a busy worker; less than it is pre-filled for
 BLOB_GROUPS_AT_ONCE: Final = 2  # of a worker; further blobs wait and form the next group
 BLOB_CACHED_BYTES_MAX: Final = 256 * KIB  # a larger upload does not stay in a master's page cache
 BLOB_PACK_BYTES: Final = 8 * MIB  # uploads of small blobs wait while one pack is compacted

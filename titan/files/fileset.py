@@ -389,7 +389,8 @@ async def store(
 ) -> Manifest:
     """Upload the files, which are sorted by path, with `put`. Returns their manifest.
 
-    `scratch`: a folder for temporary files. `with_metadata`: the cluster can store times and links.
+    `scratch`: a folder for temporary files, which is created if there are any.
+    `with_metadata`: the cluster can store times and links.
     `unchanged`: see `FileMetadata`. `left_out`: from `look_at`, for the attempt that resumes.
     `removed`: see `Listing`.
     """
@@ -417,6 +418,7 @@ async def _store_value(value: object, path: Path, put: Store) -> Digest:
         return Digest("")
     data = msgspec.msgpack.encode(value, order="deterministic" if type(value) is Given else None)
     digest = Digest(hashlib.sha256(data).hexdigest())
+    path.parent.mkdir(parents=True, exist_ok=True)
     await asyncio.to_thread(path.write_bytes, data)
     await put(digest, path)
     await asyncio.to_thread(path.unlink, missing_ok=True)
@@ -437,6 +439,7 @@ async def _store_packed(
 ) -> Manifest:
     """Many files: their bytes one after the other in one blob, their entries in another."""
     pack, listing = scratch / "pack", scratch / "listing"
+    pack.parent.mkdir(parents=True, exist_ok=True)
     await asyncio.to_thread(_write_pack, found, entries, pack=pack, listing=listing)
     digests = []
     for path in (listing, pack):

@@ -508,7 +508,6 @@ class AttemptFiles:
         async with asyncio.timeout(OUTPUTS_TIMEOUT_S + size / UPLOAD_BYTES_PER_S_MIN):
             entries = await asyncio.to_thread(fileset.hashed, found, is_fast=is_fast)
             scratch = self._scratch / f"out-{order.attempt}"
-            scratch.mkdir(parents=True, exist_ok=True)
             with_metadata = order.version >= Since.FILE_METADATA
             try:
                 return await fileset.store(

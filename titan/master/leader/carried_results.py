@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,7 +19,13 @@ from titan.errors import TitanError
 from titan.fsm.files.objects import store_for
 from titan.fsm.state.model import State, Worker
 from titan.ids import AttemptId, Digest
-from titan.limits import CARRIED_BYTES_MAX, CARRIED_FILES_MAX, OUTPUTS_TIMEOUT_S
+from titan.limits import (
+    BLOB_GROUP_WAIT_S,
+    CARRIED_BYTES_MAX,
+    CARRIED_FILES_MAX,
+    OUTPUTS_TIMEOUT_S,
+    SMALL_RESULTS_AT_ONCE,
+)
 from titan.spec import fast_paths
 from titan.spec.version_gates import Since
 from titan.wire.messages import AttemptEnded, RunAttempt
@@ -40,15 +47,28 @@ def may_carry(state: State, order: RunAttempt, worker: Worker) -> bool:
     )
 
 
+class _Waiting(NamedTuple):
+    result: AttemptEnded
+    is_live: Callable[[], bool]
+    then: Callable[[AttemptEnded], None]
+    until_s: float
+
+
 class CarriedResults:
     """The results of one worker's session whose files are being stored."""
 
     def __init__(self, blobs: BlobKeeper) -> None:
         self._blobs = blobs
-        self._storing: dict[AttemptId, asyncio.Task[None]] = {}
-        self._unstored: dict[Digest, bytes] = {}
-        self._turn = asyncio.Lock()
-        self.waits: dict[AttemptId, str] = {}  # as in `Heartbeat.waits`
+        self._backlog = 0
+        self._waiting: dict[AttemptId, _Waiting] = {}
+        self._storing: asyncio.Task[None] | None = None
+        self._problem = ""  # of the latest batch
+
+    @property
+    def waits(self) -> dict[AttemptId, str]:
+        """What each attempt waits for, as in `Heartbeat.waits`."""
+        text = f"waiting for the masters to store its results: {self._problem}"
+        return dict.fromkeys(self._waiting, text) if self._problem else {}
 
     def store(
         self,
@@ -57,58 +77,59 @@ class CarriedResults:
         uploader: str,
         is_live: Callable[[], bool],
         then: Callable[[AttemptEnded], None],
+        backlog: int = 0,
     ) -> None:
-        """Calls `then` with the result, or with the failure to store its files."""
+        """Calls `then` with the result, or with the failure to store its files.
 
-        async def work() -> None:
-            try:
-                problem = await self._keep_all(result, uploader=uploader, is_live=is_live)
-            finally:
-                del self._storing[result.attempt]
-                self.waits.pop(result.attempt, None)
-            failed = replace(result, exit_code=1, cause=_NOT_STORED, detail=problem, artifacts=None)
-            then(failed if problem else result)
-
-        if result.attempt not in self._storing:
-            self._storing[result.attempt] = asyncio.create_task(work(), name="store a result")
+        `backlog` is how many more attempts the worker has than it needs to keep its slots busy. While
+        fewer results than that are here, they wait for others.
+        """
+        self._backlog = backlog
+        files = result.carried
+        if len(files) > CARRIED_FILES_MAX or sum(map(len, files)) > CARRIED_BYTES_MAX:
+            then(_failed(result, "the result is too large to be sent without an upload"))
+            return
+        until_s = asyncio.get_running_loop().time() + OUTPUTS_TIMEOUT_S
+        self._waiting.setdefault(result.attempt, _Waiting(result, is_live, then, until_s))
+        if self._storing is None or self._storing.done():
+            self._storing = asyncio.create_task(self._store_all(uploader), name="store results")
 
     def close(self) -> None:
         """The session is over."""
-        for task in self._storing.values():
-            task.cancel()
+        self._waiting.clear()
+        if self._storing is not None:
+            self._storing.cancel()
 
-    async def _keep_all(
-        self, result: AttemptEnded, *, uploader: str, is_live: Callable[[], bool]
-    ) -> str:
-        """Returns why the files are not stored; "" if they are."""
-        files = result.carried
-        if len(files) > CARRIED_FILES_MAX or sum(map(len, files)) > CARRIED_BYTES_MAX:
-            return "the result is too large to be sent without an upload"
-        loop = asyncio.get_running_loop()
-        until_s, problem = loop.time() + OUTPUTS_TIMEOUT_S, "the attempt has ended"
-        while is_live() and loop.time() < until_s:
+    async def _store_all(self, uploader: str) -> None:
+        while self._waiting:
+            if len(self._waiting) < min(SMALL_RESULTS_AT_ONCE, self._backlog):
+                await asyncio.sleep(BLOB_GROUP_WAIT_S)
+            self._give_up_overdue()
+            batch = [
+                entry.result for entry in islice(self._waiting.values(), SMALL_RESULTS_AT_ONCE)
+            ]
+            files = (data for result in batch for data in result.carried)
+            blobs = {Digest(hashlib.sha256(data).hexdigest()): data for data in files}
             try:
-                await self._keep(files, uploader=uploader)
+                await self._blobs.keep_small(blobs, uploader=uploader)
             except (TitanError, OSError) as error:
-                problem = str(error) or type(error).__name__
-                self.waits[result.attempt] = (
-                    f"waiting for the masters to store its results: {problem}"
-                )
+                self._problem = str(error) or type(error).__name__
                 await asyncio.sleep(_RETRY_S)
             else:
-                return ""
-        return problem
+                self._problem = ""
+                for result in batch:  # in one turn of the loop, so that they share an entry
+                    self._finish(result)
 
-    async def _keep(self, files: Sequence[bytes], *, uploader: str) -> None:
-        """Add the files to the next batch. The first of its results to get a turn stores all of it."""
-        batch = self._unstored
-        own = {Digest(hashlib.sha256(data).hexdigest()): data for data in files}
-        batch.update(own)
-        await asyncio.sleep(0)  # The other results of the same read join it.
-        async with self._turn:
-            if batch is self._unstored:
-                self._unstored = {}
-                await self._blobs.keep_small(batch, uploader=uploader)
-                batch.clear()
-        if batch:  # It has failed, so each result finds its own error.
-            await self._blobs.keep_small(own, uploader=uploader)
+    def _give_up_overdue(self) -> None:
+        now_s = asyncio.get_running_loop().time()
+        for entry in list(self._waiting.values()):
+            if not entry.is_live() or (self._problem and now_s >= entry.until_s):
+                self._finish(_failed(entry.result, self._problem or "the attempt has ended"))
+
+    def _finish(self, result: AttemptEnded) -> None:
+        if (entry := self._waiting.pop(result.attempt, None)) is not None:
+            entry.then(result)
+
+
+def _failed(result: AttemptEnded, problem: str) -> AttemptEnded:
+    return replace(result, exit_code=1, cause=_NOT_STORED, detail=problem, artifacts=None)

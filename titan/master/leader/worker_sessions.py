@@ -637,8 +637,10 @@ class WorkerSessions:
     def on_carried(self, session: WorkerSession, message: AttemptEnded) -> None:
         """Store the files that came with a result, and then propose it."""
         attempt, link = message.attempt, session.connection
+        worker = self._state.workers.get(session.worker)
         session.carried.store(
             message,
+            backlog=len(worker.live) - 2 * worker.slots if worker else 0,
             uploader=UNRESTRICTED_UPLOADER if link is not None and link.is_encrypted else "",
             is_live=lambda: attempt in self._state.attempts or attempt in self._state.lost_attempts,
             then=lambda stored: self.on_ended(session, stored),

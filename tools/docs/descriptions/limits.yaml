@@ -716,6 +716,7 @@ Master internals:
   BLOB_GROUP_BYTES_MAX: Total size of small blobs that share one upload
   BLOB_GROUP_BLOBS_MAX: Small blobs that share one upload
   BLOB_GROUPS_AT_ONCE: Shared uploads of a worker at once
+  BLOB_GROUP_WAIT_S: Time for which the small files of a busy worker wait to share a sync with others
   BLOB_PACK_BYTES: Size at which a master starts a new pack of small blobs
   BLOB_PACKS_PER_SWEEP: Packs that each sweep compacts although most of their bytes are in use
   BLOB_SMALL_BYTES: Largest blob that is replicated without resuming, and checksummed on first read
