@@ -310,8 +310,10 @@ FRESH_ANSWER_ROWS_MAX: Final = 1_000  # with more runs and schedules, callers sh
 SHARED_ANSWER_S: Final = (
     1.5  # for so long: half the period at which a dashboard asks for its timeline
 )
+SHARED_ANSWER_ROWS: Final = 40_000  # with more runs and schedules, that time grows in proportion
 SHARED_ANSWERS_MAX: Final = 256  # a few for each namespace that somebody watches
 RUNS_PER_TURN: Final = 1000  # read in one turn of the event loop: up to 4 ms
+WORKERS_PER_TURN: Final = 100  # with their attempts: up to 10 ms
 METRIC_SERIES_PER_TURN: Final = 200  # a histogram counts as one: up to 6 ms
 NAME_CANDIDATES_MAX: Final = 10  # listed for an ambiguous name
 WHY_RUN_JOBS_MAX: Final = 5  # explained for a run; each may cost the leader a trial plan
@@ -421,6 +423,7 @@ FIRST_LOOK_S: Final = 1.0  # that a wait for a run or key has at least for the f
 RESUMED_LOOK_S: Final = 2.0  # that a resumed wait has at least
 LINEAGE_DEPTH_MAX: Final = 64  # tasks above a job that count for its place; deeper jobs are equals
 CIRCLE_STEPS_MAX: Final = 20_000  # nodes and edges of the wait-for graph in one search
+CIRCLE_STEPS_PER_TURN: Final = 2000  # after these, the next suspect waits: about 10 ms
 DEADLOCK_GRACE_MS: Final = 5000  # a cycle must last this long before the leader acts on it
 DEADLOCK_ABSENCE_MS: Final = 600_000  # a worker that is gone for less may bring the missing room
 DEADLOCK_JOBS_PER_RUN_MAX: Final = 1000  # unfinished jobs of one run that a search follows

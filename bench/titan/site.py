@@ -1,8 +1,9 @@
 """The longest stalls of a leader with a large, varied state: `python -m bench.titan.site --scale 0.1`.
 
-At scale 1, a real master in this process has 10,000 scheduled pipelines in 50 namespaces, 5,000 workers,
-and 100,000 waiting runs of 1,000 sizes. Each part of the load runs in turn, and each callback of the
-event loop is timed in CPU time. Workers are records without connections, and there is no TLS.
+At scale 1, a real master with TLS in this process has 10,000 scheduled pipelines in 50 namespaces, 2,000
+triggers, 5,000 full workers of three sizes, and about 100,000 waiting runs of 1,000 sizes, a tenth of them
+with one of 5,000 concurrency keys. Two cores cannot drive everything at once, so the parts of the load
+run in turn. The workers are connected only in the part `workers`, and are records in the others.
 """
 
 from __future__ import annotations
@@ -11,16 +12,27 @@ import argparse
 import asyncio
 import contextlib
 import logging
+import shutil
 import socket
+import ssl
+import subprocess
+import sys
 import tempfile
 import time
-import urllib.request
-from collections.abc import AsyncIterator, Awaitable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from http import HTTPStatus
+from http.client import HTTPSConnection
 from itertools import islice
 from pathlib import Path
+from typing import TypeVar
 from unittest.mock import patch
 
+import msgspec
+
+from bench.titan.stalls import reported
+from chaos.launcher import Issuer
 from titan.api.base import Command
 from titan.api.commands import VERSION, encode_command
 from titan.api.jobs import FinishAttempt
@@ -28,17 +40,32 @@ from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import SubmitRun
 from titan.api.schedules import SetSchedule
+from titan.api.security import AddAccessToken, SetUser
 from titan.api.triggers import SetTriggers
 from titan.api.workers import JoinWorker
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.state.model import Worker
 from titan.ids import JobId, WorkerId, run_id_of
 from titan.master import app
 from titan.master.config import MasterConfig
+from titan.master.slices import in_slices
 from titan.master.wiring import Master
-from titan.spec.model import JobSpec, ScheduleSpec
+from titan.sched.workers.liveness import Leases
+from titan.security.own_files import OwnFiles
+from titan.security.tokens import ACCESS, Token
+from titan.spec.model import Concurrency, JobSpec, ScheduleSpec, TriggerSpec
+from titan.wire.messages import Register
+from titan.wire.room import make_room
 
+T = TypeVar("T")
 HOME_PAGE = ("activity", "attention", "pauses", "activity/timeline")
-OTHER_PAGES = ("pipelines", "schedules", "activity/pipelines", "search/runs", "fleet", "workers")
+OTHER_PAGES = (
+    "pipelines", "schedules", "triggers", "activity/pipelines", "pipelines/p0/history", "runs",
+    "runs?name=none", "search/runs", "search/jobs?word=a", "fleet", "fleet?whole=true", "workers",
+    "namespaces", "gates", "services", "dead",
+)  # fmt: skip
+_TRIGGERS = {"input": TriggerSpec(on="key", what="input")}
+PARTS = ("jobs", "sync", "schedules", "pages", "dashboards", "snapshot", "workers")
 
 
 class Site:
@@ -47,6 +74,13 @@ class Site:
     def __init__(self, master: Master, *, namespaces: int) -> None:
         self.master, self.term = master, master.leadership.need()
         self._namespaces = ["", *(f"team{number}" for number in range(1, namespaces))]
+        self.token = Token.draw(ACCESS)
+
+    async def sign_in(self) -> None:
+        """Make the token of the HTTP requests valid."""
+        token = self.token
+        access = AddAccessToken(id=token.id, digest=token.digest, owner="ops", valid_ms=10**8)
+        await self.commit([(0, SetUser(name="ops", role="admin")), (0, access)])
 
     async def commit(self, numbered: Iterable[tuple[int, Command]]) -> None:
         """Commit the commands, a hundred to an entry."""
@@ -67,6 +101,9 @@ class Site:
         await self.commit(
             (n, _schedule(n, f"{n // 60 % 60} {n % 60} {hour} * * *")) for n in numbers
         )
+        await self.commit(
+            (n, SetTriggers(pipeline=f"p{n}", triggers=_TRIGGERS)) for n in numbers[::5]
+        )
 
     async def add_runs(self, numbers: range, *, sizes: int) -> None:
         """Submit runs of one job each."""
@@ -75,23 +112,36 @@ class Site:
             size = number // 7 % sizes
             asked = {"cpu_milli": 1000 * (1 + size % 3), "memory_mb": 1024 + 14_000 * size // sizes}
             job = JobSpec(id=JobId("a"), shell=b"true", resources=asked)
-            return SubmitRun(run=run_id_of(number + 1), name=f"task{number % 3}", jobs=(job,))
+            keys = () if number // 50 % 10 != 9 else (Concurrency(key=f"k{number // 500 % 100}"),)
+            return SubmitRun(
+                run=run_id_of(number + 1), name=f"task{number % 3}", jobs=(job,), concurrency=keys
+            )
 
         await self.commit((number, run(number)) for number in numbers)
 
     async def add_workers(self, count: int) -> None:
         """Let workers of three sizes join, and wait until they are full."""
-        assert self.term.planner is not None
-        for number in range(count):
-            self.term.planner.session_up(WorkerId(f"w{number}"))
         await self.commit((0, _worker(number)) for number in range(count))
+        await self.admit_workers()
+
+    async def admit_workers(self) -> None:
+        """Let the planner use the workers as if they had connected."""
+        assert self.term.planner is not None
+        async for workers in in_slices(list(self.term.state.workers), size=100):
+            for worker in workers:
+                self.term.on_session_up(worker)
         await self.planned()
 
     async def planned(self) -> None:
         """Wait until the planner has placed what it can."""
         planner = self.term.planner
         assert planner is not None
-        while planner.is_behind or planner.fleet.freed or not planner.queue.is_settled:
+        while (
+            planner.is_behind
+            or planner.fleet.freed
+            or planner._in_flight
+            or not planner.queue.is_settled
+        ):
             await asyncio.sleep(0.01)
 
     async def end_jobs(self, count: int) -> None:
@@ -106,7 +156,7 @@ class Site:
         for number in range(0, pipelines, len(self._namespaces)):
             steps += (
                 _pipeline(number, description="new"),
-                SetTriggers(pipeline=f"p{number}", triggers={}),
+                SetTriggers(pipeline=f"p{number}", triggers=_TRIGGERS),
             )
         await self.commit([(0, ApplyPipelineChanges(steps=tuple(steps)))])
 
@@ -117,18 +167,30 @@ class Site:
         await self.commit((number, _schedule(number, cron)) for number in range(count))
         while len(self.term.state.runs) < runs:
             await asyncio.sleep(0.1)
+        fired = islice(reversed(self.term.state.runs.values()), count)
+        entries = len({run.revision for run in fired})
+        print(f"{count} firings took {entries} log entries")
+        await self.planned()
 
-    async def get(self, *paths: str) -> None:
-        """Request the paths from other threads, whose time does not count."""
+    async def get(self, *paths: str, tabs: int = 1, rounds: int = 1) -> None:
+        """Request the paths every three seconds, from threads whose time does not count."""
+        config = self.master.config
+        assert config.own_files is not None
+        tls = ssl.create_default_context(cafile=config.own_files.roots)
 
-        def fetch(path: str) -> None:
-            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-            with opener.open(f"http://{self.master.config.http}{path}", timeout=120) as answer:
-                answer.read()
+        def browse() -> None:
+            with contextlib.closing(HTTPSConnection(config.http, context=tls, timeout=300)) as tab:
+                for number in range(rounds):
+                    time.sleep(3 if number else 0)
+                    for path in paths:
+                        tab.request("GET", path, headers={"Authorization": f"Bearer {self.token}"})
+                        answer = tab.getresponse()
+                        body = answer.read()
+                        assert answer.status == HTTPStatus.OK, (path, body)
 
-        with ThreadPoolExecutor(20) as threads:  # the master needs the loop's own threads
+        with ThreadPoolExecutor(tabs) as threads:  # the master needs the loop's own threads
             await asyncio.gather(
-                *(asyncio.wrap_future(threads.submit(fetch, path)) for path in paths)
+                *(asyncio.wrap_future(threads.submit(browse)) for _ in range(tabs))
             )
 
 
@@ -152,83 +214,180 @@ def _worker(number: int) -> JoinWorker:
     )
 
 
-@contextlib.asynccontextmanager
-async def open_site(folder: Path, *, namespaces: int) -> AsyncIterator[Site]:
-    """Run an empty master on loopback."""
-    with (
-        socket.create_server(("127.0.0.1", 0)) as wire,
-        socket.create_server(("127.0.0.1", 0)) as web,
-    ):
-        listen, http = (f"127.0.0.1:{port.getsockname()[1]}" for port in (wire, web))
-    master = Master(MasterConfig(data_dir=folder, listen=listen, http=http))
-    async with contextlib.AsyncExitStack() as stack:
-        works = await app._open(master, stack)
-        tasks = [asyncio.create_task(work, name=name) for name, work in works.items()]
-        stack.push_async_callback(app._cancel, tasks)
-        async with asyncio.timeout(60):
-            while master.replica.state.version < VERSION:
-                await asyncio.sleep(0.02)
-        yield Site(master, namespaces=namespaces)
-
-
-async def report(part: str, work: Awaitable[object]) -> None:
-    """Print the CPU time of the event loop during the work, and its longest callback."""
-    longest, run = (0.0, ""), asyncio.Handle._run
-
-    def timed(handle: asyncio.Handle) -> None:
-        nonlocal longest
-        callback, began_s = getattr(handle, "_callback", None), time.thread_time()
-        run(handle)
-        if (took_s := time.thread_time() - began_s) > longest[0]:
-            task = getattr(callback, "__self__", None)
-            name = task.get_name() if isinstance(task, asyncio.Task) else ""
-            longest = (
-                took_s,
-                "a request"
-                if name.startswith("Task-")
-                else name or getattr(callback, "__qualname__", ""),
-            )
-
-    began_s = time.thread_time()
-    with patch.object(asyncio.Handle, "_run", timed):
-        await work
-    total_ms = (time.thread_time() - began_s) * 1000
-    print(
-        f"{part:28}{total_ms:8.0f} ms, longest {longest[0] * 1000:4.0f} ms: {longest[1]}",
-        flush=True,
+def _registration(worker: Worker) -> Register:
+    return Register(
+        worker=worker.id,
+        incarnation=worker.incarnation,
+        name=worker.name,
+        capabilities=worker.capabilities,
+        slots=worker.slots,
+        resources=worker.resources,
+        holds=tuple(worker.live),
+        epoch_seen=0,
+        version=worker.version,
     )
 
 
-async def measure(folder: Path, *, scale: float, workers: int) -> None:
-    """Build the site, and report each part of its load."""
+def _config(folder: Path, *, certificates: Path | None) -> MasterConfig:
+    """Choose free ports for a new master. It must keep them when it starts again."""
+    addresses = folder / "addresses"
+    if not addresses.exists():
+        with (
+            socket.create_server(("127.0.0.1", 0)) as wire,
+            socket.create_server(("127.0.0.1", 0)) as web,
+        ):
+            addresses.write_text(" ".join(f"127.0.0.1:{s.getsockname()[1]}" for s in (wire, web)))
+    listen, http = addresses.read_text().split()
+    files = None
+    if certificates is not None:
+        own = str(certificates / "master/certificate-and-key.pem")
+        files = OwnFiles(certificate=own, key=own, roots=str(certificates / "master/roots.pem"))
+    return MasterConfig(data_dir=folder / "master", listen=listen, http=http, own_files=files)
 
-    def scaled(count: int) -> int:
-        return max(1, round(count * scale))
 
-    async with open_site(folder, namespaces=scaled(50)) as site:
-        await report("saving pipelines", site.add_pipelines(range(scaled(10_000))))
-        await report("submitting runs", site.add_runs(range(scaled(100_000)), sizes=scaled(1000)))
-        await report("filling workers", site.add_workers(workers or scaled(5000)))
+@contextlib.asynccontextmanager
+async def _serving(config: MasterConfig) -> AsyncIterator[Master]:
+    master = Master(config)
+    async with contextlib.AsyncExitStack() as stack:
+        # Workers without connections send no heartbeats.
+        stack.enter_context(patch.object(Leases, "expired", lambda *_: []))
+        works = await app._open(master, stack)
+        tasks = [asyncio.create_task(work, name=name) for name, work in works.items()]
+        stack.push_async_callback(app._cancel, tasks)
+        await asyncio.sleep(0)  # a starting process collects all its garbage once
+        yield master
+
+
+async def _leading(master: Master, *, namespaces: int) -> Site:
+    async with asyncio.timeout(120):
+        while True:
+            term = master.leadership.current
+            if term is not None and term.is_on and term.state.version == VERSION:
+                return Site(master, namespaces=namespaces)
+            await asyncio.sleep(0.02)
+
+
+@contextlib.asynccontextmanager
+async def open_site(
+    folder: Path, *, namespaces: int, certificates: Path | None = None
+) -> AsyncIterator[Site]:
+    """Run a master on loopback."""
+    async with _serving(_config(folder, certificates=certificates)) as master:
+        yield await _leading(master, namespaces=namespaces)
+
+
+async def report(part: str, work: Awaitable[T]) -> T:
+    """Print a row of the table for this work."""
+    with reported(part):
+        await asyncio.sleep(0)  # the current turn is not timed
+        result = await work
+        await asyncio.sleep(0)
+    return result
+
+
+@dataclass
+class Benchmark:
+    """Builds a site in a folder once, and measures copies of it."""
+
+    folder: Path
+    scale: float
+
+    def scaled(self, count: int) -> int:
+        """Return a count of the full site at this scale."""
+        return max(1, round(count * self.scale))
+
+    async def build(self) -> None:
+        """Fill a master, and leave its data in `built`."""
+        scaled, tls = self.scaled, self.folder / "tls"
+        issuer = Issuer(tls)
+        issuer.files("master", "master")
+        issuer.files("worker", "worker")
+        data = Path(tempfile.mkdtemp(dir=self.folder))
+        async with open_site(data, namespaces=scaled(50), certificates=tls) as site:
+            await report("saving pipelines", site.add_pipelines(range(scaled(10_000))))
+            runs = site.add_runs(range(scaled(122_000)), sizes=scaled(1000))
+            await report("submitting runs", runs)
+            await report("filling workers", site.add_workers(scaled(5000)))
+            await site.master.raft.backup(timeout_s=600)
+        data.rename(self.folder / "built")
+
+    async def measure(self, parts: list[str], *, scratch: Path) -> None:
+        """Start a leader on a copy of the data, and report each part of its load."""
+        shutil.copytree(self.folder / "built", scratch, dirs_exist_ok=True)
+        async with _serving(_config(scratch, certificates=self.folder / "tls")) as master:
+            site = await report("a leader's start", _leading(master, namespaces=self.scaled(50)))
+            await report("its first plans", site.admit_workers())
+            await site.sign_in()
+            state = site.term.state
+            print(f"{len(state.runs)} runs, of which {len(state.attempts)} are on workers")
+            for part in parts:
+                await getattr(self, f"_{part}")(site)
+
+    async def _jobs(self, site: Site) -> None:
         await report("30 job ends", site.end_jobs(30))
-        await report("a sync", site.sync(scaled(10_000)))
-        await report("a fifth of the schedules", site.fire(scaled(2000)))
+
+    async def _sync(self, site: Site) -> None:
+        await report("a sync of one namespace", site.sync(self.scaled(10_000)))
+
+    async def _schedules(self, site: Site) -> None:
+        await report("a fifth of the schedules", site.fire(self.scaled(2000)))
+
+    async def _pages(self, site: Site) -> None:
         for path in ("/metrics", *(f"/api/v1/{name}" for name in OTHER_PAGES)):
             await report(path, site.get(path))
+
+    async def _dashboards(self, site: Site) -> None:
+        paths = [f"/api/v1/{name}" for name in HOME_PAGE]
         for tabs in (1, 20):
-            await report("2 idle seconds", asyncio.sleep(2))
-            await report(
-                f"Home in {tabs} tabs", site.get(*(f"/api/v1/{name}" for name in HOME_PAGE * tabs))
-            )
+            await report("9 idle seconds", asyncio.sleep(9))
+            await report(f"9 seconds of Home in {tabs} tabs", site.get(*paths, tabs=tabs, rounds=4))
+
+    async def _snapshot(self, site: Site) -> None:
+        snapshot = site.master.raft.backup(timeout_s=600)
+        await report("a snapshot beside job ends", asyncio.gather(snapshot, site.end_jobs(10)))
+
+    async def _workers(self, site: Site) -> None:
+        term, arguments = site.term, (site.master.config.listen, self.folder / "tls/worker")
+        process = await asyncio.create_subprocess_exec(
+            sys.executable, "-m", "bench.titan.site_workers", *arguments, stdin=subprocess.PIPE
+        )
+        assert process.stdin is not None
+        known = [_registration(worker) for worker in term.state.workers.values()]
+
+        async def until(is_reached: Callable[[], bool]) -> None:
+            async with asyncio.timeout(300):
+                while not is_reached():
+                    await asyncio.sleep(0.2)
+
+        try:
+            process.stdin.write(msgspec.json.encode(known) + b"\n")
+            await report("workers connect", until(lambda: len(term.fleet.workers) == len(known)))
+            await report("5 seconds of heartbeats", asyncio.sleep(5))
+            ended = len(term.state.over) + self.scaled(100)
+            process.stdin.write(b"%d\n" % self.scaled(100))
+            await report("results from workers", until(lambda: len(term.state.over) >= ended))
+            await report("/fleet and /metrics", site.get("/api/v1/fleet", "/metrics"))
+        finally:
+            process.terminate()
+            await process.wait()
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1.0)
-    parser.add_argument("--workers", type=int, default=0, help="instead of 5,000 times the scale")
+    parser.add_argument("--cache", type=Path, help="a folder that keeps the site for some hours")
+    parser.add_argument("--parts", nargs="*", choices=PARTS, default=PARTS)
     given = parser.parse_args()
     logging.disable(logging.WARNING)
-    with tempfile.TemporaryDirectory() as folder:
-        asyncio.run(measure(Path(folder), scale=given.scale, workers=given.workers))
+    make_room()
+    print("The parts run in turn. Figures are milliseconds of the event loop's CPU time.")
+    print(f"{'part':34}{'total':>7}{'step':>6}{'turn':>6}  cause of the longest turn")
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = (given.cache or Path(scratch)).resolve() / f"site-{given.scale}"
+        benchmark = Benchmark(folder, given.scale)
+        if not (folder / "built").exists():
+            asyncio.run(benchmark.build())
+        asyncio.run(benchmark.measure(given.parts, scratch=Path(scratch, "copy")))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""No step of a query or a leader service grows with the number of runs, apart from those listed here.
+"""No step of a query, a leader service or a leader's start grows with the number of runs.
 
 Queries and services are found automatically, so a new pass over all runs fails this test.
 """
@@ -14,31 +14,50 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
+from msgspec.msgpack import encode
 
 from bench.titan.site import Site, open_site
 from titan import limits
-from titan.api.runs import CancelRun
+from titan.api.activity import SearchJobs, SearchRuns
+from titan.api.attention import GetAttention
+from titan.api.jobs import GetJob
+from titan.api.names import MatchName
+from titan.api.pipelines import ListPipelines
+from titan.api.repairs import PlanRepair, Repair
+from titan.api.runs import CancelRun, ListRuns
+from titan.api.schedules import ListSchedules
+from titan.api.triggers import ListTriggers, SetTriggers
 from titan.errors import NotFound, UserError
 from titan.fsm import views
+from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.triggers import needs, seams
+from titan.fsm.triggers.handlers import set_triggers
 from titan.ids import run_id_of
+from titan.master.gateway import LOCAL
 from titan.master.history.reading import Reading
 from titan.master.http.activity import ActivityQuery, get_activity
+from titan.master.leader.fleet_status import FleetWatch
+from titan.sched.planner import Planner
 from titan.security.permissions import EVERYBODY
-from titan.wire.messages import Read
+from titan.wire.messages import AskFleet, Read
 
-# These still read every run in one step. A `Scan` (`titan/fsm/activity/scan.py`) would divide them.
-KNOWN_SCANS = {
-    "CountDead", "GetGate", "GetPipelineHistory", "GetService", "GetServiceStatus", "ListDead",
-    "ListDeadlocks", "ListGates", "ListNamespaces", "ListOwned", "ListServiceRevisions",
-    "ListServices", "MatchName", "SearchRuns",
-}  # fmt: skip
 ARGUMENTS = {"run": run_id_of(1), "job": "a", "name": "task0", "limit": 5, "step_ms": 2**50}
+# These take other paths than the generated examples, which find what they want at once.
+SEARCHES = (
+    ListRuns(name="none"), GetJob(job="none"), SearchJobs(word="a"), MatchName(text="a"),
+    SearchRuns(words=("task1",), offset=3, limit=5), ListRuns(before=run_id_of(5), limit=5),
+    PlanRepair(repair=Repair(pipeline="task0")), PlanRepair(repair=Repair(pipeline="none")),
+    PlanRepair(repair=Repair(runs=(run_id_of(1),), action="cancel")),
+)  # fmt: skip
 
 
 @pytest.fixture
 async def site(tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "RUNS_PER_TURN", 20)
+    monkeypatch.setattr(limits, "WORKERS_PER_TURN", 2)
+    monkeypatch.setattr(limits, "GRID_RUNS_MAX", 10)
+    monkeypatch.setattr("titan.sched.feed.INTAKE_PER_PLAN_MAX", 20)
     async with open_site(tmp_path, namespaces=2) as opened:
         await opened.add_pipelines(range(2))
         await opened.add_runs(range(100), sizes=1)
@@ -81,9 +100,13 @@ def example(kind):
 async def longest_steps(site: Site) -> dict[str, int]:
     master = site.master
     works = {
-        kind.__name__: partial(master.reads._answer, example(kind), Read(query=b""), age_ms=0)
-        for kind in views._READERS
+        repr(query): partial(master.reads.read, Read(query=encode(query), stale=True), LOCAL)
+        for query in (*map(example, views._READERS), *SEARCHES)
+        if not isinstance(query, GetAttention)  # the leader answers it, as below
     }
+    site.term.fleet = FleetWatch(address="", now_ms=site.term.now_ms)  # it has no recent answer
+    works["/fleet"] = partial(master.reads.fleet, AskFleet(whole=True, namespace="none"))
+    works["a leader's start"] = site.term._load_planner
     works |= {
         type(service).__name__: service.tick for service in master._leader_services(site.term)
     }
@@ -92,14 +115,58 @@ async def longest_steps(site: Site) -> dict[str, int]:
     return {name: await longest_step(work()) for name, work in works.items()}
 
 
-async def test_no_new_step_grows_with_the_runs(site):
+async def test_no_step_grows_with_the_runs(site):
     await longest_steps(site)  # fills caches
     small = await longest_steps(site)
     await site.add_runs(range(100, 900), sizes=1)
     large = await longest_steps(site)
     growth = {name: large[name] - small[name] for name in large}
-    scans = {name for name, lines in growth.items() if lines >= 800}
-    assert scans == KNOWN_SCANS, str({name: growth[name] for name in scans ^ KNOWN_SCANS})
+    assert not {name: lines for name, lines in growth.items() if lines >= 800}
+
+
+async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(site, monkeypatch):
+    monkeypatch.setattr(limits, "CALENDARS_PER_TURN", 2)
+    state = site.term.state
+
+    async def deploy():
+        triggers = {"input": state.triggers["p0.input"].spec}
+        at = Stamp(state.index, state.now_ms, state.epoch)
+        set_triggers(state, SetTriggers(pipeline="p0", triggers=triggers), at)
+
+    async def fire():
+        assert list(needs.schedules_of(state, "p0")) == ["p0"]
+        assert seams._covered(state, state.schedules["p0"], "2026-01-01") is None
+
+    works = deploy, fire, partial(site.term.look_at_attention, ("default",))
+    small = [await longest_step(work()) for work in works]
+    await site.add_pipelines(range(2, 300))
+    assert [await longest_step(work()) for work in works] == pytest.approx(small, abs=50)
+
+
+async def test_a_planner_that_loads_in_slices_misses_no_event(site):
+    await site.add_workers(6)
+    planner = Planner(site.term.state, loads_later=True)
+    stop_listening = site.master.replica.listen(lambda _, events: planner.observe(events))
+    for _ in planner.load():
+        await site.end_jobs(1)
+    while planner.is_behind:
+        assert not planner.plan(now_ms=site.term.now_ms(), limit=1)  # it has no connected worker
+    stop_listening()
+    state = site.term.state
+    held = {name: set(load.held) for name, load in planner.fleet.loads.items()}
+    assert held == {name: set(worker.live) for name, worker in state.workers.items()}
+    assert len(planner.queue.turns.charges) == len(state.attempts)
+    assert len(planner.queue) == 100 - len(state.attempts) - len(state.over)
+
+
+@pytest.mark.parametrize("kind", [ListPipelines, ListSchedules, ListTriggers])
+async def test_a_search_of_a_list_is_paged_within_its_namespace(site, kind):
+    await site.add_pipelines(range(5, 120))
+    state = seen_from(site.term.state, "team1")
+    names = [row.name for row in views.read(state, kind()) if "p1" in row.name]
+    assert len(names) >= 3
+    page = views.read(state, kind(search="P1", after=names[0], limit=2))
+    assert [row.name for row in page] == names[1:3]
 
 
 @pytest.mark.parametrize("namespace", ["default", "team1"])
@@ -107,9 +174,15 @@ async def test_answers_in_slices_equal_those_of_one_step(site, namespace):
     await site.add_workers(2)
     await site.end_jobs(3)
     await site.commit((number, CancelRun(run=run_id_of(number + 1))) for number in range(90, 95))
-    for kind in views.SCANS:
-        sliced = await Reading(site.master.history, namespace).answer(example(kind))
-        assert sliced == views.read(seen_from(site.term.state, namespace), example(kind))
+    reading = Reading(site.master.history, namespace)
+    for query in filter(reading._is_sliced, (*map(example, views._READERS), *SEARCHES)):
+        try:
+            expected = views.read(seen_from(site.term.state, namespace), query)
+        except (NotFound, UserError) as error:
+            with pytest.raises(type(error)):
+                await reading.answer(query)
+        else:
+            assert await reading.answer(query) == expected
 
 
 async def test_dashboards_share_an_answer_only_within_their_namespace(site, monkeypatch):

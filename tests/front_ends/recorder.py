@@ -162,6 +162,6 @@ class Recorder:
         api.hooks.body = lambda _: contextlib.nullcontext(b"{}")
         api.page = lambda query: (self.read(query), None)
         api.page_of_history = AsyncMock(side_effect=api.page)
-        api.history.answer = api.usage_report = AsyncMock(side_effect=self.read)
+        api.history.answer = reads.owned = api.usage_report = AsyncMock(side_effect=self.read)
         api.feed.newest_first = lambda: [(index, 0, self.machine.events) for index in (2, 1)]
         return api

@@ -144,9 +144,20 @@ def validate_budgets(state: State, counted: Counted) -> None:
             runs.setdefault(budget.id, {})[run.id] = None
         if run.unpaid:
             assert debits.covering(state, run), f"run {run.id} waits for no budget"
-    dated = {(run.namespace, run.name, run.date, run.id) for run in state.runs.values() if run.date}
-    assert {(*key, run) for key, runs in state.dated_runs.items() for run in runs} == dated
-    assert all(state.dated_runs.values()), "an empty row is left in the index of dated runs"
+    named: dict[tuple[str, str, str], list[str]] = {}
+    for run in state.runs.values():
+        assert run.pipeline in ("", run.name), "runs of a pipeline are found by its name"
+        for date in {"", run.date}:
+            named.setdefault((run.namespace, run.name, date), []).append(run.id)
+    assert {key: list(ids) for key, ids in state.named_runs.items()} == named
+    for table, index in (
+        (state.schedules, state.pipeline_schedules),
+        (state.triggers, state.pipeline_triggers),
+    ):
+        names: dict[str, tuple[str, ...]] = {}
+        for key, row in table.items():
+            names[row.pipeline] = (*names.get(row.pipeline, ()), plain(key))
+        assert index == names
     assert state.agents == agents, f"agent runs are {agents}, not {state.agents}"
     assert len(state.budgets) <= limits.BUDGETS_MAX, "too many budgets"
     for name, budget in state.budgets.items():

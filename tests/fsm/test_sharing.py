@@ -15,10 +15,11 @@ from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun, RetryJob, SubmitRun
 from titan.api.teams import RemoveTeam, SetTeam
+from titan.fsm.activity.totals import Totals
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import is_ready
 from titan.ids import JobId, RunId, WorkerId
-from titan.master.metrics.figures import RunTotals, team_figures
+from titan.master.metrics.figures import team_figures
 from titan.spec.sharing import read_concurrency, read_quota, read_rates
 
 CUSTOMER = "${{ params.customer }}"
@@ -273,8 +274,7 @@ def test_metrics_tell_of_each_team(machine: MachineDriver) -> None:
     machine.do(SetTeam(name="ml", share=3, quota=read_quota("gpus=8")))
     machine.assign(limited(machine, 1), "a")
     limited(machine, 1)
-    totals = RunTotals()
-    totals.add(machine.state.runs.values())
+    totals = Totals.at_once(machine.state)
     assert set("".join(team_figures(machine.state, totals)).splitlines()) >= {
         'titan_team_share{team="ml"} 3',
         'titan_team_quota{team="ml",resource="gpus"} 8',

@@ -24,17 +24,21 @@ from titan.wire.messages import Heartbeat
 RUN = RunId("r-00000000000000000000")
 
 
-def test_a_heartbeat_is_told_with_the_moment_it_came_and_the_answer_is_kept_for_a_second() -> None:
+async def test_a_heartbeat_is_told_with_the_moment_it_came_and_the_answer_is_kept_for_a_second() -> (
+    None
+):
     world = World()
     world.join("w1", slots=1)
     watch = FleetWatch(address="a:1", now_ms=lambda: world.now_ms)
-    assert watch.look(world.state, world.planner).workers == ()
+    assert (await watch.look(world.state, lambda: world.planner)).workers == ()
     watch.heard(WorkerId("w1"), Heartbeat(load_milli=1500, memory_free_mb=7, disk_free_mb=9))
     watch.heard(WorkerId("gone"), Heartbeat())
     came_ms = world.now_ms
-    assert watch.look(world.state, world.planner).workers == ()  # not asked again so soon
+    assert (
+        await watch.look(world.state, lambda: world.planner)
+    ).workers == ()  # not asked again so soon
     world.now_ms += FRESH_MS
-    (told,) = watch.look(world.state, world.planner).workers
+    (told,) = (await watch.look(world.state, lambda: world.planner)).workers
     assert (told.worker, told.last_seen_ms, told.load_milli) == ("w1", came_ms, 1500)
 
 

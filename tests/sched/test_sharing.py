@@ -23,6 +23,7 @@ from titan.api.jobs import FinishAttempt
 from titan.api.runs import AddJobs, CancelRun
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
+from titan.fsm.activity.totals import Totals
 from titan.fsm.sharing import claims, quotas, rates
 from titan.ids import AttemptId, RunId
 from titan.sched.explain_types import Why
@@ -212,7 +213,7 @@ def test_a_team_at_its_quota_takes_turns_inside_and_asks_for_no_more_workers() -
     world.quota("a", "slots=4")
     assert world.work(20_500, world.flood("a", name="x"), world.flood("a", name="y")) == about(2, 2)
     assert backlogs(world.planner) == []
-    view = teams(world.state, world.planner)[0]
+    view = teams(world.state, world.planner, totals=Totals.at_once(world.state))[0]
     assert (view.used, view.for_quota, view.for_workers) == ({"slots": 4}, 600 - 21 * 4, 0)
     world.quota("a", "slots=20")
     world.plan()
@@ -340,7 +341,8 @@ def test_nothing_is_proposed_over_a_limit_and_nothing_within_them_is_left(seed: 
         world.plan()
         waiting = [pair for pair in ready_jobs(world) if not claims.is_queued(state, pair[0].id)]
         counts = [
-            one.for_workers + one.for_quota + one.for_rates for one in teams(state, world.planner)
+            one.for_workers + one.for_quota + one.for_rates
+            for one in teams(state, world.planner, totals=Totals.at_once(state))
         ]
         assert sum(counts) == len(waiting)
         for run, left in waiting:

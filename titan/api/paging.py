@@ -40,6 +40,13 @@ def page_size(query: Any) -> int:
     return max(1, min(int(query.limit), LIST_PAGE_MAX))
 
 
+def page_of_names(names: Iterable[str], query: Any) -> list[str]:
+    """Return the sorted names that follow the query's `after` and contain its `search`."""
+    part = query.search.casefold()
+    found = sorted(name for name in names if name > query.after and part in name.casefold())
+    return found[: page_size(query)]
+
+
 def rest_of(query: Query, rows: Sequence[Any]) -> Query:
     """The query for the remainder of a page that was cut after these rows."""
     assert query.cursor is not None

@@ -80,6 +80,7 @@ class ListPipelines(Query, frozen=True, kw_only=True, tag="pipelines"):
     cursor = Cursor("after", lambda row: row.name)
     limit: int = 1000
     after: str = ""  # the last name of the page before
+    search: str = ""  # a part of the name in any case; only the HTTP API sets it
 
 
 class GetPipeline(Query, frozen=True, kw_only=True, tag="pipeline"):

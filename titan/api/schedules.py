@@ -137,6 +137,7 @@ class ListSchedules(Query, frozen=True, kw_only=True, tag="schedules"):
     cursor = Cursor("after", lambda row: row.name)
     limit: int = 1000
     after: str = ""  # the last name of the page before
+    search: str = ""  # a part of the name in any case; only the HTTP API sets it
 
 
 class GetSchedule(Query, frozen=True, kw_only=True, tag="schedule"):

@@ -129,6 +129,7 @@ class ListTriggers(Query, frozen=True, kw_only=True, tag="triggers"):
     limit: int = 1000
     after: str = ""  # the last name of the page before
     pipeline: str = ""  # only those of this one
+    search: str = ""  # a part of the name in any case; only the HTTP API sets it
 
 
 class GetTrigger(Query, frozen=True, kw_only=True, tag="trigger"):

@@ -73,7 +73,7 @@ from titan.fsm.activity.attention import get_attention
 from titan.fsm.activity.current import ActivityScan, DecisionsScan
 from titan.fsm.activity.detached import DetachedScan
 from titan.fsm.activity.history import SummariesScan, get_pipeline_history
-from titan.fsm.activity.names import match_name
+from titan.fsm.activity.names import NamesScan
 from titan.fsm.activity.scan import Scan
 from titan.fsm.activity.search import is_in_state, search_jobs, search_runs, wanted_labels
 from titan.fsm.activity.timeline import TimelineScan
@@ -92,6 +92,7 @@ from titan.fsm.coordination import views as coordination
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.files.objects import list_locations
 from titan.fsm.files.views import get_artifact, get_outputs, list_artifacts
+from titan.fsm.gates.handlers import find_gate
 from titan.fsm.gates.views import decision_views, get_gate, list_gates
 from titan.fsm.inputs import code
 from titan.fsm.jobs import call_records, items, ranks
@@ -496,6 +497,17 @@ SCANS: Final[dict[type[Query], type[Scan[Any, Any]]]] = {
     ListDetachedTasks: DetachedScan,
     GetTimeline: TimelineScan,
     ListPipelineSummaries: SummariesScan,
+    MatchName: NamesScan,
+}
+# These readers loop over the runs unless the query names one, but need only those that pass a test.
+# A master searches for them in slices, and then calls the reader `among` them.
+NEEDED_RUNS: Final[dict[type[Query], Callable[[Run, Any], object]]] = {
+    GetGate: lambda run, query: find_gate(run, query.gate),
+    ListGates: lambda run, query: JobState.WAITING in run.counts or query.after.startswith(run.id),
+    GetService: lambda run, _: run.services,
+    GetServiceStatus: lambda run, _: run.services,
+    ListServices: lambda run, _: run.services,
+    ListServiceRevisions: lambda run, _: run.rollout,
 }
 _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     GetRun: _get_run,
@@ -504,7 +516,6 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     SearchJobs: _search_jobs,
     **{query: scan.at_once for query, scan in SCANS.items()},
     GetAttention: get_attention,
-    MatchName: match_name,
     GetPipelineHistory: get_pipeline_history,
     ListJobs: _list_jobs,
     GetJob: _get_job,

@@ -6,15 +6,18 @@ reached decides here; the leader believes what another master forwards.
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TypeVar
 
 import msgspec
 
-from titan.api.namespaces import ListNamespaces, NamespaceView
+from titan import limits
+from titan.api.namespaces import NamespaceView
 from titan.errors import AccessDenied, NotFound, Unavailable
-from titan.fsm.namespaces.handlers import list_namespaces
+from titan.fsm.namespaces.handlers import namespace_views
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, RunId
+from titan.master.slices import in_slices
 from titan.security.permissions import VIEW, Principal, need, role_of
 from titan.spec.namespaces import ALL, VARIABLE, checked_namespace
 from titan.spec.version_gates import Since
@@ -87,9 +90,12 @@ def viewable(state: State, by: Principal, *, wanted: tuple[str, ...]) -> tuple[s
     )
 
 
-def open_to(state: State, by: Principal) -> list[NamespaceView]:
+async def open_to(state: State, by: Principal) -> list[NamespaceView]:
     """The namespaces in which the caller has rights, also those that nobody has used yet."""
-    found = {one.name: one for one in list_namespaces(state, ListNamespaces())}
+    live = Counter[str]()
+    async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
+        live.update(run.namespace for run in runs if not run.ended_ms)
+    found = {view.name: view for view in namespace_views(state, live=live)}
     for name in sorted(by.namespaces.keys() - found.keys() - {ALL}):
         found[name] = NamespaceView(name=name, live_runs=0, holds={}, share=1, quota={})
     return [

@@ -25,7 +25,7 @@ from titan.api.jobs import GetJob
 from titan.api.namespaces import ListNamespaces
 from titan.api.paging import first_part
 from titan.api.queries import decode_query
-from titan.api.security import ListOwned
+from titan.api.security import ListOwned, OwnedView
 from titan.api.usage import GetUsage, UsageReport
 from titan.consensus.api import Raft
 from titan.errors import (
@@ -37,14 +37,16 @@ from titan.errors import (
     UserError,
 )
 from titan.fsm.backups.views import list_backup_plans
-from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.namespaces.reading import among, seen_from
 from titan.fsm.runs.cuts import REMOVED
+from titan.fsm.security.ownership import is_live_run_of, list_owned
 from titan.fsm.views import read, read_part
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import (
     CHUNK_BYTES,
     LARGE_REPLIES_MAX,
     LARGE_REPLY_TIMEOUT_S,
+    LIST_PAGE_MAX,
     OVERVIEW_BEATS,
     REPLY_BYTES_MAX,
 )
@@ -59,6 +61,7 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
 from titan.master.leader_forwarding import READ_TIMEOUT_S, LeaderForwarding
 from titan.master.metrics.throughput import Pulse
+from titan.master.slices import runs_where
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.watch.runs import RunWatches
@@ -121,7 +124,7 @@ class Reads:
         if isinstance(query, ListNamespaces):  # the answer depends on who asks
             await self.forwarding.catch_up(forwarded=forwarded)
             state = self.replica.state
-            return ReadDone(index=state.index, value=_encode(namespaces.open_to(state, by)))
+            return ReadDone(index=state.index, value=_encode(await namespaces.open_to(state, by)))
         if not forwarded:
             if isinstance(query, GetAttention):  # the leader believes this list
                 viewable = namespaces.viewable(self.replica.state, by, wanted=query.namespaces)
@@ -173,11 +176,11 @@ class Reads:
         return await self._answer(query, message, age_ms=0)
 
     async def _answer(self, query: Query, message: Read, *, age_ms: int) -> ReadDone:
-        state = self.replica.state
+        state = seen_from(self.replica.state, message.namespace)
         reading = Reading(self.history, message.namespace)
-        if not isinstance(query, ListOwned):  # for admins, across namespaces
-            state = seen_from(state, message.namespace)
-        if isinstance(query, ListBackupPlans):
+        if isinstance(query, ListOwned):
+            value, is_cut = _encode(await self.owned(query)), False
+        elif isinstance(query, ListBackupPlans):
             plans = list_backup_plans(state, query, now_ms=self.now_ms() - age_ms)
             value, is_cut = _encode(plans), False
         elif reading.covers(query):
@@ -194,6 +197,11 @@ class Reads:
         if reading.gap or reading.deleted:
             return msgspec.structs.replace(done, incomplete=reading.gap, deleted=reading.deleted)
         return done
+
+    async def owned(self, query: ListOwned) -> list[OwnedView]:
+        """List what a user owns in all namespaces. Only admins may see this."""
+        runs = await runs_where(self.replica.state, partial(is_live_run_of, query.name))
+        return list_owned(among(self.replica.state, runs[:LIST_PAGE_MAX]), query)
 
     def _done(
         self,
@@ -267,18 +275,20 @@ class Reads:
         """How the workers fare and what waits. The leader's own answer is not encoded."""
         _FLEET_QUERY.require(self.replica.state.version)
         if self.proposer.leads:
-            return self._fleet(message)
+            return await self._fleet(message)
         answer = await self.forwarding.at_leader(message, self.tell_fleet)
         assert isinstance(answer, FleetSeen)
         return msgspec.msgpack.decode(answer.fleet, type=FleetStatus)
 
     async def tell_fleet(self, message: AskFleet) -> FleetSeen:
         """Answer another master; raises `NotLeader` when this one does not lead."""
-        return FleetSeen(fleet=_encode(self._fleet(message)))
+        return FleetSeen(fleet=_encode(await self._fleet(message)))
 
-    def _fleet(self, asked: AskFleet) -> FleetStatus:
+    async def _fleet(self, asked: AskFleet) -> FleetStatus:
         term = self.leadership.need()
-        found = term.look_at_fleet(whole=asked.whole, run=asked.run, namespace=asked.namespace)
+        found = await term.look_at_fleet(
+            whole=asked.whole, run=asked.run, namespace=asked.namespace
+        )
         if found.overview is None:
             return found
         beats = tuple(self.pulse.beats)[-OVERVIEW_BEATS:]

@@ -28,7 +28,8 @@ class SharedAnswers(Generic[T]):
 
     async def get(self, key: Hashable, compute: Callable[[], Awaitable[T]], *, state: State) -> T:
         """Return a recent answer, wait for one that is being computed, or compute it."""
-        if len(state.runs) + len(state.schedules) <= limits.FRESH_ANSWER_ROWS_MAX:
+        rows = len(state.runs) + len(state.schedules)
+        if rows <= limits.FRESH_ANSWER_ROWS_MAX:
             return await compute()
         shared = self._by_key[key] = self._by_key.pop(key, _Shared[T]())
         if len(self._by_key) > limits.SHARED_ANSWERS_MAX:
@@ -38,5 +39,6 @@ class SharedAnswers(Generic[T]):
         async with shared.lock:
             if shared.answer is None or asked_s >= shared.expires_s:
                 shared.answer = await compute()
-                shared.expires_s = now_s() + limits.SHARED_ANSWER_S
+                periods = max(1, rows / limits.SHARED_ANSWER_ROWS)
+                shared.expires_s = now_s() + periods * limits.SHARED_ANSWER_S
             return shared.answer

@@ -8,10 +8,14 @@ from itertools import islice
 from typing import TypeVar
 
 from titan import limits
+from titan.api.blockers import DeadlockView
 from titan.fsm.activity.scan import still_kept
+from titan.fsm.activity.totals import Totals
+from titan.fsm.blockers.deadlocks import find_deadlocks
 from titan.fsm.state.model import Run, State
 
 T = TypeVar("T")
+R = TypeVar("R")
 
 
 async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
@@ -26,9 +30,34 @@ async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
             await asyncio.sleep(0)
 
 
+async def search_table(table: dict[str, R], find: Callable[[dict[str, R]], Iterable[T]]) -> list[T]:
+    """Return what `find` yields for each slice of the schedules or the triggers."""
+    found: list[T] = []
+    async for keys in in_slices(list(table), size=limits.CALENDARS_PER_TURN):
+        found += find({key: table[key] for key in keys if key in table})
+    return found
+
+
 async def runs_where(state: State, is_wanted: Callable[[Run], object]) -> list[Run]:
     """Return the runs of the whole state that meet a condition, oldest first, searching in slices."""
     found: list[Run] = []
     async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
         found += filter(is_wanted, runs)
     return still_kept(state, found)
+
+
+async def totals_of(state: State) -> Totals:
+    """Count the runs and attempts in slices."""
+    totals = Totals()
+    async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
+        totals.add_runs(runs)
+    async for attempts in in_slices(list(state.attempts), size=limits.RUNS_PER_TURN):
+        totals.add_attempts(state, filter(None, map(state.attempts.get, attempts)))
+    return totals
+
+
+async def deadlocks_of(current: Callable[[], State], *, among: Iterable[Run]) -> list[DeadlockView]:
+    """Search for deadlocks in slices. `among` includes all runs with suspended tasks."""
+    parts = find_deadlocks(current, among=still_kept(current(), among))
+    found = [view async for (part,) in in_slices(parts, size=1) for view in part]
+    return [view for view in found if view.run in current().runs]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
+from titan import limits
 from titan.fsm.blockers.find import run_blocker
 from titan.fsm.kernel.events import (
     AttemptAssigned,
@@ -82,6 +83,7 @@ class Feed:
             pool.policy is not None for pool in state.pools.values()
         )
         self.time_needs = TimeNeeds(state, estimates)
+        self.uncharged: list[WorkerId] = []  # whose attempts are not in the accounts yet
         self.now_ms = 0  # of the last plan
 
     def on_job(self, event: JobReady | JobWithdrawn | AttemptAssigned) -> None:
@@ -145,9 +147,9 @@ class Feed:
 
     def requeue_all(self) -> None:
         """Look at every job of every live run again."""
-        for run in self._state.runs.values():
-            if not run.ended_ms:
-                self._intake.add(run.id, list(run.jobs))
+        runs = filter(None, map(self._state.runs.get, list(self._state.runs)))
+        live = (run for run in runs if not run.ended_ms)
+        self._intake.add_lazily((run.id, job) for run in live for job in list(run.jobs))
 
     def take_in(self) -> None:
         """Look at the next jobs that wait for it."""
@@ -279,15 +281,27 @@ class Feed:
     def start_turns(self) -> None:
         """Open the fair-share accounts, charged with what runs now."""
         turns = Turns(self._state, now_ms=max(self.now_ms, self._state.now_ms))
-        for load in self._fleet.loads.values():
-            turns.charge_all(
-                (*load.held.values(), *load.proposed.values()), load.id, slots=load.slots
-            )
+        self.uncharged = list(self._fleet.loads)
+        self._charge_some(turns)
         self._queue.start_turns(turns)
+
+    def charge_running(self) -> None:
+        """Charge the attempts of workers that were loaded after the accounts were opened."""
+        if self._queue.turns is not None:
+            self.uncharged = list(self._fleet.loads)
+
+    def _charge_some(self, turns: Turns) -> None:
+        workers = self.uncharged[: limits.WORKERS_PER_TURN]
+        del self.uncharged[: len(workers)]
+        for load in filter(None, map(self._fleet.loads.get, workers)):
+            holds = (*load.held.values(), *load.proposed.values())
+            turns.charge_all(holds, load.id, slots=load.slots)
 
     def advance_turns(self, turns: Turns) -> None:
         """A plan begins. Accounts are closed once nothing has waited for a while."""
-        if not self._queue and self.now_ms - turns.since_ms > TURNS_KEPT_MS:
+        if self.uncharged:
+            self._charge_some(turns)
+        elif not self._queue and self.now_ms - turns.since_ms > TURNS_KEPT_MS:
             self._queue.stop_turns()
             self._last_run = RunId("")
             return

@@ -63,8 +63,6 @@ class Occupancy:
         self._returns, self._resumptions = returns, resumptions
         self._in_flight = in_flight
         self._service_ended = service_ended
-        for worker in state.workers:
-            self._count_afresh(worker)
         for attempt in state.attempts.values():
             if attempt.lent is not None and attempt.lent.recalled:  # as `on_loan` does
                 run = state.runs[attempt.run]
@@ -121,7 +119,7 @@ class Occupancy:
 
     def on_worker(self, event: WorkerJoined | WorkerChanged | WorkerExpired) -> None:
         """A worker has joined, changed or expired."""
-        self._count_afresh(event.worker)
+        self.count_afresh(event.worker)
         self._feed.volumes.wake_all()
 
     def count_loan(self, live: Attempt) -> None:
@@ -210,7 +208,7 @@ class Occupancy:
             process=attempt.process,
         )
 
-    def _count_afresh(self, worker: WorkerId) -> None:
+    def count_afresh(self, worker: WorkerId) -> None:
         """The worker came, changed or went: start again from its record."""
         record = self._state.workers.get(worker)
         if record is None:

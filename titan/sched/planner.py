@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Any
 
+from titan import limits
 from titan.api.jobs import AssignAttempt
 from titan.api.waits import ResumeJob, ReturnSlot
 from titan.fsm.blockers.find import run_blocker
@@ -86,9 +87,10 @@ from titan.sched.workers.worker_load import WorkerLoad
 class Planner:
     """The scheduler of one leader's term. Workers get work once `session_up` has named them."""
 
-    def __init__(self, state: State, *, durations: Durations | None = None) -> None:
-        """Build from the state; costs time in proportion to its live runs and attempts. Their jobs are
-        taken in by the calls of `plan` that follow."""
+    def __init__(
+        self, state: State, *, durations: Durations | None = None, loads_later: bool = False
+    ) -> None:
+        """Build from the state. With `loads_later`, the caller must run `load` before it plans."""
         self.queue = ReadyQueue()
         self.fleet = Fleet()
         self.fleet.clock.now_ms = state.now_ms
@@ -145,6 +147,29 @@ class Planner:
         self._has_more = False
         self._now_ms = 0
         self._reactions = self._list_reactions()
+        for _ in () if loads_later else self.load():
+            pass
+
+    def load(self) -> Iterator[None]:
+        """Read the workers and runs, and yield after each slice. Events must be observed meanwhile.
+
+        The calls of `plan` that follow take in the jobs.
+        """
+        for count, worker in enumerate(list(self._state.workers), start=1):
+            self._occupancy.count_afresh(worker)
+            if count % limits.WORKERS_PER_TURN == 0:
+                yield
+        self._feed.charge_running()
+        for count, run in enumerate(list(self._state.runs.values()), start=1):
+            if run.ended_ms:
+                self.paths.remember(run)
+            elif run.services:
+                self.kept.look_at(run.id)
+            for job in run.suspended:
+                self._resumptions.look_at((run.id, job))
+            if count % limits.RUNS_PER_TURN == 0:
+                yield
+        self.kept.refresh()
         self._feed.requeue_all()
         self._feed.take_in()
 
@@ -365,7 +390,9 @@ class Planner:
     def is_behind(self) -> bool:
         """Whether jobs wait to be looked at: `plan` takes in a few thousand at a time."""
         lanes = self._offers.pending or self._throttle.lined_up
-        return bool(self._intake or self.paths.pending or lanes) or self._has_more
+        return bool(
+            self._intake or self.paths.pending or self._feed.uncharged or lanes or self._has_more
+        )
 
     @property
     def may_wait(self) -> bool:

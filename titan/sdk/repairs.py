@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from titan.api.repairs import ACTIONS, PlanRepair, Repair, RepairView, carry_out
 from titan.errors import UserError
@@ -37,6 +37,7 @@ class RepairsApi(ViewsApi):
         keep_completed: bool = False,
         dry_run: bool = False,
         reason: str = "",
+        before_change: Callable[[RepairView], None] | None = None,
     ) -> RepairView:
         """Reruns, skips, marks as succeeded or cancels jobs in one run or many.
 
@@ -52,6 +53,8 @@ class RepairsApi(ViewsApi):
         be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
         runs that do not stand for their date, which are listed in `left_out`. Cancelling by
         `pipeline`, `dates` or `since` alone also stops the `backfills` of those dates.
+
+        `before_change` is called with the plan before anything changes, and may raise to stop the repair.
         """
         if action not in ACTIONS:
             raise UserError(f"unknown action {action!r}", hint=f"use one of {', '.join(ACTIONS)}")
@@ -78,6 +81,8 @@ class RepairsApi(ViewsApi):
             keep_completed=keep_completed,
         )
         plan = await self._plan_repair(repair)
+        if before_change is not None and not dry_run:
+            before_change(plan)
         return plan if dry_run else await self._carry_out(repair, plan, reason=reason)
 
     async def _plan_repair(self, repair: Repair) -> RepairView:

@@ -14,7 +14,6 @@ from titan.cli.display.pauses import say_if_paused
 from titan.cli.moments import moment
 from titan.cli.options import client_options, reason_option
 from titan.cli.targets import complete_run
-from titan.sdk.transport import omissions
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -77,11 +76,9 @@ def repair(
 
     async def work(client: AsyncClient) -> int:
         asked: dict[str, Any] = given | times
-        if not given["dry_run"] and given["action"] != "cancel":
-            with omissions.collected():  # The repair itself reports the same missing history.
-                plan = await client._repair(runs or None, **(asked | {"dry_run": True}))
-            confirm_old_events(plan.runs, yes=yes)
-        found = await client._repair(runs or None, **asked)
+        found = await client._repair(
+            runs or None, before_change=lambda plan: confirm_old_events(plan.runs, yes=yes), **asked
+        )
         code = await report(client, found, wait=wait, is_latest=given["latest"])
         is_default = found.action == "rerun" and not (runs or given["state"])
         if found.left_out and not output.wants_json():

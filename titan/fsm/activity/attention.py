@@ -9,7 +9,7 @@ from __future__ import annotations
 import heapq
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, islice
 from typing import Final, NamedTuple
@@ -34,7 +34,8 @@ from titan.fsm.repairs.superseded import newer_successes
 from titan.fsm.services.replicas import name_of, wanted
 from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, OPEN, Service
+from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, OPEN, Schedule, Service
+from titan.fsm.state.triggers import Trigger
 from titan.fsm.triggers import calendars
 from titan.fsm.triggers import views as triggers
 from titan.fsm.triggers.timeline import calendar_of
@@ -96,20 +97,25 @@ def attention(
     now_ms: int,
     more: Iterable[Finding] = (),
     among: Iterable[Run] | None = None,
+    starters: Iterable[Finding] | None = None,
 ) -> Attention:
     """The list for these namespaces. Pools, buckets and backups belong to the default one.
 
-    `among` spares the search for the runs that `may_need_attention`.
+    `among` spares the search for the runs that `may_need_attention`, and `starters` the calls of
+    `of_triggers` and `of_schedules`.
     """
     runs = _candidates(state, among)
     live = [run for run in runs if not run.ended_ms]
+    if starters is None:
+        starters = chain(
+            of_triggers(state, state.triggers, now_ms=now_ms), of_schedules(state, state.schedules)
+        )
     findings = chain(
         _conditions(state, live, now_ms=now_ms),
         # These begin with an entry, whose handler tells the channels.
         _approvals(live),
         _failures(state, runs, now_ms=now_ms),
-        _triggers(state),
-        _schedules(state),
+        starters,
         more,
     )
     counts: dict[str, Counter[str]] = {name: Counter() for name in namespaces}
@@ -139,11 +145,16 @@ def _candidates(state: State, among: Iterable[Run] | None) -> list[Run]:
 
 
 def conditions(
-    state: State, *, now_ms: int, among: Iterable[Run] | None = None
+    state: State,
+    *,
+    now_ms: int,
+    among: Iterable[Run] | None = None,
+    dates: Iterable[Finding] | None = None,
 ) -> Iterator[AttentionItem]:
-    """The items of all namespaces for which the leader raises alerts."""
+    """The items of all namespaces for which the leader raises alerts. `dates` spares `of_dates`."""
     live = [run for run in _candidates(state, among) if not run.ended_ms]
-    for found in _conditions(state, live, now_ms=now_ms):
+    dates = of_dates(state, state.triggers, now_ms=now_ms) if dates is None else dates
+    for found in chain(_conditions(state, live, now_ms=now_ms), dates):
         one = found._replace(namespace=found.namespace or DEFAULT_NAMESPACE)
         yield _item(one, seen_from(state, one.namespace), is_alone=False)
 
@@ -158,8 +169,6 @@ def _conditions(state: State, live: list[Run], *, now_ms: int) -> Iterator[Findi
     yield from _channels(state)
     yield from _pools(state)
     yield from _backups(state, now_ms=now_ms)
-    yield from _deadlines(state, now_ms=now_ms)
-    yield from _stalled_dates(state, now_ms=now_ms)
 
 
 def _listed(found: list[Finding]) -> list[Finding]:
@@ -402,8 +411,10 @@ def _ready_ms(run: Run, job: Job) -> int:
 # --- what starts runs, and the cluster --------------------------------------------------------------
 
 
-def _triggers(state: State) -> Iterator[Finding]:
-    for key, trigger in state.triggers.items():
+def of_triggers(state: State, rows: Mapping[str, Trigger], *, now_ms: int) -> Iterator[Finding]:
+    """Find everything that is wrong with these triggers."""
+    yield from of_dates(state, rows, now_ms=now_ms)
+    for key, trigger in rows.items():
         if not trigger.is_paused and (cause := triggers.problem_of(trigger)):
             name = plain(key)
             details = Details(name, cause, ("triggers", "get", name), _path("triggers", name))
@@ -411,8 +422,14 @@ def _triggers(state: State) -> Iterator[Finding]:
             yield _known(AttentionKind.TRIGGER, _namespace(state, key), since_ms, details)
 
 
-def _stalled_dates(state: State, *, now_ms: int) -> Iterator[Finding]:
-    for key, trigger in state.triggers.items():
+def of_dates(state: State, rows: Mapping[str, Trigger], *, now_ms: int) -> Iterator[Finding]:
+    """Find the dates of these triggers that are late, or that nothing will start."""
+    yield from _deadlines(state, rows, now_ms=now_ms)
+    yield from _stalled_dates(state, rows, now_ms=now_ms)
+
+
+def _stalled_dates(state: State, rows: Mapping[str, Trigger], *, now_ms: int) -> Iterator[Finding]:
+    for key, trigger in rows.items():
         holds_runs = trigger.spec.upstream or trigger.spec.previous_date
         for view, reason in calendars.stalled(state, trigger) if holds_runs else ():
             other, held = state.runs.get(reason.run), state.runs.get(view.run)
@@ -429,8 +446,8 @@ def _stalled_dates(state: State, *, now_ms: int) -> Iterator[Finding]:
             break
 
 
-def _deadlines(state: State, *, now_ms: int) -> Iterator[Finding]:
-    for key, trigger in state.triggers.items():
+def _deadlines(state: State, rows: Mapping[str, Trigger], *, now_ms: int) -> Iterator[Finding]:
+    for key, trigger in rows.items():
         name, allowed_ms = plain(trigger.pipeline), trigger.spec.deadline_ms
         for late in calendars.overdue(state, trigger, now_ms=now_ms) if allowed_ms else ():
             cause = f"has not succeeded within {in_words(allowed_ms)}: {late.why}"
@@ -439,8 +456,9 @@ def _deadlines(state: State, *, now_ms: int) -> Iterator[Finding]:
             yield _known(AttentionKind.DEADLINE, _namespace(state, key), late.due_ms, details)
 
 
-def _schedules(state: State) -> Iterator[Finding]:
-    for key, schedule in state.schedules.items():
+def of_schedules(state: State, rows: Mapping[str, Schedule]) -> Iterator[Finding]:
+    """Find those of the schedules whose last firing failed or was missed."""
+    for key, schedule in rows.items():
         last = schedule.firings[-1] if schedule.firings and not schedule.is_paused else None
         if last is not None and last.outcome == "failed" and last.at_ms >= schedule.changed_ms:
             name, cause = plain(key), f"could not start a run: {last.why}"

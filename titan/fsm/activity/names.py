@@ -6,24 +6,39 @@ from collections import Counter
 from collections.abc import Iterable
 
 from titan.api.names import Candidate, MatchName, NameMatches, abbreviates
-from titan.fsm.activity.summaries import newest_first
+from titan.fsm.activity.scan import Scan
 from titan.fsm.state.model import Run, State
 from titan.ids import JobId, strip_v1_prefix
 from titan.limits import NAME_CANDIDATES_MAX
 
 
-def match_name(state: State, query: MatchName) -> NameMatches:
+class NamesScan(Scan[MatchName, NameMatches]):
     """Answers `MatchName`."""
-    text, runs = query.text, list(newest_first(state))
-    by_job: list[Candidate] = []
-    for name in dict.fromkeys((text, strip_v1_prefix(text))):
-        job = JobId(name)
-        by_job = by_job or _bounded(_of_job(run, job) for run in runs if job in run.jobs)
-    return NameMatches(
-        by_id=_bounded(_of_run(run) for run in runs if abbreviates(text, run.id)),
-        by_pipeline=_bounded(_of_run(run) for run in runs if run.name == text),
-        by_job=by_job,
-    )
+
+    def __init__(self, query: MatchName) -> None:
+        self._text = query.text
+        self._by_id: list[Candidate] = []
+        self._by_name: list[Candidate] = []
+        names = query.text, strip_v1_prefix(query.text)
+        self._by_job: dict[JobId, list[Candidate]] = {JobId(name): [] for name in names}
+
+    def add(self, runs: Iterable[Run]) -> None:
+        """Keep the newest candidates of each kind."""
+        for run in runs:
+            if abbreviates(self._text, run.id):
+                self._by_id.append(_of_run(run))
+            if run.name == self._text:
+                self._by_name.append(_of_run(run))
+            for job, candidates in self._by_job.items():
+                if job in run.jobs:
+                    candidates.append(_of_job(run, job))
+        for candidates in (self._by_id, self._by_name, *self._by_job.values()):
+            candidates[:] = _bounded(candidates)
+
+    def answer(self, _state: State) -> NameMatches:
+        """Return the candidates. A job's exact name hides those that match without the prefix."""
+        by_job = next((found for found in self._by_job.values() if found), [])
+        return NameMatches(by_id=self._by_id, by_pipeline=self._by_name, by_job=by_job)
 
 
 def _of_run(run: Run) -> Candidate:

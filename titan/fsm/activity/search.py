@@ -18,13 +18,13 @@ from titan.spec.labels import Wanted, has_labels, read_filters
 from titan.spec.shown_values import has_parameter
 
 
-def found_runs(state: State, query: SearchRuns) -> list[Run]:
-    """All that match, newest first."""
+def found_runs(state: State, runs: list[Run], query: SearchRuns) -> list[Run]:
+    """Return those of the runs that match the query."""
     if len(query.words) > SEARCH_WORDS_MAX:
         raise UserError(
             f"a search can have at most {SEARCH_WORDS_MAX} words, not {len(query.words)}"
         )
-    runs = narrowed(state, list(newest_first(state)), query)
+    runs = narrowed(state, runs, query)
     for word in query.words:
         runs = _with_word(runs, word)
     return runs
@@ -32,7 +32,8 @@ def found_runs(state: State, query: SearchRuns) -> list[Run]:
 
 def search_runs(state: State, query: SearchRuns) -> RunsFound:
     """Answers `SearchRuns`."""
-    runs, offset, reasons = found_runs(state, query), max(0, query.offset), Reasons(state)
+    runs = found_runs(state, list(newest_first(state)), query)
+    offset, reasons = max(0, query.offset), Reasons(state)
     page = runs[offset : offset + max(1, min(query.limit, SEARCH_PAGE_MAX))]
     items = [summary(run, reasons=reasons) for run in page]
     return RunsFound(total=len(runs), offset=offset, items=items)

@@ -5,7 +5,9 @@ Stuck nodes that only lead to each other form one deadlock. Other stuck nodes me
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from itertools import chain
 from typing import Final, NamedTuple
 
 from titan import limits
@@ -43,17 +45,30 @@ class Deadlock(NamedTuple):
 
 def list_deadlocks(state: State, _: ListDeadlocks) -> list[DeadlockView]:
     """Answers `ListDeadlocks`."""
-    return find_deadlocks(state, among=state.runs.values())
+    return list(chain.from_iterable(find_deadlocks(lambda: state, among=state.runs.values())))
 
 
-def find_deadlocks(state: State, *, among: Iterable[Run]) -> list[DeadlockView]:
-    """Return the deadlocks. `among` includes all runs with suspended tasks."""
-    graph = WaitGraph(state)
-    for node in suspects(state, among=among):
-        if graph.steps_left <= 0:
-            break
-        graph.explore(node)
-    return [one.view for one in deadlocks_in(state, graph)]
+def find_deadlocks(
+    current: Callable[[], State], *, among: Iterable[Run]
+) -> Iterator[list[DeadlockView]]:
+    """Yield the deadlocks of one part of the search at a time. Entries may be applied in between.
+
+    `among` includes all runs with suspended tasks.
+    """
+    starts, steps_left = deque(suspects(current(), among=among)), limits.CIRCLE_STEPS_MAX
+    known: set[tuple[RunId, JobId]] = set()
+    while starts and steps_left > 0:
+        state = current()
+        graph = WaitGraph(state)
+        pause_at = graph.next_pause()
+        while starts and graph.steps_left > pause_at:
+            node = starts.popleft()
+            if node.type != KEY or (node.scope, node.name) in state.concurrency_keys:
+                graph.explore(node)
+        steps_left -= limits.CIRCLE_STEPS_MAX - graph.steps_left
+        views = [deadlock.view for deadlock in deadlocks_in(state, graph)]
+        yield [view for view in views if (view.run, view.job) not in known]
+        known.update((view.run, view.job) for view in views)
 
 
 def deadlock_of(state: State, run: RunId, job: JobId) -> DeadlockView | None:

@@ -68,6 +68,10 @@ class WaitGraph:
         self.blockers: dict[Node, Blocker] = {}
         self._rooms: dict[Hashable, Node] = {}
 
+    def next_pause(self) -> int:
+        """Return the `steps_left` at which a master should explore from no further node for now."""
+        return max(0, self.steps_left - limits.CIRCLE_STEPS_PER_TURN)
+
     def explore(self, start: Node) -> None:
         """Add what is reachable from the node, as far as the steps last."""
         todo = [start]

@@ -12,6 +12,7 @@ from itertools import islice
 from titan.fsm.inputs.code import bundle_of
 from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.state import lookups
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import PipelineVersion
@@ -87,7 +88,7 @@ def _has_date_parameters(state: State, run: Run) -> bool:
     key, version = qualified(run.namespace, run.pipeline), _version_of(state, run)
     return (
         version is not None and any(one.type == "date" for one in version.inputs.values())
-    ) or any(one.has_expressions for one in state.schedules.values() if one.pipeline == key)
+    ) or any(schedule.has_expressions for schedule in lookups.schedules(state).of(key).values())
 
 
 def is_given_date(state: State, run: Run, job: Job) -> bool:

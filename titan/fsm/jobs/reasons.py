@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import UTC, datetime
+from itertools import islice
 
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.pauses import pause_words
@@ -35,6 +37,9 @@ from titan.spec.version_gates import Since
 from titan.spec.worker_policy import JobTraits
 
 _NAMES_SHOWN = 5
+# A queue timeout stores the reason, so changing these two needs a version gate.
+_LARGE_FLEET = 100
+_WORKERS_SAMPLED = 16
 
 
 class Reasons:
@@ -175,13 +180,14 @@ def _held(job: Job, *, now_ms: int) -> str:
 def _missing(state: State, demand: Demand, traits: JobTraits, nodes: int) -> str:
     """What keeps every worker from taking a job that asks for this."""
     tags = " and ".join(demand.requirement)
-    capable = [
+    is_large = len(state.workers) > _LARGE_FLEET and state.version >= Since.LARGE_SITES
+    # A list of jobs cannot search thousands of workers for each row, as `titan why` does for one.
+    able = (
         worker
-        for worker in state.workers.values()
-        if worker.online
-        and worker.mode == "open"
-        and all(tag in worker.capabilities for tag in demand.requirement)
-    ]
+        for worker in (_open_workers(state, demand) if is_large and nodes == 1 else ())
+        if allows(worker, traits) and _could_ever_fit(worker, demand)
+    )
+    capable = list(islice(able, _WORKERS_SAMPLED)) or list(_open_workers(state, demand))
     if nodes > 1:
         found = sum(_could_run_rank(worker, demand, traits) for worker in capable)
         if found < nodes:
@@ -206,6 +212,16 @@ def _missing(state: State, demand: Demand, traits: JobTraits, nodes: int) -> str
     if amounts not in ([], ["1 slot"], ["1 slots"]):
         return msg("waiting for {} to be free", ", ".join(amounts))
     return msg("waiting for a slot")
+
+
+def _open_workers(state: State, demand: Demand) -> Iterator[Worker]:
+    return (
+        worker
+        for worker in state.workers.values()
+        if worker.online
+        and worker.mode == "open"
+        and all(tag in worker.capabilities for tag in demand.requirement)
+    )
 
 
 def _is_passed_over(state: State, capable: list[Worker], demand: Demand) -> bool:

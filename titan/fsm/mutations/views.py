@@ -24,7 +24,6 @@ from titan.api.mutations import (
     RevisionView,
     VertexView,
 )
-from titan.api.states import JobState
 from titan.errors import NotFound
 from titan.fsm.jobs import dead_letters as dead
 from titan.fsm.jobs.reasons import Reasons
@@ -227,8 +226,8 @@ def _wanted(
     state: State, query: ListDead | CountDead, letters: Iterator[tuple[Run, Job]]
 ) -> Iterator[tuple[Run, Job]]:
     """Those of a run whose date a newer run has taken over are listed only for that run."""
-    runs = () if query.run else (run for run in state.runs.values() if JobState.DEAD in run.counts)
-    replaced = overtaken(state, list(runs))
+    names = () if query.run else dict.fromkeys(run for run, _ in state.dead)
+    replaced = overtaken(state, [state.runs[name] for name in names])
     return (one for one in letters if one[0].id not in replaced and _is_wanted(query, *one))
 
 

@@ -18,7 +18,6 @@ from titan.fsm.runs import cuts, retention
 from titan.fsm.state.model import TABLES, State
 from titan.fsm.state.sharing import Team
 from titan.fsm.state.tables import BY_NAME
-from titan.fsm.state.watched import read_only
 from titan.fsm.volumes import folders
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NAMESPACES_MAX
@@ -40,7 +39,8 @@ _FIRST: Final = (
     "services",
     "channels",
 )  # version 6 hashes this order
-_RECORDS: Final = ("agents", "orders")  # they tell of other things
+# These tables only describe the rows of others.
+_RECORDS: Final = ("agents", "orders", "pipeline_schedules", "pipeline_triggers")
 
 
 def _archived(state: State) -> Counter[str]:
@@ -59,8 +59,10 @@ def _expired(state: State, name: str) -> list[Segment]:
 
 def holdings(state: State) -> dict[str, dict[str, int]]:
     """Namespace → noun → how many, no zeroes."""
-    runs = (*read_only(state.runs).values(), *(stage.run for stage in state.stages.values()))
-    counts = {"runs": Counter(run.namespace for run in runs) + _archived(state)}
+    runs = Counter(stage.run.namespace for stage in state.stages.values())
+    for (namespace, _, date), ids in state.named_runs.items():
+        runs[namespace] += 0 if date else len(ids)
+    counts = {"runs": runs + _archived(state)}
     for table in dict.fromkeys((*_FIRST, *TABLES)):
         if TABLES[table].visibility == BY_NAME and table not in _RECORDS:
             counts[_NOUNS.get(table, table)] = Counter(map(namespace_of, getattr(state, table)))
@@ -74,8 +76,13 @@ def holdings(state: State) -> dict[str, dict[str, int]]:
 
 def list_namespaces(state: State, _: ListNamespaces) -> list[NamespaceView]:
     """All that the state has."""
-    held, archived = holdings(state), _archived(state)
     live = Counter(run.namespace for run in state.runs.values() if not run.ended_ms)
+    return namespace_views(state, live=live)
+
+
+def namespace_views(state: State, *, live: Counter[str]) -> list[NamespaceView]:
+    """Describe the namespaces, given the number of live runs in each."""
+    held, archived = holdings(state), _archived(state)
     return [
         NamespaceView(
             name=name,

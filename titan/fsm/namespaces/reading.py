@@ -8,7 +8,7 @@ declares its visibility on its field of `State`.
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator, Mapping, ValuesView
+from collections.abc import Callable, Iterator, Mapping, Sequence, ValuesView
 from typing import Any, Final
 
 import msgspec
@@ -30,7 +30,8 @@ _IS_INSIDE: Final[dict[str, Callable[[State, str, Any, Any], bool]]] = {
         ("key_claims", "claimants"), lambda _state, namespace, _key, row: row.namespace == namespace
     ),
     **dict.fromkeys(
-        ("concurrency_keys", "rates"), lambda _state, namespace, key, _row: key[0] == namespace
+        ("concurrency_keys", "rates", "named_runs"),
+        lambda _state, namespace, key, _row: key[0] == namespace,
     ),
     "pauses": lambda state, namespace, key, _row: holds_in(state, key, namespace),
 }
@@ -58,6 +59,11 @@ def seen_from(state: State, namespace: str) -> State:
             tables[name] = _Filtered(rows, functools.partial(_IS_INSIDE[name], state, namespace))
     tables["runs"] = _Runs(state.runs, namespace)
     return msgspec.structs.replace(state, namespace=namespace, **tables)
+
+
+def among(state: State, runs: Sequence[Run]) -> State:
+    """Return a view in which a loop over the runs meets only these. Every run is still found by its ID."""
+    return msgspec.structs.replace(state, runs=_Among(state.runs, runs))
 
 
 def has_run(state: State, namespace: str, name: Any) -> bool:
@@ -120,6 +126,20 @@ class _Runs(_Filtered):
     def rows(self, order: _Order) -> Iterator[Run]:
         namespace = self._namespace
         return (run for run in order(self._rows.values()) if run.namespace == namespace)
+
+
+class _Among(_Table):
+    def __init__(self, rows: Mapping[RunId, Run], listed: Sequence[Run]) -> None:
+        self._rows, self._listed = rows, listed
+
+    def __getitem__(self, key: RunId) -> Run:
+        return self._rows[key]
+
+    def __iter__(self) -> Iterator[RunId]:
+        return (run.id for run in self._listed if run.id in self._rows)
+
+    def __reversed__(self) -> Iterator[RunId]:
+        return (run.id for run in reversed(self._listed) if run.id in self._rows)
 
 
 class _Named(_Table):

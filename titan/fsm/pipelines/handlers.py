@@ -24,6 +24,7 @@ from titan.fsm.runs.admission import make_jobs
 from titan.fsm.runs.graph import why_not_graph
 from titan.fsm.secrets.uses import why_not_jobs
 from titan.fsm.security import authors
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, StagedRun, State
 from titan.fsm.state.records import ParameterSources, PipelineVersion, SavedPipeline
 from titan.fsm.storage import allowances
@@ -65,13 +66,12 @@ def after_saving(state: State, names: list[str], at: Stamp, done: Applied) -> Ap
     if not any(capacity.is_crowded(state, name) for name in names):
         return done
     turn = Turn(state, at, list(done.events))
-    schedules = state.schedules.values()
-    pinned = {(schedule.pipeline, schedule.version) for schedule in schedules if schedule.version}
     for saved in filter(None, map(state.pipelines.get, names)):
+        pinned = [row.version for row in lookups.schedules(state).of(saved.name).values()]
         for number in list(saved.versions)[:-PIPELINE_VERSIONS_MIN]:
             if not capacity.is_crowded(state, saved.name):
                 break
-            if (saved.name, number) not in pinned:
+            if number not in pinned:
                 _drop(turn, saved, [number])
     return msgspec.structs.replace(done, events=turn.done().events)
 

@@ -20,6 +20,7 @@ from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines.starters import why_not_startable
 from titan.fsm.schedules import handlers as schedules
+from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.records import PipelineVersion, SavedPipeline, Schedule
 from titan.fsm.state.triggers import Trigger
@@ -83,6 +84,8 @@ class DryRun:
             pipelines_bytes=dict(state.pipelines_bytes),
             schedules=dict(state.schedules),
             triggers=dict(state.triggers),
+            pipeline_schedules=dict(state.pipeline_schedules),
+            pipeline_triggers=dict(state.pipeline_triggers),
         )
 
     def take(self, step: Step) -> list[str] | Rejected:
@@ -96,7 +99,7 @@ class DryRun:
             case SetTriggers():
                 return triggers.why_not_set(state, step) or self._set_triggers(step)
             case DeleteSchedule():
-                return ["schedule removed"] if state.schedules.pop(step.name, None) else []
+                return ["schedule removed"] if lookups.schedules(state).remove(step.name) else []
             case DeletePipeline():
                 found = pipelines.find_version(state, step.name, 0)
                 state.pipelines.pop(step.name, None)
@@ -127,9 +130,8 @@ class DryRun:
         fields = {
             name: getattr(step, name) for name in ("spec", "pipeline", "version", "parameters")
         }
-        self._state.schedules[step.name] = Schedule(
-            name=step.name, revision=self._at.index, **fields
-        )
+        schedule = Schedule(name=step.name, revision=self._at.index, **fields)
+        lookups.schedules(self._state).put(schedule)
         if before is not None and all(getattr(before, name) == one for name, one in fields.items()):
             return []
         verb = "added" if before is None else "changed"
@@ -143,9 +145,9 @@ class DryRun:
             known = before.pop(name, None)
             if known is None or known.spec != spec:
                 changes.append(f"trigger {name} {'added' if known is None else 'changed'}")
-            self._state.triggers[name] = Trigger(name=name, pipeline=step.pipeline, spec=spec)
+            lookups.triggers(self._state).put(Trigger(name=name, pipeline=step.pipeline, spec=spec))
         for name in before:
-            del self._state.triggers[name]
+            lookups.triggers(self._state).remove(name)
             changes.append(f"trigger {name} removed")
         return changes
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from titan.api.pipelines import SavePipeline
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.spec import schedule_parameters
 from titan.spec.inputs import fill, with_truths, without_date
@@ -18,8 +19,8 @@ def why_not_startable(state: State, cmd: SavePipeline) -> Rejected | None:
     """`state` has the schedules and triggers that will be there with the new version."""
     if not any(job.call is not None and job.call.takes_parameters for job in cmd.jobs):
         return None
-    for name, schedule in state.schedules.items():
-        if schedule.pipeline != cmd.name or schedule.version:
+    for name, schedule in lookups.schedules(state).of(cmd.name).items():
+        if schedule.version:
             continue
         given = schedule.spec.parameters | schedule.parameters
         if schedule_parameters.computed(given):
@@ -28,8 +29,8 @@ def why_not_startable(state: State, cmd: SavePipeline) -> Rejected | None:
             _, wrong = fill(without_date(cmd.inputs), with_truths(cmd.inputs, given))
         if wrong:
             return _refusal("schedule", name, "; ".join(wrong))
-    for name, trigger in state.triggers.items():
-        if trigger.pipeline == cmd.name and (problem := why_not_filled(trigger.spec, cmd.inputs)):
+    for name, trigger in lookups.triggers(state).of(cmd.name).items():
+        if problem := why_not_filled(trigger.spec, cmd.inputs):
             return _refusal("trigger", name, problem)
     return None
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from titan.api.paging import page_of_names
 from titan.api.pipelines import GetPipeline, ListPipelines, PipelineView
 from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines.handlers import find_version, jobs_of
 from titan.fsm.state.model import State
 from titan.fsm.state.records import PipelineVersion, SavedPipeline
-from titan.limits import LIST_PAGE_MAX
 from titan.spec.model import JobSpec
 
 
@@ -38,8 +38,7 @@ def pipeline_view(
 
 def list_pipelines(state: State, query: ListPipelines) -> list[PipelineView]:
     """Answers `ListPipelines`."""
-    names = sorted(name for name in state.pipelines if name > query.after)
-    page = names[: max(1, min(query.limit, LIST_PAGE_MAX))]
+    page = page_of_names(state.pipelines, query)
     return [pipeline_view(saved, saved.latest) for saved in map(state.pipelines.__getitem__, page)]
 
 

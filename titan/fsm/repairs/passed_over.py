@@ -22,8 +22,8 @@ from titan.fsm.repairs.superseded import (
     top_of,
 )
 from titan.fsm.schedules.dates import recency
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
-from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
 from titan.fsm.triggers.results import covered, unusual_parameters, why_not_counted
 from titan.ids import RunId
@@ -43,10 +43,9 @@ def passed_over(
     """`asked`: the parameters that the filters name, which select runs with unusual values on purpose."""
     dated = [run for run in runs if _is_for_date(state, run)]
     alike: dict[tuple[str, str, str], list[Run]] = defaultdict(list)
-    keys = {key_of(run) for run in dated}
-    for run in read_only(state.runs).values() if keys else ():
+    for run in lookups.runs_on_dates_of(state, dated):
         is_void = run.skipped or run.reconstructs or run.state is RunState.CANCELLED
-        if key_of(run) in keys and not (is_void or run.parent_run):
+        if not (is_void or run.parent_run):
             alike[key_of(run)].append(run)
     # Runs that nobody started by hand are compared with each other by `successors` alone.
     manual = {key: [run for run in each if _is_manual(run)] for key, each in alike.items()}

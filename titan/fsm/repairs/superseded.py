@@ -15,6 +15,7 @@ from titan.fsm.pipelines.parameters import chosen_parameters, renewed
 from titan.fsm.schedules.dates import has_other_interval
 from titan.fsm.services.deployments import why_final
 from titan.fsm.sharing.same_date import has_newer_event
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
@@ -53,8 +54,7 @@ def run_ended(state: State, run: Run) -> None:
     """Record which runs this one has replaced: they may be kept longer than it is."""
     if not run.uses_dates or run.parent_run:
         return
-    runs = read_only(state.runs).values()
-    alike, span = (one for one in runs if key_of(one) == key_of(run)), span_of(run)
+    alike, span = lookups.runs_on_dates_of(state, [run]), span_of(run)
     others = [one for one in alike if not one.replaced_by and overlaps(span_of(one), span)]
     for name, by in successors(state, others, only_if=_is_binding).items():
         if by == run.id and state.runs[name].ended_ms:
@@ -68,11 +68,8 @@ def successors(
     found = {run.id: run.replaced_by for run in runs if run.replaced_by}
     asked = {run.id for run in runs}
     later: dict[tuple[str, str, str], list[tuple[Run, _Span]]] = defaultdict(list)
-    keys = {key_of(run) for run in runs if run.date}
-    known = read_only(state.runs).values() if keys else ()
-    alike = [
-        run for run in known if key_of(run) in keys and not (run.parent_run or run.reconstructs)
-    ]
+    known = lookups.runs_on_dates_of(state, runs)
+    alike = [run for run in known if not (run.parent_run or run.reconstructs)]
     for run in sorted(alike, key=begun)[::-1]:
         span = span_of(run)
         parts: list[tuple[RunId, _Span]] = []

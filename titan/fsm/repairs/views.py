@@ -95,6 +95,21 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
     )
 
 
+def runs_for_plan(state: State, runs: list[Run], repair: Repair) -> list[Run]:
+    """Return those of the runs that the loops of `plan_repair` need."""
+    candidates = [
+        run
+        for run in (() if repair.runs else runs)
+        if run.state is RunState.FAILED
+        or _is_behind(state, run)
+        or _is_candidate(state, run, repair)
+    ]
+    wanted = {*repair.runs, *(run.id for run in narrowed(state, candidates, search_of(repair)))}
+    return [
+        run for run in runs if run.id in wanted or (run.trigger and run.state is RunState.COMPLETED)
+    ]
+
+
 def _with_newer_success(state: State, plan: RunRepair, newer: RunId | None) -> RunRepair:
     if newer is None:
         return plan
@@ -119,10 +134,8 @@ def _failed_sub_runs(state: State, repair: Repair) -> list[RunRepair]:
 
 def _check_pipeline(state: State, name: str) -> None:
     """A misspelled name must not look like a pipeline without failures."""
-    known = (
-        {*map(plain, state.pipelines), *(run.name for run in state.runs.values())} if name else ()
-    )
-    if name and name not in known:
+    if name and name not in state.pipelines and (state.namespace, name, "") not in state.named_runs:
+        known = {*map(plain, state.pipelines), *(named for _, named, _ in state.named_runs)}
         raise NotFound(f"pipeline '{name[:200]}' not found{did_you_mean(name, sorted(known))}")
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from titan.api.states import JobState
 from titan.fsm.runs.archive import files_of, logs_of
+from titan.fsm.state import lookups
 from titan.fsm.state.model import TABLES, Job, Run, State
 from titan.fsm.state.records import JobSteps, LogPack, RevisionHistory, TailLog
 from titan.fsm.state.tables import BY_RUN, DERIVED
@@ -148,6 +149,7 @@ def state_with(state: State, archived: Sequence[Rows]) -> State:
         tables["dead"].update(((run.id, job.id), None) for job in dead_jobs(run))
     merged = {name: getattr(state, name) | rows for name, rows in tables.items() if rows}
     merged["runs"] = tables["runs"] | merged["runs"]
+    merged["named_runs"] = lookups.with_older_runs(state.named_runs, tables["runs"].values())
     return replace(state, **merged)
 
 

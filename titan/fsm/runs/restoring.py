@@ -17,8 +17,8 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.runs import archive, retention
 from titan.fsm.runs.archived_rows import Record, Rows, dead_jobs, rows_of
-from titan.fsm.sharing import same_date
 from titan.fsm.snapshot.indexes import Shared, rebuild_run
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget
 from titan.fsm.state.watched import read_only
@@ -125,7 +125,7 @@ def _why_not(state: State, cmd: RestoreRun, family: list[Rows]) -> Rejected | No
 
 def _take(state: State, rows: Rows) -> None:
     run = state.runs[rows.run.id] = rows.run
-    same_date.remember(state, run)
+    lookups.remember_run(state.named_runs, run)
     run.jobs = Shared().by_id(run.jobs.values())
     rebuild_run(run, is_settled=True)
     if rows.artifacts:
@@ -151,3 +151,5 @@ def _put_in_order(state: State, *, since_ms: int) -> None:
     later = [run for run in runs.values() if run.created_ms >= since_ms]
     for run in sorted(later, key=archive.key_of):
         runs[run.id] = runs.pop(run.id)
+        lookups.forget_run(state.named_runs, run)
+        lookups.remember_run(state.named_runs, run)

@@ -41,7 +41,7 @@ from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.mutations import revisions
 from titan.fsm.pauses import handlers as pauses
 from titan.fsm.runs import cuts
-from titan.fsm.sharing import same_date
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import DEFAULT_NAMESPACE, RunId
@@ -474,7 +474,7 @@ def _forget_one(turn: Turn, run: Run, *, root: Run, limit: str) -> int:
     revisions.forget(state, run.id)
     dead_letters.forget(state, run)
     del state.runs[run.id]
-    same_date.forget(state, run)
+    lookups.forget_run(state.named_runs, run)
     debits.forget(state, run)
     pauses.run_forgotten(state, run.id)
     telling.run_forgotten(state, run.id)

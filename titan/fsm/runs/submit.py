@@ -42,7 +42,8 @@ from titan.fsm.runs.graph import why_not_asked, why_not_graph
 from titan.fsm.runs.run_state import is_over
 from titan.fsm.secrets.uses import why_not_jobs
 from titan.fsm.security import authors
-from titan.fsm.sharing import claims, same_date
+from titan.fsm.sharing import claims
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, StagedRun, State
 from titan.fsm.state.propagation import Starting
 from titan.fsm.state.records import Revision
@@ -169,7 +170,7 @@ def launch(
     if run.labels and rules_of(turn.state, run) >= Since.LABEL_EXPRESSIONS:
         run.labels = filled_labels(run)
     turn.state.runs[run.id] = run
-    same_date.remember(turn.state, run)
+    lookups.remember_run(turn.state.named_runs, run)
     if run.bundle_times:
         references.hold(turn.state, (run.bundle_times,))
     if run.bundle:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Set
 
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
 from titan.spec import dates, schedule_parameters
@@ -16,7 +17,7 @@ from titan.spec.operations import ExpressionError
 
 def schedules_of(state: State, pipeline: str) -> list[Schedule]:
     """The schedule with the pipeline's name, or else all that start it. `pipeline` is qualified."""
-    found = [one for one in state.schedules.values() if starts(state, one, pipeline)]
+    found = list(lookups.schedules(state).of(pipeline).values())
     return [one for one in found if one.name == one.pipeline] or found
 
 

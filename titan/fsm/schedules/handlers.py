@@ -26,6 +26,7 @@ from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.schedules.firing import fired_until_ms, is_live, start
 from titan.fsm.security import authors
+from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Backfill, Schedule
 from titan.fsm.triggers import ledger
@@ -93,7 +94,7 @@ def apply_set(state: State, cmd: SetSchedule, at: Stamp) -> Applied:
             schedule.retimed_ms = schedule.last_nominal_ms
             if schedule.is_paused and schedule.following_ms <= at.time_of_day_ms:
                 schedule.last_interval = None  # the next run must not claim the times of the pause
-    state.schedules[cmd.name] = schedule
+    lookups.schedules(state).put(schedule)
     turn.events.append(ScheduleChanged(cmd.name))
     return turn.done(at.index)
 
@@ -138,7 +139,7 @@ def _why_not(state: State, cmd: SetSchedule) -> Rejected | None:
 @handles(DeleteSchedule)
 def delete_schedule(state: State, cmd: DeleteSchedule, at: Stamp) -> Outcome:
     """Forget it. Answers whether it was there."""
-    if state.schedules.pop(cmd.name, None) is None:
+    if not lookups.schedules(state).remove(cmd.name):
         return Applied(False)
     telling.schedule_forgotten(state, cmd.name)
     turn = Turn(state, at)

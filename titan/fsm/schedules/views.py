@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
+from titan.api.paging import page_of_names
 from titan.api.schedules import FiringView, GetSchedule, ListSchedules, ScheduleView
 from titan.errors import NotFound
 from titan.fsm.schedules.dates import state_of
 from titan.fsm.schedules.firing import is_live
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Firing, Schedule
-from titan.limits import LIST_PAGE_MAX
 
 
 def schedule_view(state: State, schedule: Schedule, *, with_firings: bool) -> ScheduleView:
@@ -54,8 +54,7 @@ def with_outcome(state: State, firing: Firing) -> Firing:
 
 def list_schedules(state: State, query: ListSchedules) -> list[ScheduleView]:
     """Answers `ListSchedules`."""
-    names = sorted(name for name in state.schedules if name > query.after)
-    page = names[: max(1, min(query.limit, LIST_PAGE_MAX))]
+    page = page_of_names(state.schedules, query)
     return [schedule_view(state, state.schedules[name], with_firings=False) for name in page]
 
 

@@ -107,8 +107,12 @@ def why_not_edited(state: State, name: str, before: User, after: User) -> Reject
 
 
 def _live_runs(state: State, user: str) -> list[Run]:
-    live = [run for run in read_only(state.runs).values() if not run.ended_ms]
-    return [run for run in live if _is_among(user, authors.in_run(run))]
+    return [run for run in read_only(state.runs).values() if is_live_run_of(user, run)]
+
+
+def is_live_run_of(user: str, run: Run) -> bool:
+    """Tell whether the run has not ended and has jobs that act as the user."""
+    return not run.ended_ms and _is_among(user, authors.in_run(run))
 
 
 def _is_among(user: str, found: Iterable[Author]) -> bool:

@@ -1,7 +1,7 @@
 """Which runs do the same work for the same date, and so must run in order.
 
 They would write the same data, and the older one could end last. `claims.py` orders them with a concurrency
-key, which exists only while there are two of them. Owns `State.dated_runs`.
+key, which exists only while there are two of them.
 """
 
 from __future__ import annotations
@@ -10,42 +10,25 @@ import hashlib
 
 import msgspec
 
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.spec.model import SCHEDULED_TIME, Scalar
-
-
-def remember(state: State, run: Run) -> None:
-    """Index a run that has entered the state."""
-    if run.date:
-        state.dated_runs.setdefault((run.namespace, run.name, run.date), {})[run.id] = None
-
-
-def forget(state: State, run: Run) -> None:
-    """Remove a run that has left the state from the index."""
-    if run.date:
-        key = run.namespace, run.name, run.date
-        del state.dated_runs[key][run.id]
-        if not state.dated_runs[key]:
-            del state.dated_runs[key]
 
 
 def runs_ahead(state: State, run: Run) -> list[Run]:
     """The active runs that must end before this one starts. A held one queues when it is released."""
     if not run.date or not _is_ordered(run):
         return []
-    runs = read_only(state.runs)
-    ahead = {
-        other.id: other
-        for other in map(runs.__getitem__, state.dated_runs[run.namespace, run.name, run.date])
+    return [
+        other
+        for other in lookups.runs_on_dates_of(state, [run])
         if not (other.ended_ms or other.is_held)
         and other.id not in (run.id, run.caller_run)  # a caller may wait for it
         and other.interval == run.interval
         and _is_ordered(other)
         and (_is_alike(other, run) or has_newer_event(state, run, than=other))
-    }
-    # Only the table of runs has the same order on every master.
-    return [ahead[name] for name in (runs if len(ahead) > 1 else ahead) if name in ahead]
+    ]
 
 
 def has_newer_event(state: State, run: Run, *, than: Run) -> bool:

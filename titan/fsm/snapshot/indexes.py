@@ -26,7 +26,8 @@ from titan.fsm.runs.run_state import run_state
 from titan.fsm.runs.staging import note_roots
 from titan.fsm.services import ports
 from titan.fsm.services.deployments import is_open
-from titan.fsm.sharing import claims, quotas, same_date
+from titan.fsm.sharing import claims, quotas
+from titan.fsm.state import lookups
 from titan.fsm.state.features import UNKNOWN, features_of
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.triggers import outbox
@@ -79,9 +80,10 @@ def rebuild(state: State) -> None:
     """Make all index fields of `state` what they are in the state that was frozen."""
     for worker in state.workers.values():
         worker.live = {}
-    state.dated_runs = {}
+    state.named_runs = lookups.with_older_runs({}, state.runs.values())
+    lookups.schedules(state).rebuild()
+    lookups.triggers(state).rebuild()
     for run in state.runs.values():
-        same_date.remember(state, run)
         rebuild_run(run, is_settled=run.id not in state.unsettled)
     for stage in state.stages.values():
         rebuild_run(stage.run, is_settled=True)

@@ -569,10 +569,12 @@ class State(msgspec.Struct, kw_only=True):
     history_bytes: int = 0  # the sizes of all histories
     # agent run → its runs, oldest first
     agents: Annotated[dict[str, dict[RunId, None]], Table(DERIVED, BY_NAME)] = {}
-    # namespace, name and date → the runs for it, in no order
-    dated_runs: Annotated[
-        dict[tuple[str, str, str], dict[RunId, None]], Table(DERIVED, HIDDEN)
+    # namespace, name, and a date or "" for any → runs. See `lookups.py` for these three.
+    named_runs: Annotated[
+        dict[tuple[str, str, str], dict[RunId, None]], Table(DERIVED, BY_ROW)
     ] = {}
+    pipeline_schedules: Annotated[dict[str, tuple[str, ...]], Table(DERIVED, BY_NAME)] = {}
+    pipeline_triggers: Annotated[dict[str, tuple[str, ...]], Table(DERIVED, BY_NAME)] = {}
     over_jobs: int = 0  # how many jobs the runs in `over` and `under` have
     # ended sub-runs whose root is there: jobs
     under: Annotated[dict[RunId, int], Table(DERIVED, BY_RUN)] = {}

@@ -11,6 +11,7 @@ from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.secrets import uses
 from titan.fsm.security import authors
+from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.triggers import ledger, outbox
@@ -20,6 +21,7 @@ from titan.spec.edition_rules import Rule
 from titan.spec.messages import msg
 from titan.spec.namespaces import namespace_of, plain
 from titan.spec.triggers import PIPELINE, why_not, why_not_filled
+from titan.spec.version_gates import Since
 
 
 def name_of(pipeline: str, trigger: str) -> str:
@@ -35,7 +37,7 @@ def set_triggers(state: State, cmd: SetTriggers, at: Stamp) -> Outcome:
 
 def of_pipeline(state: State, pipeline: str) -> dict[str, Trigger]:
     """The triggers of a pipeline by name."""
-    return {name: one for name, one in state.triggers.items() if one.pipeline == pipeline}
+    return lookups.triggers(state).of(pipeline)
 
 
 def why_not_set(state: State, cmd: SetTriggers) -> Rejected | None:
@@ -47,10 +49,11 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
     """Set triggers that have passed `why_not_set`."""
     wanted = {name_of(cmd.pipeline, name): spec for name, spec in cmd.triggers.items()}
     before = of_pipeline(state, cmd.pipeline)
+    is_changed = wanted != {name: trigger.spec for name, trigger in before.items()}
     turn = Turn(state, at)
     for name in before:
         if name not in wanted:
-            del state.triggers[name]
+            lookups.triggers(state).remove(name)
             telling.trigger_forgotten(state, name)
             turn.events.append(TriggerChanged(name))
     for name, spec in wanted.items():
@@ -67,12 +70,14 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
         authors.set_owner(trigger, authors.named(state, cmd.owner, at.token))
         trigger.deadline_set_ms = (trigger.deadline_set_ms or at.now_ms) if spec.deadline_ms else 0
         trigger.revision, trigger.set_ms = at.index, at.now_ms
-        state.triggers[name] = trigger
+        lookups.triggers(state).put(trigger)
         if not trigger.problem:
             telling.source_changed(turn, trigger)
         turn.events.append(TriggerChanged(name))
-    outbox.listen(state)
-    ledger.follow_triggers(turn)
+    # These read all triggers, and a sync sets those of every pipeline again.
+    if is_changed or state.version < Since.LARGE_SITES:
+        outbox.listen(state)
+        ledger.follow_triggers(turn)
     return turn.done(list(wanted))
 
 
@@ -145,7 +150,7 @@ def pause_trigger(state: State, cmd: PauseTrigger, at: Stamp) -> Outcome:
 @handles(DeleteTrigger)
 def delete_trigger(state: State, cmd: DeleteTrigger, at: Stamp) -> Outcome:
     """Answers whether it was there."""
-    if state.triggers.pop(cmd.name, None) is None:
+    if not lookups.triggers(state).remove(cmd.name):
         return Applied(False)
     telling.trigger_forgotten(state, cmd.name)
     outbox.listen(state)

@@ -25,6 +25,7 @@ from titan.fsm.schedules import coverage
 from titan.fsm.schedules.dates import counts_for, has_parameters
 from titan.fsm.security import authors
 from titan.fsm.sharing import claims
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State, Timer
 from titan.fsm.state.triggers import DatedRun, DateRecord, Happened, Ledger
 from titan.fsm.state.watched import read_only
@@ -35,6 +36,7 @@ from titan.spec.dates import ms_of
 from titan.spec.model import Scalar
 from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.triggers import DATE, SKIPPED, Event, judge
+from titan.spec.version_gates import Since
 
 
 def follow_triggers(turn: Turn) -> None:
@@ -77,12 +79,20 @@ def _take_existing(turn: Turn, ledgers: dict[str, Ledger]) -> None:
     state = turn.state
     for name, ledger in ledgers.items():
         ledger.is_partial = _ask_archive(turn, name)
-    runs = [run for run in read_only(state.runs).values() if _pipeline(run) in ledgers]
+    if state.version >= Since.LARGE_SITES:
+        runs = [run for pipeline in ledgers for run in _runs_of(state, pipeline)]
+    else:  # the runs of several pipelines come in another order
+        runs = [run for run in read_only(state.runs).values() if _pipeline(run) in ledgers]
     overwritten = overwritten_trials(state, runs)
     found = [run for run in runs if run.id not in overwritten and counts(state, run)]
     for run in sorted(found, key=lambda run: (not run.ended_ms, run.ended_ms)):
         record = _touch(turn, _pipeline(run), run.date)
         _take(state, run, record)
+
+
+def _runs_of(state: State, pipeline: str) -> list[Run]:
+    runs = lookups.runs_named(state, namespace_of(pipeline), plain(pipeline))
+    return [run for run in runs if _pipeline(run) == pipeline]
 
 
 def _take(state: State, run: Run, record: DateRecord, *, is_outdated: bool = False) -> None:
@@ -137,8 +147,7 @@ def follow_parameters(state: State, pipelines: Iterable[str], at: Stamp, done: A
     turn = Turn(state, at, list(done.events))
     for pipeline in dict.fromkeys(pipelines):
         if pipeline in state.ledgers and pipeline in state.pipelines:
-            runs = [run for run in read_only(state.runs).values() if _pipeline(run) == pipeline]
-            judge_anew(turn, pipeline, runs)
+            judge_anew(turn, pipeline, _runs_of(state, pipeline))
             _ask_archive(turn, pipeline)
     return replace(done, events=tuple(turn.events))
 

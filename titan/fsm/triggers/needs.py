@@ -10,7 +10,7 @@ from typing import Final
 
 from titan.api.states import RunState
 from titan.api.triggers import Missing
-from titan.fsm.schedules.dates import starts
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import DatedRun, DateRecord, Trigger
@@ -38,9 +38,7 @@ def date_trigger(state: State, pipeline: str) -> Trigger | None:
 
 def schedules_of(state: State, pipeline: str) -> dict[str, Schedule]:
     """The schedules that start the pipeline, by their plain names."""
-    return {
-        plain(one.name): one for one in state.schedules.values() if starts(state, one, pipeline)
-    }
+    return {plain(key): row for key, row in lookups.schedules(state).of(pipeline).items()}
 
 
 def starting_trigger(state: State, pipeline: str) -> Trigger | None:

@@ -12,11 +12,11 @@ from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines.parameters import chosen_parameters
 from titan.fsm.schedules import coverage
-from titan.fsm.schedules.dates import counts_for, recency, scheduled_parameters, starts
+from titan.fsm.schedules.dates import counts_for, recency, scheduled_parameters
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import DatedRun, Ledger
-from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import ledger, needs
 from titan.fsm.triggers.timeline import Timeline, begins_by, calendar_of, dates_around, time_before
 from titan.ids import RunId
@@ -24,7 +24,7 @@ from titan.spec.cron import Calendar
 from titan.spec.dates import ms_of
 from titan.spec.inputs import date_parameter, fill, with_truths
 from titan.spec.model import SCHEDULED_TIME, Scalar
-from titan.spec.namespaces import plain, qualified
+from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.shown_values import shown_parameters
 
 
@@ -118,9 +118,9 @@ def _covering(
 def _kept(state: State, schedule: Schedule) -> defaultdict[str, list[Run]]:
     """Group the runs of the schedule's pipeline by date."""
     kept, name = defaultdict(list), plain(schedule.pipeline)
-    for run in read_only(state.runs).values():
-        is_candidate = run.pipeline == name and run.date and not run.skipped
-        if is_candidate and starts(state, schedule, qualified(run.namespace, name)):
+    namespace = state.namespace if name == schedule.pipeline else namespace_of(schedule.pipeline)
+    for run in lookups.runs_named(state, namespace, name):
+        if run.pipeline and run.date and not run.skipped:
             kept[run.date].append(run)
     return kept
 

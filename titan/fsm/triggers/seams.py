@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from titan.fsm.schedules.coverage import is_whole_day
 from titan.fsm.schedules.dates import counts_for, recency
+from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Schedule
-from titan.fsm.state.watched import read_only
 from titan.fsm.triggers import needs
 from titan.fsm.triggers.results import timeline_of
 from titan.fsm.triggers.timeline import day_with_one_time
 from titan.spec.cron import Calendar
 from titan.spec.dates import Interval, ms_of
-from titan.spec.namespaces import plain, qualified
+from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.timetable import date_at
 
 
@@ -86,10 +86,8 @@ def _covered(state: State, schedule: Schedule, date: str) -> Interval | None:
     name = plain(schedule.pipeline)
     kept = [
         run
-        for run in read_only(state.runs).values()
-        if run.date == date
-        and run.pipeline == name
-        and qualified(run.namespace, run.pipeline) == schedule.pipeline
+        for run in lookups.runs_named(state, namespace_of(schedule.pipeline), name, date=date)
+        if qualified(run.namespace, run.pipeline) == schedule.pipeline
     ]
     runs = sorted((run for run in kept if counts_for(state, schedule, run)), key=recency)
     active = [run.interval for run in runs if not run.ended_ms]

@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from titan.api.paging import page_of_names
 from titan.api.triggers import (
     EventView,
     GetTrigger,
@@ -17,10 +18,10 @@ from titan.api.triggers import (
 from titan.errors import NotFound, UserError
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Happened, Trigger
 from titan.fsm.triggers import calendars
-from titan.limits import LIST_PAGE_MAX
 from titan.spec.namespaces import in_address
 from titan.spec.stores import redacted
 from titan.spec.triggers import DATE, FAILED, PIPELINE, SKIPPED, STARTED, WEBHOOK, Event, judge
@@ -70,12 +71,8 @@ def _event(event: Happened) -> EventView:
 
 def list_triggers(state: State, query: ListTriggers) -> list[TriggerView]:
     """Answers `ListTriggers`."""
-    names = sorted(
-        name
-        for name, one in state.triggers.items()
-        if name > query.after and query.pipeline in ("", one.pipeline)
-    )
-    page = names[: max(1, min(query.limit, LIST_PAGE_MAX))]
+    names = lookups.triggers(state).of(query.pipeline) if query.pipeline else state.triggers
+    page = page_of_names(names, query)
     return [trigger_view(state, state.triggers[name], with_events=False) for name in page]
 
 

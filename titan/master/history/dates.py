@@ -16,6 +16,7 @@ from titan import limits
 from titan.api.history import TakeDates
 from titan.errors import TitanError, Unavailable
 from titan.fsm.runs.archived_rows import bare, outline_of
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run
 from titan.fsm.state.triggers import Ledger
 from titan.master.history import index
@@ -53,7 +54,8 @@ class LedgerFeeder(LeaderService):
             (name, ledger.is_partial),
         )
         await self.writer.store.catch_up(namespace)
-        selection = Selection(self.writer.store, namespace)
+        live = lookups.runs_named(self.term.state, namespace, name)
+        selection = Selection(self.writer.store, namespace, live=live)
         found = await selection.add(
             lambda one: one.newest(where, limit=limits.HISTORY_RELATED_RUNS_MAX)
         )

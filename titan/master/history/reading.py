@@ -1,14 +1,14 @@
 """Answers from memory and the archive together, for one request in one namespace.
 
-The runs in memory are taken, and the index is asked, without a wait between the two. So each answer is
-that of one state, in which a run is either in memory or in a segment. Overviews then read those runs in
-slices, during which they may progress.
+Each answer is that of one state, in which a run is either in memory or in a segment. The runs in memory
+are read in slices, during which they may progress.
 """
 
 from __future__ import annotations
 
 import contextlib
 import heapq
+import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -30,6 +30,7 @@ from titan.api.activity import (
     SearchRuns,
 )
 from titan.api.base import Query
+from titan.api.blockers import DeadlockView, ListDeadlocks
 from titan.api.budgets import GetAgentRun, ListAgentRuns
 from titan.api.calls import GetCall
 from titan.api.cluster import ListOrders, OrderView
@@ -40,8 +41,9 @@ from titan.api.names import MatchName
 from titan.api.repairs import PlanRepair, Repair, RepairView
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetScheduledRuns
-from titan.api.services import ListServiceRevisions
+from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions
 from titan.api.states import JobState
+from titan.api.workers import ListWorkers, WorkerView
 from titan.errors import Expired, NotFound, TitanError, Unavailable
 from titan.fsm.activity.cells import Cells
 from titan.fsm.activity.history import job_names, pipeline_history
@@ -50,25 +52,26 @@ from titan.fsm.activity.summaries import newest_first, summary
 from titan.fsm.budgets.views import agent_page, agent_starts, stages_of
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.mutations.views import page
-from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.namespaces.reading import among, seen_from
 from titan.fsm.repairs.superseded import begun, is_for_event, overlaps, span_of
-from titan.fsm.repairs.views import latest_version, may_match, search_of
+from titan.fsm.repairs.views import latest_version, may_match, runs_for_plan, search_of
 from titan.fsm.runs.archive import key_of
 from titan.fsm.runs.archived_rows import Rows, is_outline, state_with
 from titan.fsm.runs.restoring import why_not_restored
 from titan.fsm.state.model import Run, State
 from titan.fsm.triggers import calendars
 from titan.fsm.triggers.timeline import calendar_of, dates_around
-from titan.fsm.views import SCANS, listed_runs, read, run_view
-from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
+from titan.fsm.views import NEEDED_RUNS, SCANS, listed_runs, read, run_view, worker_view
+from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
 from titan.master.history import audit, deleted, index
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
-from titan.master.slices import in_slices
+from titan.master.slices import deadlocks_of, in_slices
 from titan.spec.namespaces import qualified
 
 T = TypeVar("T")
+_Select = Callable[[State, list[Run]], Iterable[Run]]  # picks runs from a slice
 
 
 class Archived(NamedTuple):
@@ -208,7 +211,7 @@ class Reading:
 
     def covers(self, query: Query) -> bool:
         """Whether the archive or a deletion may concern the answer, or it is computed in slices."""
-        if type(query) in SCANS:
+        if self._is_sliced(query):
             return True
         state = self._store.replica.state
         has_cuts = (
@@ -216,6 +219,14 @@ class Reading:
         )
         tells_cuts = type(query) in deleted.PERIODS or type(query) is GetCall
         return (has_cuts and tells_cuts) or self._needs_archive(query)
+
+    def _is_sliced(self, query: Query) -> bool:
+        if isinstance(query, GetService | GetServiceStatus):  # a deployed one needs no search
+            deployed = self._store.replica.state.services.get(qualified(self.namespace, query.name))
+            return not (deployed and deployed.current)
+        kind = type(query)
+        is_about_all = kind is SearchJobs or not getattr(query, "run", "")
+        return is_about_all and (kind in SCANS or kind in NEEDED_RUNS or kind in _SLICED)
 
     def _needs_archive(self, query: Query) -> bool:
         if type(query) is ListOrders:
@@ -257,11 +268,56 @@ class Reading:
 
     async def _answer(self, query: Query) -> Any:
         if not self._needs_archive(query):
-            return await self._scan(query) if type(query) in SCANS else self.read(query)
+            return await self._in_slices(query) if self._is_sliced(query) else self.read(query)
         if type(query) is not SearchJobs and (run := getattr(query, "run", "")):
             await self.include(run)
             return self.read(query)
         return await _ACROSS_RUNS[type(query)](self, query)
+
+    async def _in_slices(self, query: Query) -> Any:
+        if type(query) in SCANS:
+            return await self._scan(query)
+        if type(query) in _SLICED:
+            return await _SLICED[type(query)](self, query)
+        return await self._among(query, _where(lambda run: NEEDED_RUNS[type(query)](run, query)))
+
+    async def _among(self, query: Query, select: _Select) -> Any:
+        runs = await self._search_memory(select)
+        return read(among(self.state, runs[::-1]), query)
+
+    async def _search_memory(self, select: _Select, *, enough: int = sys.maxsize) -> list[Run]:
+        """Return the selected runs, newest first. The search may end once it has `enough`."""
+        replica = self._store.replica
+        select(self.state, [])  # refuses invalid filters
+        # A run that enters or leaves the archive meanwhile would be counted twice, or not at all.
+        for size in (limits.RUNS_PER_TURN, limits.RUNS_PER_TURN, sys.maxsize):
+            segments, found = self._segments(), list[Run]()
+            async for part in in_slices(list(newest_first(replica.state)), size=size):
+                if own := [run for run in part if run.namespace == self.namespace]:
+                    found += select(seen_from(replica.state, self.namespace), own)
+                if len(found) >= enough and part[-1].created_ms < found[enough - 1].created_ms:
+                    break
+            if segments == self._segments():
+                break
+            await self._store.catch_up(self.namespace)
+        return found
+
+    def _segments(self) -> list[str]:
+        segments = self._store.replica.state.segments
+        return [key for key, segment in segments.items() if segment.namespace == self.namespace]
+
+    async def _deadlocks(self, _query: ListDeadlocks) -> list[DeadlockView]:
+        runs = await self._search_memory(_where(attrgetter("suspended")))
+        return await deadlocks_of(lambda: self.state, among=runs[::-1])
+
+    async def _workers(self, _query: ListWorkers) -> list[WorkerView]:
+        views: list[WorkerView] = []
+        async for part in in_slices(sorted(self.state.workers), size=limits.WORKERS_PER_TURN):
+            state = self.state
+            views += (
+                worker_view(state, state.workers[key]) for key in part if key in state.workers
+            )
+        return views
 
     async def _scan(self, query: Query, older: Callable[[Index], list[Found]] | None = None) -> Any:
         """Answer from the runs in memory and these archived ones, without holding up the event loop."""
@@ -290,10 +346,11 @@ class Reading:
         self.gap = seen.gap or self.gap
         return seen
 
-    async def _live(self) -> State:
-        """The state in memory, once the index has caught up with it."""
-        await self._store.catch_up(self.namespace)
-        return seen_from(self._store.replica.state, self.namespace)
+    async def _live(self, select: _Select, *, enough: int = sys.maxsize) -> list[Run]:
+        """Search the runs in memory, once the index has caught up with the state."""
+        if self.has_archive:
+            await self._store.catch_up(self.namespace)
+        return await self._search_memory(select, enough=enough)
 
     async def _merged(
         self,
@@ -333,12 +390,16 @@ class Reading:
     async def _list(self, query: ListRuns) -> list[RunView]:
         views: list[RunView] = []
         before, size = await self._key(query.before) if query.before else None, page(query.limit)
+        agent = query.agent_run_id
+
+        def select(state: State, runs: Iterable[Run]) -> Iterable[Run]:
+            if agent:
+                stages = {run.id for run in stages_of(state, agent)}
+                runs = (run for run in runs if run.id in stages)
+            return listed_runs(state, query, runs if before is None else _older(runs, before))
+
         while wanted := size - len(views):
-            state = await self._live()
-            agent = query.agent_run_id
-            runs = _in_order(reversed(stages_of(state, agent)) if agent else newest_first(state))
-            runs = runs if before is None else _older(runs, before)
-            live = list(islice(listed_runs(state, query, runs), wanted))
+            live = await self._live(select, enough=wanted)
             where = index.matching(self.namespace, _as_search(query))
             if agent:
                 where &= index.of_agent(self.namespace, agent)
@@ -359,7 +420,7 @@ class Reading:
         return _key(one or self._store.replica.state.runs[RunId(run)])
 
     async def _search(self, query: SearchRuns) -> RunsFound:
-        live, offset = found_runs(await self._live(), query), max(0, query.offset)
+        live, offset = await self._live(partial(found_runs, query=query)), max(0, query.offset)
         limit = max(1, min(query.limit, limits.SEARCH_PAGE_MAX))
         where = index.matching(self.namespace, query)
         items, total = await self._merged(live, where, limit=limit, offset=offset, counts=True)
@@ -372,8 +433,7 @@ class Reading:
 
     async def runs(self, search: SearchRuns, *, limit: int) -> tuple[list[Run], int]:
         """The newest runs that match, and how many do. Archived ones have no jobs: see `filled`."""
-        state = await self._live()
-        live = narrowed(state, list(newest_first(state)), search)
+        live = await self._live(partial(narrowed, query=search))
         where = index.matching(self.namespace, search)
         items, total = await self._merged(live, where, limit=limit, counts=True)
         for one in items:
@@ -388,7 +448,7 @@ class Reading:
 
         `among` narrows the archived ones, and allows more of them.
         """
-        live = [run for run in newest_first(await self._live()) if run.name == name]
+        live = await self._live(_where(lambda run: run.name == name))
         if not self.has_archive:
             return live, False
         where, most = (
@@ -436,15 +496,14 @@ class Reading:
         kept = (*islice(whole.jobs, limits.SUMMARY_JOBS_READ_MAX), *whole.foreach, *names)
         return replace(whole, jobs={name: whole.jobs[name] for name in kept if name in whole.jobs})
 
-    async def _with_outlines(self, query: Query, work: Callable[[Index], list[Found]]) -> Any:
-        """Answer from a state that also has these runs without their jobs."""
-        selection = await self._selection()
-        await selection.add(work)
-        return read(self._seen(selection), query)
+    async def _selection(self, select: _Select) -> Selection:
+        """Begin with the selected runs in memory, and the runs for dates that may replace them."""
 
-    async def _selection(self) -> Selection:
-        await self._store.catch_up(self.namespace)
-        return Selection(self._store, self.namespace)
+        def with_dated(state: State, runs: list[Run]) -> Iterable[Run]:
+            selected = {run.id for run in select(state, runs)}
+            return (run for run in runs if run.date or run.id in selected)
+
+        return Selection(self._store, self.namespace, live=(await self._live(with_dated))[::-1])
 
     def _seen(self, selection: Selection, *, letters: Sequence[Found] = ()) -> State:
         self.gap = selection.gap or self.gap
@@ -475,7 +534,7 @@ class Reading:
         by_id = index.abbreviated(self.namespace, query.text)
         by_name = index.inside(self.namespace) & Where("name = ?", (query.text,))
         most = limits.NAME_CANDIDATES_MAX
-        return await self._with_outlines(
+        return await self._scan(
             query, lambda found: found.newest(by_id, limit=most) + found.newest(by_name, limit=most)
         )
 
@@ -523,7 +582,7 @@ class Reading:
             )
         where = index.inside(self.namespace) & period
         where &= Where("name = ? OR pipeline = ?", (schedule.pipeline,) * 2)
-        selection = await self._selection()
+        selection = await self._selection(_where(attrgetter("date")))
         await selection.add(lambda one: one.newest(where, limit=-1))
         await selection.load_cancelled()
         if selection.gap:
@@ -540,23 +599,25 @@ class Reading:
         await selection.add(lambda one: [run for w in each for run in one.newest(w, limit=-1)])
         state, agents = selection.state(), dict[str, dict[RunId, None]]()
         self.gap = selection.gap or self.gap
-        for run in list(state.runs.values()):
+        counted: dict[RunId, Run] = {}
+        for run in state.runs.values():
             one = selection.found.get(run.id) if is_outline(run) else None
             if one is not None:  # an outline cannot tell its foreach jobs from the others
                 counts = {JobState(name): count for name, count in one.head.view.jobs.items()}
-                state.runs[run.id] = replace(run, counts=counts)
+                counted[run.id] = replace(run, counts=counts)
             if name := run.agent_run_id or run.id * (one is not None):
                 agents.setdefault(qualified(run.namespace, name), {})[run.id] = None
-        return seen_from(replace(state, agents=agents), self.namespace)
+        runs = self._store.replica.state.runs | dict(state.runs) | counted
+        return seen_from(replace(state, runs=runs, agents=agents), self.namespace)
 
     async def _agent_run(self, query: GetAgentRun) -> Any:
-        state = await self._with_agents(await self._selection(), [query.agent_run_id])
+        state = await self._with_agents(await self._selection(_of_agents), [query.agent_run_id])
         if self.gap and not stages_of(state, query.agent_run_id):
             raise Unavailable(f"cannot tell whether the agent run exists: {self.gap}")
         return read(state, query)
 
     async def _agent_runs(self, query: ListAgentRuns) -> Any:
-        selection = await self._selection()
+        selection = await self._selection(_of_agents)
         live = agent_starts(self.state)
 
         def work(found: Index) -> list[str]:
@@ -571,7 +632,7 @@ class Reading:
 
     async def _dead(self, query: ListDead | CountDead) -> Any:
         """A letter leaves the queue when its run's files expire, and it cannot be replayed any more."""
-        selection = await self._selection()
+        selection = await self._selection(_where(lambda run: JobState.DEAD in run.counts))
         where = index.marked(self.namespace, index.DEAD) & selection.with_files
         where &= Where("ended_ms >= ? OR root != id", (query.since_ms,))
         if query.name:
@@ -584,9 +645,9 @@ class Reading:
 
     async def _revisions(self, query: ListServiceRevisions) -> Any:
         where = index.marked(self.namespace, index.SERVICE + query.name)
-        return await self._with_outlines(
-            query, lambda found: found.newest(where, limit=limits.LIST_PAGE_MAX)
-        )
+        selection = await self._selection(_where(attrgetter("rollout")))
+        await selection.add(lambda found: found.newest(where, limit=limits.LIST_PAGE_MAX))
+        return read(self._seen(selection), query)
 
     async def _orders(self, query: ListOrders) -> list[OrderView]:
         found, self.gap = await audit.list_orders(self._store, query, namespace=self.namespace)
@@ -597,26 +658,37 @@ class Reading:
             self.gap = "failures of archived runs are not included; `titan runs` lists them"
         return await self._scan(query)
 
-    async def _in_memory(self, query: Query, *, hint: str) -> Any:
-        try:
-            return self.read(query)
-        except NotFound as error:
-            raise NotFound(str(error), hint=hint) from None
+    async def _job(self, query: GetJob | GetOutput) -> Any:
+        def with_job(_state: State, runs: list[Run], *, name: str) -> list[Run]:
+            return [run for run in runs if name in run.jobs]
 
-    async def _job(self, query: Query) -> Any:
-        return await self._in_memory(query, hint="archived runs are not searched; name the run")
+        for name in dict.fromkeys((query.job, strip_v1_prefix(query.job))):
+            if runs := await self._search_memory(partial(with_job, name=name), enough=1):
+                return self.read(replace(query, run=runs[0].id))
+        hint = "archived runs are not searched; name the run" * self.has_archive
+        raise NotFound(f"no run has a job '{query.job}'", hint=hint)
 
     async def _jobs(self, query: SearchJobs) -> Any:
-        self.gap = "jobs of archived runs are not searched"
-        return self.read(query)
+        if self.has_archive:
+            self.gap = "jobs of archived runs are not searched"
+        newest: dict[str, Run] = {}
+        runs = await self._search_memory(
+            _where(lambda run: newest.setdefault(run.name, run) is run)
+        )
+        named = self.state.runs.get(RunId(query.run))
+        older = [named] if named is not None and newest.get(named.name) is not named else []
+        return read(among(self.state, older + runs[::-1]), query)
+
+    async def _repair_in_memory(self, query: PlanRepair) -> Any:
+        return await self._among(query, partial(runs_for_plan, repair=query.repair))
 
     async def _repair(self, query: PlanRepair) -> RepairView:
-        repair, selection = query.repair, await self._selection()
+        repair = query.repair
         search = search_of(repair)
-        narrowed(self.state, [], search)  # refuses invalid filters
         if not repair.runs and (repair.action == "cancel" or search == SearchRuns()):
             with contextlib.suppress(NotFound):
-                return cast("RepairView", self.read(query))
+                return cast("RepairView", await self._repair_in_memory(query))
+        selection = await self._selection(partial(runs_for_plan, repair=repair))
         expired = await self._select(selection, repair)
         unknown = (one for one in repair.runs if not (self._is_live(one) or one in selection.found))
         if selection.gap and (repair.dates or any(unknown)):
@@ -685,7 +757,19 @@ class Reading:
         return expired
 
 
-_ACROSS_RUNS: Final[dict[type[Query], Callable[[Reading, Any], Awaitable[Any]]]] = {
+_Methods = dict[type[Query], Callable[[Reading, Any], Awaitable[Any]]]
+_SLICED: Final[_Methods] = {
+    ListRuns: Reading._list,
+    SearchRuns: Reading._search,
+    GetPipelineHistory: Reading._history,
+    GetJob: Reading._job,
+    GetOutput: Reading._job,
+    SearchJobs: Reading._jobs,
+    PlanRepair: Reading._repair_in_memory,
+    ListDeadlocks: Reading._deadlocks,
+    ListWorkers: Reading._workers,
+}
+_ACROSS_RUNS: Final[_Methods] = {
     ListOrders: Reading._orders,
     ListRuns: Reading._list,
     SearchRuns: Reading._search,
@@ -705,6 +789,14 @@ _ACROSS_RUNS: Final[dict[type[Query], Callable[[Reading, Any], Awaitable[Any]]]]
     SearchJobs: Reading._jobs,
     PlanRepair: Reading._repair,
 }
+
+
+def _where(is_wanted: Callable[[Run], object]) -> _Select:
+    return lambda _state, runs: filter(is_wanted, runs)
+
+
+def _of_agents(state: State, runs: list[Run]) -> Iterable[Run]:
+    return (run for run in runs if run.agent_run_id or run.id in state.steps)
 
 
 def _why_closed(state: State, selection: Selection, found: Found) -> str:

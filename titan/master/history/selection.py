@@ -13,9 +13,11 @@ from msgspec.structs import replace
 from titan import limits
 from titan.api.states import JobState, RunState
 from titan.errors import LimitExceeded
+from titan.fsm.namespaces.reading import among
 from titan.fsm.repairs.superseded import key_of as date_of
 from titan.fsm.runs.archive import key_of
 from titan.fsm.runs.archived_rows import Rows, dead_jobs, state_with
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId, RunId
 from titan.master.history import index
@@ -40,12 +42,12 @@ def _few(count: int, most: int, what: str) -> None:
 class Selection:
     """Archived runs have no jobs until they are loaded. `gap` is that of the index.
 
-    It keeps the runs that were in memory when it was made, so none is missed that leaves meanwhile.
+    `live` has the runs in memory that the decision needs, so none is missed that leaves meanwhile.
     """
 
-    def __init__(self, store: SegmentStore, namespace: str) -> None:
+    def __init__(self, store: SegmentStore, namespace: str, *, live: Sequence[Run] = ()) -> None:
         self._store, self._namespace = store, namespace
-        self.live = [run for run in store.replica.state.runs.values() if run.namespace == namespace]
+        self.live = live
         self.found: dict[RunId, Found] = {}
         self.gap = ""
         self._rows: dict[RunId, Rows] = {}
@@ -112,7 +114,7 @@ class Selection:
                 self._rows[name] = await self._store.load(self.found[name])
 
     def state(self, *, letters: Sequence[Found] = ()) -> State:
-        """The whole state with these runs. Of their dead jobs, the queue has those of `letters`."""
+        """Return the state `among` these runs. Of their dead jobs, the queue has those of `letters`."""
         state = self._store.replica.state
         rows = [one for name, one in self._rows.items() if name not in state.runs]
         runs = {run.id: run for run in together(self.live, self.found.values())}
@@ -121,16 +123,18 @@ class Selection:
             runs[head.outline.id] = replace(
                 head.outline, jobs={job.id: job for job in head.letters}
             )
+        chosen = list(runs.values())
         runs.update(state.runs)  # those that have come since are named by other tables
         families = dict(state.families)
-        for run in runs.values():
+        for run in chosen:
             if run.root in runs and run.id not in state.runs:
                 families[run.root] = families.get(run.root, {}) | {run.id: None}
         others = {*(one.head.outline.id for one in letters), *(run.id for run in self.live)}
         dead = _queue(state, [runs[name] for name in others if name not in state.runs])
-        return replace(
-            state_with(state, rows) if rows else state, runs=runs, families=families, dead=dead
-        )
+        whole = state_with(state, rows) if rows else state
+        named = lookups.with_older_runs(state.named_runs, (runs[run.id] for run in chosen))
+        whole = replace(whole, runs=runs, named_runs=named, families=families, dead=dead)
+        return among(whole, chosen)
 
 
 def has_many_letters(one: Found) -> bool:

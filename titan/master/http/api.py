@@ -153,9 +153,9 @@ class Api:
             return message
         return msgspec.structs.replace(message, namespace=self.namespace)
 
-    def namespaces(self) -> list[NamespaceView]:
+    async def namespaces(self) -> list[NamespaceView]:
         """Those in which the caller has rights."""
-        return namespaces.open_to(self._replica.state, self._by)
+        return await namespaces.open_to(self._replica.state, self._by)
 
     async def namespace_of(self, run: str) -> str:
         """The namespace of a run that the caller may see. Raises `NotFound`."""

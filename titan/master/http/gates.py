@@ -54,13 +54,17 @@ class Decided(msgspec.Struct, frozen=True):
 async def list_gates(api: Api, call: Call) -> Page[GateView]:
     """Those of the newest runs first."""
     query: GatesQuery = call.query
-    items, cursor = api.page(ListGates(run=query.run, limit=query.limit, after=query.after))
+    items, cursor = await api.page_of_history(
+        ListGates(run=query.run, limit=query.limit, after=query.after)
+    )
     return Page(items, cursor)
 
 
 async def get_gate(api: Api, call: Call) -> GateView:
     """One gate with everything that was decided, by its id or that of the job it comes after."""
-    view: GateView = api.read(GetGate(run=call.path.get("run", ""), gate=call.path["gate"]))
+    view: GateView = await api.history.answer(
+        GetGate(run=call.path.get("run", ""), gate=call.path["gate"])
+    )
     return view
 
 

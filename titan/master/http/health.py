@@ -14,6 +14,7 @@ from aiohttp import web
 from titan import limits
 from titan.consensus.api import Raft
 from titan.errors import AccessDenied, NotLeader, NotSignedIn
+from titan.fsm.activity.totals import Totals
 from titan.fsm.channels import views as channels
 from titan.fsm.state.model import State
 from titan.fsm.triggers import views as triggers
@@ -23,7 +24,6 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.proposer import Proposer
 from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.metrics.figures import (
-    RunTotals,
     attention_text,
     backup_figures,
     proxy_totals,
@@ -35,7 +35,7 @@ from titan.master.metrics.figures import (
 )
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
-from titan.master.slices import in_slices
+from titan.master.slices import deadlocks_of, in_slices, totals_of
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
@@ -169,23 +169,22 @@ class Operations:
         def visible(text: str) -> str:
             return _OF_NAMESPACE.sub(lambda line: line[0] if may_see(line[1]) else "", text)
 
-        totals, runs = RunTotals(), list(self.replica.state.runs.values())
-        async for part in in_slices(runs, size=limits.RUNS_PER_TURN):
-            totals.add(part)
+        state = self.replica.state
+        totals = await totals_of(state)
+        for deadlock in await deadlocks_of(lambda: state, among=totals.with_suspended):
+            totals.deadlocks[state.runs[deadlock.run].namespace] += 1
         texts = [visible(self._of_state(totals) + await attention_text(self.leadership.current))]
         series = in_slices(self.jobs.pipeline_series(), size=limits.METRIC_SERIES_PER_TURN)
         return "".join(texts + [visible("".join(lines)) async for lines in series])
 
-    def _of_state(self, totals: RunTotals) -> str:
+    def _of_state(self, totals: Totals) -> str:
         state, term = self.replica.state, self.leadership.current
         rows: dict[str, float] = {
             "titan_runs": len(state.runs),
             "titan_runs_unsettled": len(state.unsettled),
             "titan_attempts_live": len(state.attempts),
-            "titan_multi_node_jobs_running": sum(
-                bool(one.ranks) for one in state.attempts.values()
-            ),
-            "titan_attempts_building": sum(bool(one.building) for one in state.attempts.values()),
+            "titan_multi_node_jobs_running": totals.multi_node,
+            "titan_attempts_building": totals.building,
             **worker_figures(term),
             "titan_workers_online": sum(worker.online for worker in state.workers.values()),
             "titan_keys": len(state.kv),

@@ -22,7 +22,7 @@ class RunNamespace(msgspec.Struct, frozen=True):
 
 async def list_namespaces(api: Api, call: Call) -> Page[NamespaceView]:
     """Those in which the caller has rights."""
-    return Page(api.namespaces())
+    return Page(await api.namespaces())
 
 
 async def find_run(api: Api, call: Call) -> RunNamespace:

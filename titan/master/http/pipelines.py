@@ -32,6 +32,7 @@ class PipelinesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
+    search: str = ""
     consistent: bool = False
 
 
@@ -80,7 +81,9 @@ class Deleted(msgspec.Struct, frozen=True):
 async def list_pipelines(api: Api, call: Call) -> Page[PipelineView]:
     """The latest version of each, by name."""
     query: PipelinesQuery = call.query
-    items, cursor = api.page(ListPipelines(limit=query.limit, after=query.after))
+    items, cursor = api.page(
+        ListPipelines(limit=query.limit, after=query.after, search=query.search)
+    )
     return Page(items, cursor)
 
 

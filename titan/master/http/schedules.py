@@ -54,6 +54,7 @@ class SchedulesQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
+    search: str = ""
     consistent: bool = False
 
 
@@ -155,7 +156,9 @@ class Triggered(msgspec.Struct, frozen=True):
 async def list_schedules(api: Api, call: Call) -> Page[Scheduled]:
     """By name, each with its last firing and its next time."""
     query: SchedulesQuery = call.query
-    found, cursor = api.page(ListSchedules(limit=query.limit, after=query.after))
+    found, cursor = api.page(
+        ListSchedules(limit=query.limit, after=query.after, search=query.search)
+    )
     return Page(await with_next_times(found), cursor)
 
 

@@ -75,7 +75,7 @@ class RolloutStarted(msgspec.Struct, frozen=True):
 
 async def service_status(api: Api, call: Call) -> ServiceStatus:
     """A service with its replicas."""
-    status: ServiceStatus = api.read(GetServiceStatus(name=call.path["name"]))
+    status: ServiceStatus = await api.history.answer(GetServiceStatus(name=call.path["name"]))
     return status
 
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -31,13 +31,14 @@ from titan.api.upcoming import scheduled
 from titan.api.workers import ListWorkers
 from titan.errors import NotFound, NotLeader, Unavailable, UserError
 from titan.fsm.state.model import State
-from titan.fsm.views import read
-from titan.ids import JobId, RunId
-from titan.limits import FACTS_PER_PUSH_MAX, HTTP_PAGE_BYTES_MAX, LIST_PAGE_MAX
+from titan.fsm.views import read, worker_view
+from titan.ids import JobId, RunId, WorkerId
+from titan.limits import FACTS_PER_PUSH_MAX, HTTP_PAGE_BYTES_MAX, LIST_PAGE_MAX, WORKERS_PER_TURN
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.events import newest
 from titan.master.http.schedules import with_next_times
+from titan.master.slices import in_slices
 from titan.master.watch.feed import EVERYTHING, FACT, INDEX, Follower, Id, Interest
 
 PUSH_INTERVAL_S: Final = 0.05  # between two batches: what changes faster than that is merged
@@ -195,7 +196,7 @@ class _Stream:
         if interest.run:
             await self._send_run(RunId(interest.run))
         if interest.workers:
-            await self._send_rows("workers", self._api.read(ListWorkers()))
+            await self._send_rows("workers", await self._api.history.answer(ListWorkers()))
         if interest.keys is not None:
             await self._send_pages("keys", interest.keys)
         if interest.schedules:
@@ -236,10 +237,10 @@ class _Stream:
 
     async def _send_changes(self, changes: Iterable[Id]) -> None:
         index = self._api.state.index
-        for ids in _pages(what for what in changes if what not in (FACT, INDEX)):
+        changed = (what for what in changes if what not in (FACT, INDEX))
+        async for ids in in_slices(changed, size=WORKERS_PER_TURN):
             for kind, items in _views(self._api, ids).items():
                 await self._send_rows(kind, items)
-            await asyncio.sleep(0)
         await self._send_facts(index)
         await self._send("now", {"index": index}, index=index)
 
@@ -261,21 +262,10 @@ def _parts(rows: list[Any]) -> list[list[Any]]:
     return parts
 
 
-def _pages(changes: Iterable[Id]) -> Iterator[list[Id]]:
-    page: list[Id] = []
-    for what in changes:
-        page.append(what)
-        if len(page) == LIST_PAGE_MAX:
-            yield page
-            page = []
-    if page:
-        yield page
-
-
 def _views(api: Api, ids: Iterable[Id]) -> dict[str, list[Any]]:
     """The views of what changed, by kind of message; what is no longer there is `gone`."""
     found: dict[str, list[Any]] = {}
-    state, workers = api.state, None
+    state = api.state
     for what in ids:
         kind, name = what[0], what[1]
         view: Any = None
@@ -290,10 +280,8 @@ def _views(api: Api, ids: Iterable[Id]) -> dict[str, list[Any]]:
             view = None if found_one is None else scheduled(found_one, count=1, now_ms=_now_ms())
         elif kind == "trigger":
             view = _one(state, GetTrigger(name=name))
-        else:
-            if workers is None:
-                workers = {each.id: each for each in api.read(ListWorkers())}
-            view = workers.get(name)
+        elif (worker := state.workers.get(WorkerId(name))) is not None:
+            view = worker_view(state, worker)
         if view is None:
             found.setdefault("gone", []).append(what)
         else:

@@ -32,6 +32,7 @@ class TriggersQuery(msgspec.Struct, frozen=True, kw_only=True):
 
     limit: int = LIST_PAGE_MAX
     after: str = ""
+    search: str = ""
     pipeline: str = ""
     consistent: bool = False
 
@@ -61,7 +62,9 @@ async def list_triggers(api: Api, call: Call) -> Page[TriggerView]:
     """By name, each with its last event."""
     query: TriggersQuery = call.query
     found, cursor = api.page(
-        ListTriggers(limit=query.limit, after=query.after, pipeline=query.pipeline)
+        ListTriggers(
+            limit=query.limit, after=query.after, search=query.search, pipeline=query.pipeline
+        )
     )
     return Page(found, cursor)
 

@@ -65,7 +65,7 @@ async def list_users(api: Api, call: Call) -> Page[UserView]:
 
 async def list_owned(api: Api, call: Call) -> Page[OwnedView]:
     """Schedules, triggers, live runs and tokens, in all namespaces."""
-    return Page(api.read_cluster(ListOwned(name=call.path["name"])))
+    return Page(await api.reads.owned(ListOwned(name=call.path["name"])))
 
 
 async def invite(api: Api, call: Call) -> Invitation:

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from titan.api.attention import Attention
 from titan.api.blockers import DeadlockView
-from titan.fsm.activity.attention import Finding, attention, deadlock, may_need_attention, no_worker
+from titan.fsm.activity.attention import (
+    Finding,
+    attention,
+    deadlock,
+    may_need_attention,
+    no_worker,
+    of_schedules,
+    of_triggers,
+)
 from titan.fsm.state.model import State
 from titan.master.leader.problems import ClusterProblems
 from titan.master.shared_answers import SharedAnswers
-from titan.master.slices import runs_where
+from titan.master.slices import runs_where, search_table
 from titan.sched.planner import Planner
 from titan.sched.why.unserved import stranded
 
@@ -30,9 +39,19 @@ class AttentionWatch:
         """Return the list for these namespaces. `planner` raises if the leadership ends meanwhile."""
 
         async def compute() -> Attention:
+            starters = await search_table(state.schedules, partial(of_schedules, state))
+            find = partial(of_triggers, state, now_ms=self._now_ms())
+            starters += await search_table(state.triggers, find)
             runs = await runs_where(state, may_need_attention)
             now_ms, more = self._now_ms(), self._findings(state, planner())
-            return attention(state, namespaces=namespaces, now_ms=now_ms, more=more, among=runs)
+            return attention(
+                state,
+                namespaces=namespaces,
+                now_ms=now_ms,
+                more=more,
+                among=runs,
+                starters=starters,
+            )
 
         return await self._answers.get(namespaces, compute, state=state)
 

@@ -71,8 +71,9 @@ class DeadlockMonitor(LeaderService):
         graph, starts = WaitGraph(state), list(suspects(state, among=runs))
         for node in self._seen:
             graph.explore(node)
+        pause_at = graph.next_pause()
         for _ in starts:
-            if graph.steps_left <= 0:
+            if graph.steps_left <= pause_at:
                 break
             self._next_suspect = (self._next_suspect + 1) % len(starts)
             graph.explore(starts[self._next_suspect])

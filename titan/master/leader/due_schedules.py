@@ -32,7 +32,6 @@ from titan.limits import (
     CATCHUP_FIRINGS_MAX,
     FIRED_JOBS_PER_ENTRY_MAX,
     FIRINGS_PER_ENTRY_MAX,
-    RUNS_PER_TURN,
     SCHEDULE_AHEAD_MS,
     SCHEDULE_LATE_MS,
     SCHEDULES_SWEPT_PER_TICK,
@@ -143,8 +142,6 @@ class CronScheduler(LeaderService):
     async def _next_batch(self, state: State, waiting: deque[_Firings]) -> list[FireSchedule]:
         """Take the firings of one log entry. A schedule has at most one, as its next depends on it."""
         batch, jobs = list[FireSchedule](), 0
-        # The interval of a daily firing may also take a pass over the runs.
-        per_turn = max(1, _DATED_PER_TURN - len(state.runs) // RUNS_PER_TURN)
         for count in range(1, len(waiting) + 1):
             schedule, commands = waiting.popleft()
             if (command := next(commands, None)) is not None:
@@ -154,7 +151,7 @@ class CronScheduler(LeaderService):
                     jobs += saved.versions.get(schedule.version, saved.latest).count
             if len(batch) >= FIRINGS_PER_ENTRY_MAX or jobs >= FIRED_JOBS_PER_ENTRY_MAX:
                 break
-            if count % per_turn == 0 or schedule.name in self._scans:
+            if count % _DATED_PER_TURN == 0 or schedule.name in self._scans:
                 await asyncio.sleep(0)
         return batch
 

@@ -22,7 +22,7 @@ from titan.fsm.state.triggers import Trigger
 from titan.fsm.triggers.calendars import steps_due
 from titan.fsm.triggers.needs import beside, date_trigger
 from titan.fsm.triggers.told import event_of, id_of
-from titan.limits import NAME_CHARS_MAX
+from titan.limits import CALENDARS_PER_TURN, NAME_CHARS_MAX
 from titan.master.leader.services import LeaderService
 from titan.spec.triggers import FAILED, SKIPPED, Event, Verdict, judge
 
@@ -60,7 +60,9 @@ class DateTriggers(LeaderService):
         """A trigger that had nothing to do is skipped until a ledger changes, or for a few seconds."""
         state, now_ms = self.term.state, self.now_ms()
         idle, self._idle = self._idle, {}
-        for pipeline in list(state.ledgers):
+        for count, pipeline in enumerate(list(state.ledgers), start=1):
+            if count % CALENDARS_PER_TURN == 0:
+                await asyncio.sleep(0)
             if (trigger := date_trigger(state, pipeline)) is None:
                 continue
             names = (pipeline, *(beside(pipeline, one) for one in trigger.spec.upstream))

@@ -6,19 +6,26 @@ began. Hints for people: nothing is decided by what stands here.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Mapping
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from titan.api.fleet import AttemptUsage, CardView, FleetStatus, Overview, Queues, WorkerHealth
+from titan import limits
+from titan.api.fleet import AttemptUsage, CardView, FleetStatus, Overview, WorkerHealth
 from titan.fsm import overview, views
-from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.state.model import State
+from titan.fsm.activity.summaries import newest_first
+from titan.fsm.activity.totals import Totals
+from titan.fsm.namespaces.reading import among, seen_from
+from titan.fsm.state.model import Run, State
 from titan.ids import DEFAULT_NAMESPACE, RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
+from titan.master.shared_answers import SharedAnswers
+from titan.master.slices import in_slices, totals_of
 from titan.sched.planner import Planner
 from titan.sched.why.queue_stats import queues, teams
 from titan.spec.worker_policy import WorkerPolicy
@@ -50,9 +57,10 @@ class FleetWatch:
         self._heard: dict[WorkerId, WorkerHealth] = {}
         self._cards: dict[WorkerId, tuple[CardUse, ...]] = {}  # of those that have some
         self.waits: dict[WorkerId, Heartbeat] = {}  # the last one, if it has `waits` or `outages`
-        self._last: FleetStatus | None = None
-        self._queues: dict[str, Queues] = {}  # by namespace, as old as `_last`
+        self._totals = SharedAnswers[Totals]()
+        self._last: dict[str, FleetStatus] = {}  # by namespace
         self._last_overview: tuple[int, Overview, str] | None = None  # when, and for whom
+        self._looking = asyncio.Lock()
 
     def heard(self, worker: WorkerId, message: Heartbeat) -> None:
         """A heartbeat came."""
@@ -89,39 +97,36 @@ class FleetWatch:
 
     def outdate(self) -> None:
         """Somebody has changed what the last answer says, and will look."""
-        self._last = None
+        self._last = {}
 
-    def look(self, state: State, planner: Planner, *, namespace: str = "") -> FleetStatus:
-        """The fleet now, or as it was a moment ago. It names jobs of the namespace alone."""
-        found, seen = self._look(state, planner), seen_from(state, namespace)
-        if seen is state:
-            return found
+    async def look(
+        self, state: State, planner: Callable[[], Planner], *, namespace: str = ""
+    ) -> FleetStatus:
+        """The fleet now, or as it was a moment ago. It names jobs of the namespace alone.
+
+        `planner` raises if the leadership ends meanwhile.
+        """
+        namespace, asked_ms = namespace or DEFAULT_NAMESPACE, self._now_ms()
         # Unused names share one entry, so that callers cannot grow the cache.
-        is_used = seen.namespace in state.namespaces or seen.namespace == state.namespace
-        key = seen.namespace if is_used else ""
-        if key not in self._queues:
-            self._queues[key] = queues(state, planner, namespace=seen.namespace)
-        return msgspec.structs.replace(found, workers=self._told(seen), queues=self._queues[key])
-
-    def _told(self, state: State) -> tuple[WorkerHealth, ...]:
-        return tuple(
-            self._with_jobs(state, one) for one in sorted(self._heard) if one in state.workers
-        )
-
-    def _look(self, state: State, planner: Planner) -> FleetStatus:
-        now_ms = self._now_ms()
-        last = self._last
-        if last is not None and 0 <= now_ms - last.now_ms < FRESH_MS:
-            return last
-        self._queues = {}
-        self._last = FleetStatus(
-            leader=self._address,
-            now_ms=now_ms,
-            workers=self._told(state),
-            queues=queues(state, planner),
-            teams=teams(state, planner),
-        )
-        return self._last
+        key = namespace if namespace in state.namespaces or namespace == state.namespace else ""
+        async with self._looking:
+            last = self._last.get(key)
+            if last is not None and asked_ms - FRESH_MS < last.now_ms <= self._now_ms():
+                return last
+            totals = await self._totals.get((), partial(totals_of, state), state=state)
+            workers: list[WorkerHealth] = []
+            async for part in in_slices(sorted(self._heard), size=limits.WORKERS_PER_TURN):
+                seen = seen_from(state, namespace)
+                known = (name for name in part if name in state.workers and name in self._heard)
+                workers += (self._with_jobs(seen, name) for name in known)
+            self._last[key] = FleetStatus(
+                leader=self._address,
+                now_ms=self._now_ms(),
+                workers=tuple(workers),
+                queues=queues(state, planner(), totals=totals, namespace=namespace),
+                teams=teams(state, planner(), totals=totals),
+            )
+            return self._last[key]
 
     def _with_jobs(self, state: State, worker: WorkerId) -> WorkerHealth:
         """Its last heartbeat, which names attempts by their numbers."""
@@ -145,17 +150,30 @@ class FleetWatch:
         )
         return msgspec.structs.replace(health, cards=cards)
 
-    def look_closer(
-        self, state: State, planner: Planner, *, run: RunId, namespace: str = ""
+    async def look_closer(
+        self, state: State, planner: Callable[[], Planner], *, run: RunId, namespace: str = ""
     ) -> FleetStatus:
         """The same with the runs and workers, and with the jobs of one run unless that is ""."""
-        fleet = self.look(state, planner, namespace=namespace)
+        fleet = await self.look(state, planner, namespace=namespace)
+        last = self._last_overview
+        if last is None or last[2] != namespace or not 0 <= self._now_ms() - last[0] < FRESH_MS:
+            found = await _overview(state, namespace or DEFAULT_NAMESPACE)
+            last = self._last_overview = (self._now_ms(), found, namespace)
         state = seen_from(state, namespace)
-        now_ms, last = self._now_ms(), self._last_overview
-        if last is None or last[2] != namespace or not 0 <= now_ms - last[0] < FRESH_MS:
-            last = self._last_overview = (now_ms, overview.overview(state), namespace)
         whole = last[1]
         if run in state.runs:
             about = views.run_view(state, state.runs[run])
             whole = msgspec.structs.replace(whole, run=about, jobs=overview.jobs_of(state, run))
         return msgspec.structs.replace(fleet, overview=whole)
+
+
+async def _overview(state: State, namespace: str) -> Overview:
+    live, ended = list[Run](), list[Run]()
+    async for runs in in_slices(list(newest_first(state)), size=limits.RUNS_PER_TURN):
+        if len(live) >= limits.OVERVIEW_RUNS_MAX:
+            break
+        for run in runs:
+            if run.namespace == namespace:
+                (ended if run.ended_ms else live).append(run)
+    shown = (live + ended)[: limits.OVERVIEW_RUNS_MAX]
+    return overview.overview(among(seen_from(state, namespace), shown[::-1]))

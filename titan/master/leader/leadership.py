@@ -126,9 +126,8 @@ class Leadership:
         cluster_id = os.urandom(8).hex()
         opening = OpenEpoch(epoch=self.epoch, leader=address, cluster_id=cluster_id)
         await self._proposer.open_epoch(opening)
-        # 2. Rebuild what is not state from the state: ready queue, capacity, in one step with
-        #    listening, so that no event falls between.
-        self.planner = Planner(self.state)
+        # 2. Rebuild the ready queue and the capacity. Nothing waits between this and listening below.
+        self.planner = await self._load_planner()
         # 3. Every worker that was online gets a grace period to come back.
         self.leases = Leases(online_workers(self.state), now_ms=self._now_ms())
         self.is_on = True
@@ -145,6 +144,16 @@ class Leadership:
                 stop_listening()
                 self._end()
                 await self.autoscaler.close()
+
+    async def _load_planner(self) -> Planner:
+        planner = Planner(self.state, loads_later=True)
+        stop_listening = self._replica.listen(lambda _, events: planner.observe(events))
+        try:
+            for _ in planner.load():
+                await asyncio.sleep(0)
+        finally:
+            stop_listening()
+        return planner
 
     async def _keep_watch(self) -> None:
         assert self.planner is not None
@@ -349,13 +358,13 @@ class Leadership:
         wait = beat.waits.get(attempt.id)
         return explain.waiting_for_space(answer, wait) if wait else answer
 
-    def look_at_fleet(self, *, whole: bool, run: RunId, namespace: str) -> FleetStatus:
+    async def look_at_fleet(self, *, whole: bool, run: RunId, namespace: str) -> FleetStatus:
         """How the workers fare and what waits; with `whole` also runs, workers and the jobs of `run`."""
-        if self.planner is None:
-            raise NotLeader
         if whole:
-            return self.fleet.look_closer(self.state, self.planner, run=run, namespace=namespace)
-        return self.fleet.look(self.state, self.planner, namespace=namespace)
+            return await self.fleet.look_closer(
+                self.state, self._need_planner, run=run, namespace=namespace
+            )
+        return await self.fleet.look(self.state, self._need_planner, namespace=namespace)
 
     async def look_at_attention(self, namespaces: tuple[str, ...]) -> Attention:
         """What needs attention in these namespaces."""

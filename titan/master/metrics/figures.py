@@ -6,23 +6,19 @@ Figures from the state are the same on every master. Only the leader hears those
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
 from titan.api.attention import AttentionKind
-from titan.api.states import JobState
 from titan.api.storage import WHOLE_CLUSTER
 from titan.errors import NotLeader
-from titan.fsm.activity.scan import still_kept
-from titan.fsm.blockers.deadlocks import find_deadlocks
+from titan.fsm.activity.totals import Totals
 from titan.fsm.services.endpoints import endpoints
 from titan.fsm.services.replicas import wanted
-from titan.fsm.sharing import quotas
 from titan.fsm.sharing.views import waiting_for_keys
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import State
 from titan.fsm.volumes.views import STATES, all_keys, state_of
-from titan.fsm.waits.awaited import suspension_of
 from titan.fsm.workers.pool_views import phase_of
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.leader.leadership import Leadership
@@ -61,39 +57,16 @@ _PROXY_TOTALS: Final = (
 )
 
 
-class RunTotals:
-    """The figures that take a pass over all runs, which are added in slices."""
-
-    def __init__(self) -> None:
-        self.notes = self.open = self.suspended = 0
-        self.jobs: Counter[JobState] = Counter()  # of live runs
-        self.pending: Counter[str] = Counter()  # by namespace
-        self.with_suspended: list[Run] = []
-
-    def add(self, runs: Iterable[Run]) -> None:
-        """Count these runs."""
-        for run in runs:
-            self.notes += len(run.notes)
-            if run.ended_ms:
-                continue
-            self.open += bool(run.open_until_ms)
-            self.pending[run.namespace] += run.counts.get(JobState.PENDING, 0)
-            for state, count in run.counts.items():
-                self.jobs[state] += count
-            if run.suspended:
-                self.with_suspended.append(run)
-            for job in run.suspended:
-                self.suspended += suspension_of(run, run.jobs[job]) is not None
-
-
-def team_figures(state: State, totals: RunTotals) -> Iterator[str]:
+def team_figures(state: State, totals: Totals) -> Iterator[str]:
     """Each team is in each family, so that averages over time count its idle moments."""
     shares = dict.fromkeys((DEFAULT_NAMESPACE, *state.namespaces), 1)
     shares |= {name: team.share for name, team in state.teams.items()}
-    found = find_deadlocks(state, among=still_kept(state, totals.with_suspended))
-    deadlocks = Counter(state.runs[deadlock.run].namespace for deadlock in found)
     for name, about, counts in (
-        ("titan_team_deadlocks", "Cycles of a team's jobs that wait for each other.", deadlocks),
+        (
+            "titan_team_deadlocks",
+            "Cycles of a team's jobs that wait for each other.",
+            totals.deadlocks,
+        ),
         ("titan_team_share", "Fair-share weight of a team.", shares),
         ("titan_team_pending_jobs", "A team's jobs that have not started.", totals.pending),
         (
@@ -106,7 +79,7 @@ def team_figures(state: State, totals: RunTotals) -> Iterator[str]:
             name, "gauge", about, [line(name, counts[one], {"team": one}) for one in shares]
         )
     most = {name: team.quota for name, team in state.teams.items()}
-    now = quotas.in_use(state)
+    now = totals.used
     used = {
         one: dict.fromkeys(("slots", *most.get(one, ())), 0) | now.get(one, {}) for one in shares
     }
@@ -123,18 +96,12 @@ def _by_resource(name: str, about: str, teams: Mapping[str, Mapping[str, int]]) 
     return family(name, "gauge", about, lines)
 
 
-def call_figures(state: State, totals: RunTotals) -> Iterator[str]:
+def call_figures(totals: Totals) -> Iterator[str]:
     """Open runs and streams."""
-    records = ((one.id, state.runs[one.run].jobs[one.job].call) for one in state.attempts.values())
-    sizes = [
-        record.size_bytes
-        for attempt, record in records
-        if record is not None and record.attempt == attempt
-    ]
     for name, about, value in (
         ("titan_runs_open", "Open runs, such as those of executors.", totals.open),
-        ("titan_streams", "Running generator tasks that have sent items.", len(sizes)),
-        ("titan_stream_bytes", "Size of those items in the cluster's state.", sum(sizes)),
+        ("titan_streams", "Running generator tasks that have sent items.", totals.streams),
+        ("titan_stream_bytes", "Size of those items in the cluster's state.", totals.stream_bytes),
     ):
         yield family(name, "gauge", about, [line(name, value, {})])
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from titan.api.states import JobState, RunState
+from titan.fsm.activity.totals import Totals
 from titan.fsm.kernel.events import (
     AnyEvent,
     AttemptAssigned,
@@ -25,7 +26,7 @@ from titan.fsm.workers import lost_after
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.limits import METRIC_NAMES_MAX, METRIC_SAVED_NAMES_MAX
 from titan.master.metrics.exposition import MEBIBYTES, Histogram, Names, family, line
-from titan.master.metrics.figures import RunTotals, call_figures, pool_figures, team_figures
+from titan.master.metrics.figures import call_figures, pool_figures, team_figures
 from titan.master.metrics.throughput import Pulse, waited_ms
 from titan.master.state.replica import Replica
 from titan.spec.namespaces import namespace_of, plain, qualified
@@ -130,7 +131,7 @@ class JobFigures:
             self._waits[requirement] = Histogram()
         self._waits[requirement].add(wait_ms / 1000)
 
-    def text(self, totals: RunTotals) -> Iterator[str]:
+    def text(self, totals: Totals) -> Iterator[str]:
         """Yield the families that have no series for each pipeline."""
         yield family(
             "titan_attempts_revoked_total",
@@ -165,7 +166,7 @@ class JobFigures:
         ):
             yield family(name, "histogram", about, list(found.lines(name, {})))
         yield from _now(self._replica.state, totals)
-        yield from call_figures(self._replica.state, totals)
+        yield from call_figures(totals)
         yield from pool_figures(self._replica.state)
         yield from team_figures(self._replica.state, totals)
 
@@ -225,7 +226,7 @@ def _disconnected(state: State) -> Iterator[str]:
     )  # fmt: skip
 
 
-def _now(state: State, totals: RunTotals) -> Iterator[str]:
+def _now(state: State, totals: Totals) -> Iterator[str]:
     yield from _disconnected(state)
     online = [worker for worker in state.workers.values() if worker.online]
     busy = sum(worker.busy for worker in online)

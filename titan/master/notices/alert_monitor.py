@@ -10,11 +10,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from titan.api.attention import AttentionItem, AttentionKind
 from titan.api.channels import NoteTrouble
-from titan.fsm.activity.attention import conditions, may_need_attention
+from titan.fsm.activity.attention import Finding, conditions, may_need_attention, of_dates
 from titan.fsm.channels.telling import is_unheard, key_of, wanted_with
 from titan.fsm.services.replicas import name_of
 from titan.fsm.state.model import Run, State
@@ -23,7 +24,7 @@ from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NOTICE_CHARS_MAX, TROUBLES_MAX
 from titan.master.leader.problems import ClusterProblems, Problem, alert_name
 from titan.master.leader.services import LeaderService
-from titan.master.slices import runs_where
+from titan.master.slices import runs_where, search_table
 from titan.sched.why.unserved import unserved
 from titan.spec import notify
 from titan.spec.version_gates import Since
@@ -53,9 +54,11 @@ class AlertMonitor(LeaderService):
     async def tick(self) -> None:
         """Propose the difference between what is wrong and what the state knows of."""
         state = self.term.state
+        find = partial(of_dates, state, now_ms=self.problems.now_ms())
+        dates = await search_table(state.triggers, find) if state.channels else []
         runs = await runs_where(state, may_need_attention) if state.channels else []
         of_machines = _by_key(map(self._of_problem, self.problems.look()))
-        found = _by_key(self._of_work(runs)) | of_machines
+        found = _by_key(self._of_work(runs, dates)) | of_machines
         self._note_reporters()
         for key, trouble in list(state.troubles.items()):
             kind = trouble.subject.kind
@@ -106,11 +109,13 @@ class AlertMonitor(LeaderService):
         about = problem.also if is_known else problem.about
         return NoteTrouble(kind=problem.alert, about=about, what=what[:NOTICE_CHARS_MAX])
 
-    def _of_work(self, runs: list[Run]) -> Iterator[NoteTrouble]:
+    def _of_work(self, runs: list[Run], dates: list[Finding]) -> Iterator[NoteTrouble]:
         """Jobs without a worker are one alert for each demand, however many runs have them."""
         state, planner = self.term.state, self.term.planner
         if state.channels:
-            yield from map(_of_item, conditions(state, now_ms=self.problems.now_ms(), among=runs))
+            yield from map(
+                _of_item, conditions(state, now_ms=self.problems.now_ms(), among=runs, dates=dates)
+            )
         if state.channels and planner is not None:
             for about, job in unserved(state, planner).items():
                 yield NoteTrouble(kind=notify.NO_WORKER, about=about, run=job.run, job=job.job)

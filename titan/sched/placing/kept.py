@@ -37,10 +37,6 @@ class KeptCapacity:
         ] = {}  # the versions in a run's rollouts, as last seen
         self._by_run: dict[RunId, list[tuple[Kept, Hold]]] = {}
         self.heirs: dict[JobKey, list[tuple[Kept, Hold]]] = {}
-        for run in state.runs.values():
-            if run.services and not run.ended_ms:
-                self.look_at(run.id)
-        self.refresh()
 
     def look_at(self, run: RunId) -> None:
         """What the run keeps may have changed: the next `refresh` finds out."""

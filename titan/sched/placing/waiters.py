@@ -123,9 +123,7 @@ class Resumptions:
         self._state = state
         self.topics: dict[JobKey, tuple[Topic, ...]] = {}
         self._waiting: dict[Topic, dict[JobKey, None]] = {}
-        self.due: dict[JobKey, None] = {
-            (run.id, job): None for run in state.runs.values() for job in run.suspended
-        }
+        self.due: dict[JobKey, None] = {}
 
     def look_at(self, key: JobKey) -> None:
         """The job was suspended, or a proposal to resume it is settled."""

@@ -82,9 +82,6 @@ class CriticalPaths:
         self._profiles: dict[tuple[str, str], tuple[list[tuple[RunId, int]], Profile | None]] = {}
         self.pending: dict[RunId, Steps[None]] = {}
         self._steps_left = limits.PATH_STEPS_PER_PLAN_MAX
-        for run in state.runs.values():
-            if run.ended_ms:
-                self._remember(run)
 
     def order_of(self, run: Run, job: Job) -> tuple[int, int] | None:
         """Return `ReadyJob.place` and `.path`; None if the job comes back once its run is ranked."""
@@ -129,11 +126,12 @@ class CriticalPaths:
         if (run := self._state.runs.get(event.run)) is None:
             return
         if run.ended_ms:
-            self._remember(run)
+            self.remember(run)
         else:  # reopened by the same entry
             self._intake.add(run.id, list(run.jobs))
 
-    def _remember(self, run: Run) -> None:
+    def remember(self, run: Run) -> None:
+        """Use a run that has ended to rank later runs of its pipeline."""
         is_brief = run.ended_ms - run.started_ms < limits.PATH_LONGEST_JOB_MS_MIN
         if len(run.jobs) == 1 or is_brief or JobState.COMPLETED not in run.counts:
             return

@@ -1,6 +1,6 @@
 """How much waits, and for what: the ready queue by requirement, and what is not ready yet.
 
-For people who look at the whole cluster. Costs what there are kinds of waiting jobs and live runs, not what
+For people who look at the whole cluster. Costs what there are kinds of waiting jobs, not what
 there are jobs; the leader asks once a second at most. Never changes the planner.
 """
 
@@ -11,7 +11,7 @@ from collections import Counter
 from titan.api.fleet import Depth, Queues
 from titan.api.states import JobState
 from titan.api.teams import TeamView
-from titan.fsm.sharing import quotas
+from titan.fsm.activity.totals import Totals
 from titan.fsm.sharing.views import waiting_for_keys
 from titan.fsm.state.model import State
 from titan.fsm.state.sharing import Team
@@ -24,7 +24,9 @@ from titan.sched.why.explain import binding_of_lane
 from titan.spec.sharing import written_amounts
 
 
-def queues(state: State, planner: Planner, *, namespace: str = DEFAULT_NAMESPACE) -> Queues:
+def queues(
+    state: State, planner: Planner, *, totals: Totals, namespace: str = DEFAULT_NAMESPACE
+) -> Queues:
     """The current depths. Queues without jobs of the namespace are counted but not named."""
     ready = 0  # throttled jobs want no worker yet
     grouped: dict[tuple[str, ...], list[Lane]] = {}
@@ -38,14 +40,13 @@ def queues(state: State, planner: Planner, *, namespace: str = DEFAULT_NAMESPACE
         _depth(state, planner, tags, jobs, grouped[tags])
         for jobs, tags in counted[:QUEUES_TOLD_MAX]
     )
-    pending, waiting, unpaid = _not_running(state)
     return Queues(
         ready=ready,
         requirements=told,
         others=ready - sum(depth.jobs for depth in told),
-        held=max(0, pending - ready - unpaid),
-        unpaid=unpaid,
-        waiting=waiting,
+        held=max(0, totals.jobs[JobState.PENDING] - ready - totals.unpaid),
+        unpaid=totals.unpaid,
+        waiting=totals.jobs[JobState.WAITING],
         placed=len(state.attempts),
     )
 
@@ -58,23 +59,12 @@ def _depth(
     return Depth(requirement=tags, jobs=jobs, code=code, text=text)
 
 
-def _not_running(state: State) -> tuple[int, int, int]:
-    """How many jobs of live runs are pending, wait for people, or lack a budget's payment."""
-    pending = waiting = unpaid = 0
-    for run in state.runs.values():
-        if not run.ended_ms:
-            pending += run.counts.get(JobState.PENDING, 0)
-            waiting += run.counts.get(JobState.WAITING, 0)
-            unpaid += len(run.unpaid)
-    return pending, waiting, unpaid
+# What each team has and waits for. Costs what there are keys and throttled lanes.
 
 
-# What each team has and waits for. Costs what there are attempts, keys and throttled lanes.
-
-
-def teams(state: State, planner: Planner) -> tuple[TeamView, ...]:
+def teams(state: State, planner: Planner, *, totals: Totals) -> tuple[TeamView, ...]:
     """Every namespace, by name."""
-    used, ready, for_keys = quotas.in_use(state), _ready(planner), waiting_for_keys(state)
+    used, ready, for_keys = totals.used, _ready(planner), waiting_for_keys(state)
     for_quota: Counter[str] = Counter()
     for_rates: Counter[str] = Counter()
     for lane, limit in planner.queue.throttled_lanes():

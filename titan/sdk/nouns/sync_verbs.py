@@ -391,6 +391,7 @@ class Runs:
         keep_completed: bool = False,
         dry_run: bool = False,
         reason: str = "",
+        before_change: Callable[[RepairView], None] | None = None,
     ) -> RepairView:
         """Reruns, skips, marks as succeeded or cancels jobs in one run or many.
 
@@ -406,6 +407,8 @@ class Runs:
         be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
         runs that do not stand for their date, which are listed in `left_out`. Cancelling by
         `pipeline`, `dates` or `since` alone also stops the `backfills` of those dates.
+
+        `before_change` is called with the plan before anything changes, and may raise to stop the repair.
         """
         check_moments(since=since, until=until)
         return self._client._call(
@@ -425,6 +428,7 @@ class Runs:
                 keep_completed=keep_completed,
                 dry_run=dry_run,
                 reason=reason,
+                before_change=before_change,
             )
         )
 

@@ -489,6 +489,7 @@ Display and search:
   REHEARSALS_MAX: Remedies simulated by `titan why`
   REHEARSED_MAX: Jobs and workers in those simulations
   CIRCLE_STEPS_MAX: Nodes and edges in one search for deadlocks
+  CIRCLE_STEPS_PER_TURN: Steps after which a search for deadlocks pauses
   DEADLOCK_GRACE_MS: Time that a deadlock lasts before it is alerted or broken
   DEADLOCK_ABSENCE_MS: Time for which a worker that is gone still counts as capacity that could end a deadlock
   DEADLOCK_JOBS_PER_RUN_MAX: Jobs of one run that a search for deadlocks follows
@@ -516,6 +517,8 @@ Display and search:
   FRESH_ANSWER_ROWS_MAX: Runs and schedules beyond which callers share recent overviews
   SHARED_ANSWER_S: Time for which such an overview is reused
   SHARED_ANSWERS_MAX: Overviews that a master keeps
+  WORKERS_PER_TURN: Workers that a list or a new leader reads without a pause
+  SHARED_ANSWER_ROWS: Runs and schedules above which overviews are shared for proportionally longer
   RUNS_PER_TURN: Runs that an overview reads without a pause
   METRIC_SERIES_PER_TURN: Series of pipelines that `/metrics` writes without a pause
   NAME_CANDIDATES_MAX: Candidates listed for an ambiguous name

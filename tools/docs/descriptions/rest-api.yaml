@@ -1,6 +1,7 @@
 Query parameters:
   action: Filter by action.
   after: Cursor from `next` of the previous page.
+  search: Only names that contain this text, in upper or lower case.
   after_ms: Start of the time range.
   agent_run_id: Filter by agent run.
   at: Graph revision to return.

@@ -7,11 +7,12 @@ import { useLive } from "../state/live";
 import { useParam } from "../state/params";
 import { useIsLoaded, useWorld } from "../state/store";
 import { Allowed } from "../ui/allowed";
+import { usePager } from "../ui/pager";
 import { Empty, Panel } from "../ui/parts";
 import { byState, isConnected, jobsWait, load, memory, seen, size, timeLeft, workerClass, workerSign, taken } from "./words";
 import { WorkerAct, ordersOf, type Order } from "./worker-act";
 
-const SHOWN = 24; // before somebody asks for all
+const PAGE_CARDS = 24;
 const FILTERED = 8; // more than these can be searched
 const JOBS_SHOWN = 4;
 
@@ -21,11 +22,10 @@ export function Workers({ fleet }: { readonly fleet: Fleet | null }) {
   const isLoaded = useIsLoaded(store);
   const leader = useWorld(store, (world) => world.cluster?.leader);
   const [text, setText] = useParam("worker");
-  const [isWhole, setWhole] = useState(false);
   const [asked, setAsked] = useState<{ readonly worker: string; readonly order: Order } | null>(null);
   const health = new Map(fleet?.workers.map((one) => [one.worker, one]));
   const found = [...workers.values()].filter((worker) => matches(worker, text)).sort(byState);
-  const shown = isWhole ? found : found.slice(0, SHOWN);
+  const [shown, pager] = usePager(found, PAGE_CARDS, "workers", text);
   const subject = asked === null ? undefined : workers.get(asked.worker);
   return (
     <Panel
@@ -42,18 +42,12 @@ export function Workers({ fleet }: { readonly fleet: Fleet | null }) {
           No workers. Start one with <code>titan worker --masters {leader ?? "HOST:PORT"}</code>
         </Empty>
       )}
+      {pager}
       <div className="cards worker-cards">
         {shown.map((worker) => (
           <Card key={worker.id} worker={worker} health={health.get(worker.id)} fleet={fleet} onAsk={(order) => setAsked({ worker: worker.id, order })} />
         ))}
       </div>
-      {found.length > shown.length && (
-        <p className="more">
-          <button type="button" onClick={() => setWhole(true)}>
-            Show all {found.length}
-          </button>
-        </p>
-      )}
       {asked !== null && subject !== undefined && <WorkerAct worker={subject} order={asked.order} onClose={() => setAsked(null)} />}
     </Panel>
   );

@@ -10,11 +10,12 @@ import { timing } from "../schedules/words";
 import { useParam } from "../state/params";
 import { useRefetched, useWholeList } from "../state/refetched";
 import { countOf } from "../ui/count";
+import { usePager } from "../ui/pager";
 import { Empty, Marked, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { duration } from "../ui/time";
 
-const SHOWN_MAX = 200;
+const PAGE_ROWS = 100;
 
 const hasFailed = ({ runs }: KnownPipeline) => runs.at(-1)?.state === "FAILED";
 
@@ -26,19 +27,18 @@ export function Pipelines() {
   const found = (pipelines ?? [])
     .filter((each) => each.name.toLowerCase().includes(text.trim().toLowerCase()))
     .sort((a, b) => Number(hasFailed(b)) - Number(hasFailed(a)) || Number(!a.saved) - Number(!b.saved) || a.name.localeCompare(b.name));
+  const [shown, pager] = usePager(found, PAGE_ROWS, "pipelines", text);
   return (
     <>
       <h1>Pipelines</h1>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
         <input type="search" placeholder="pipeline" aria-label="Filter pipelines" value={text} onChange={(event) => setText(event.target.value)} />
-        <span>
-          {pipelines !== null && countOf(found.length, "pipeline")}
-          {found.length > SHOWN_MAX && `, the first ${SHOWN_MAX} shown`}
-        </span>
+        <span>{pipelines !== null && countOf(found.length, "pipeline")}</span>
         <Link href="/dags/new" className="button primary">
           New pipeline
         </Link>
       </form>
+      {pager}
       {found.length === 0 ? (
         <Empty>{pipelines === null ? "Loading…" : pipelines.length > 0 ? "No matching pipelines." : "No pipelines. Save one in the editor or with titan deploy FILE."}</Empty>
       ) : (
@@ -55,7 +55,7 @@ export function Pipelines() {
             </tr>
           </thead>
           <tbody>
-            {found.slice(0, SHOWN_MAX).map((each) => (
+            {shown.map((each) => (
               <Row key={each.name} pipeline={each} schedules={schedules?.filter(({ schedule }) => schedule.pipeline === each.name)} isPaused={paused.has(each.name) || paused.has("")} />
             ))}
           </tbody>

@@ -8,12 +8,13 @@ import { useFollowed, useLive } from "../state/live";
 import { useParam } from "../state/params";
 import { useIsLoaded, useWorld, type Store } from "../state/store";
 import { Allowed } from "../ui/allowed";
+import { usePager } from "../ui/pager";
 import { Empty, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { isOver } from "../ui/states";
 import { TriggerTable } from "./triggers";
 
-const SHOWN_MAX = 200;
+const PAGE_ROWS = 100;
 
 export function Schedules() {
   const store = useFollowed("schedules=true");
@@ -21,25 +22,27 @@ export function Schedules() {
   const isLoaded = useIsLoaded(store);
   const [text, setText] = useParam("filter");
   const wanted = text.trim().toLowerCase();
-  const shown = [...schedules.values()]
+  const found = [...schedules.values()]
     .filter(({ schedule }) => `${schedule.name} ${schedule.pipeline}`.toLowerCase().includes(wanted))
     .sort((a, b) => a.schedule.name.localeCompare(b.schedule.name));
+  const [shown, pager] = usePager(found, PAGE_ROWS, "schedules", wanted);
   return (
     <>
       <h1>Schedules</h1>
       <form className="filters" onSubmit={(event) => event.preventDefault()}>
         <input type="search" placeholder="schedule or pipeline" aria-label="Filter schedules" value={text} onChange={(event) => setText(event.target.value)} />
-        {isLoaded && <span>{shown.length > SHOWN_MAX && `the first ${SHOWN_MAX} of `}{shown.length} shown</span>}
+        {isLoaded && <span>{shown.length} shown</span>}
         <Allowed to="submit">
           <Link href="/schedules/new" className="button primary">
             New schedule
           </Link>
         </Allowed>
       </form>
+      {pager}
       {shown.length === 0 ? (
         <Empty>{!isLoaded ? "Loading…" : schedules.size > 0 ? "No matching schedules." : "No schedules. Add one to run a saved pipeline on a cron schedule."}</Empty>
       ) : (
-        <ScheduleTable schedules={shown.slice(0, SHOWN_MAX)} />
+        <ScheduleTable schedules={shown} />
       )}
       {isLoaded && <Triggers store={store} wanted={wanted} />}
     </>
@@ -72,16 +75,17 @@ export function ScheduleTable({ schedules }: { readonly schedules: readonly Sche
 
 function Triggers({ store, wanted }: { readonly store: Store; readonly wanted: string }) {
   const triggers = useWorld(store, (world) => world.triggers);
-  const shown = [...triggers.values()].filter(({ name }) => name.toLowerCase().includes(wanted)).sort((a, b) => a.name.localeCompare(b.name));
+  const found = [...triggers.values()].filter(({ name }) => name.toLowerCase().includes(wanted)).sort((a, b) => a.name.localeCompare(b.name));
+  const [shown, pager] = usePager(found, PAGE_ROWS, "triggers", wanted);
   return (
     <>
       <h2>Triggers</h2>
+      {pager}
       {shown.length === 0 ? (
         <Empty>{triggers.size > 0 ? "No matching triggers." : "No triggers. Declare them in a pipeline file to start runs from webhooks and other events."}</Empty>
       ) : (
-        <TriggerTable triggers={shown.slice(0, SHOWN_MAX)} />
+        <TriggerTable triggers={shown} />
       )}
-      {shown.length > SHOWN_MAX && <p>The first {SHOWN_MAX} of {shown.length} triggers are shown. Use the filter to find the others.</p>}
     </>
   );
 }

@@ -1,0 +1,105 @@
+"""Finds the runs, schedules and triggers of one pipeline without a pass over their tables.
+
+Owns `State.named_runs`, `State.pipeline_schedules` and `State.pipeline_triggers`. Each keeps the order of
+its table, so a master that has restored a snapshot finds the same order as one that applied the log.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Generic, TypeVar
+
+from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import Schedule
+from titan.fsm.state.triggers import Trigger
+from titan.fsm.state.watched import read_only
+from titan.ids import RunId
+from titan.spec.namespaces import namespace_of, plain, qualified
+
+_Row = TypeVar("_Row", Schedule, Trigger)
+NamedRuns = dict[tuple[str, str, str], dict[RunId, None]]
+
+
+def runs_named(state: State, namespace: str, name: str, *, date: str = "") -> list[Run]:
+    """Return the runs of a name, or those for one date, oldest first. Do not change them."""
+    runs = read_only(state.runs)
+    return [runs[run] for run in state.named_runs.get((namespace, name, date), ())]
+
+
+def runs_on_dates_of(state: State, runs: Iterable[Run]) -> list[Run]:
+    """Return all runs that have the name and the date of one of these."""
+    keys = dict.fromkeys((run.namespace, run.name, run.date) for run in runs if run.date)
+    return [run for space, name, date in keys for run in runs_named(state, space, name, date=date)]
+
+
+def remember_run(index: NamedRuns, run: Run) -> None:
+    """Index a run that has been put at the end of its table."""
+    for date in ("", run.date) if run.date else ("",):
+        index.setdefault((run.namespace, run.name, date), {})[run.id] = None
+
+
+def forget_run(index: NamedRuns, run: Run) -> None:
+    """Remove a run from the index."""
+    for date in ("", run.date) if run.date else ("",):
+        key = run.namespace, run.name, date
+        del index[key][run.id]
+        if not index[key]:
+            del index[key]
+
+
+def with_older_runs(index: NamedRuns, runs: Iterable[Run]) -> NamedRuns:
+    """Return a copy of the index in which these runs come first."""
+    older: NamedRuns = {}
+    for run in runs:
+        remember_run(older, run)
+    return index | {key: ids | index.get(key, {}) for key, ids in older.items()}
+
+
+class ByPipeline(Generic[_Row]):
+    """A table of schedules or triggers with its index. Rows must enter and leave it here."""
+
+    def __init__(
+        self, rows: dict[str, _Row], index: dict[str, tuple[str, ...]], *, namespace: str
+    ) -> None:
+        self._rows: dict[str, _Row] = rows
+        self._index, self._namespace = index, namespace
+
+    def of(self, pipeline: str) -> dict[str, _Row]:
+        """Return the rows that start the pipeline, by their keys in the table."""
+        if namespace_of(pipeline) == self._namespace:  # the view of a namespace has plain keys
+            pipeline = plain(pipeline)
+        keys = (qualified(namespace_of(pipeline), name) for name in self._index.get(pipeline, ()))
+        return {key: self._rows[key] for key in keys}
+
+    def put(self, row: _Row) -> None:
+        """Add a row, or record that it has changed."""
+        is_new, names = row.name not in self._rows, self._index.get(row.pipeline, ())
+        self._rows[row.name] = row
+        if is_new:
+            self._index[row.pipeline] = (*names, plain(row.name))
+        elif plain(row.name) not in names:  # it starts another pipeline now, which is rare
+            self.rebuild()
+
+    def remove(self, name: str) -> bool:
+        """Remove a row, and return whether it existed."""
+        if (row := self._rows.pop(name, None)) is None:
+            return False
+        if rest := tuple(other for other in self._index.pop(row.pipeline) if other != plain(name)):
+            self._index[row.pipeline] = rest
+        return True
+
+    def rebuild(self) -> None:
+        """Derive the index from the table."""
+        self._index.clear()
+        for name, row in self._rows.items():
+            self._index[row.pipeline] = (*self._index.get(row.pipeline, ()), plain(name))
+
+
+def schedules(state: State) -> ByPipeline[Schedule]:
+    """Return the state's schedules by pipeline."""
+    return ByPipeline(state.schedules, state.pipeline_schedules, namespace=state.namespace)
+
+
+def triggers(state: State) -> ByPipeline[Trigger]:
+    """Return the state's triggers by pipeline."""
+    return ByPipeline(state.triggers, state.pipeline_triggers, namespace=state.namespace)
