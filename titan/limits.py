@@ -711,6 +711,7 @@ INSPECT_KEYS_SHOWN_MAX: Final = 10  # differing keys that `titan cluster inspect
 DIGEST_REPEAT_S: Final = 2.0  # between two requests for that vote; longer than a round trip
 DIGESTS_KEPT: Final = 16  # how far apart members may be and still compare
 RESERVATIONS_MAX: Final = 64  # jobs with reserved workers; each plan looks at all of them
+RESERVATIONS_THOROUGH_MAX: Final = 8  # with more, searches for further ones shrink in proportion
 RESERVATION_LANES_MAX: Final = 128  # compared with a job that is about to be placed
 RESERVATION_TRIES_MAX: Final = 4  # lanes that may reserve when one job is about to pass them
 RESERVATION_REVIEW_WORK_MAX: Final = 1000  # then the other reservations wait for the next review

@@ -318,6 +318,7 @@ class Benchmark:
             site = await report("a leader's start", _leading(master, namespaces=self.scaled(50)))
             await report("its first plans", site.admit_workers())
             await site.sign_in()
+            await report("measuring the storage", master.storage.refresh())
             state = site.term.state
             print(f"{len(state.runs)} runs, of which {len(state.attempts)} are on workers")
             for part in parts:

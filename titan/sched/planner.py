@@ -536,7 +536,13 @@ class Planner:
             near = nearest(self._state, run, job)
             if is_warm := job.features & Feature.WARM:
                 near = self._warm.idle(run, job) + near
-            load = self._placement.choose(lane, head, typical_us=typical_us, near=near)
+            load = self._placement.choose(
+                lane,
+                head,
+                typical_us=typical_us,
+                near=near,
+                candidates=self._offers.candidates(lane),
+            )
             if is_warm and load is not None:
                 self._warm.placed(run, job, load.id)
         if load is None and lane.port > 0 and gives_up_on_port(self._state, run, job):

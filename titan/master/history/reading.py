@@ -57,6 +57,7 @@ from titan.fsm.repairs.superseded import begun, is_for_event, overlaps, span_of
 from titan.fsm.repairs.views import latest_version, may_match, runs_for_plan, search_of
 from titan.fsm.runs.archive import key_of
 from titan.fsm.runs.archived_rows import Rows, is_outline, state_with
+from titan.fsm.runs.durations import is_good
 from titan.fsm.runs.restoring import why_not_restored
 from titan.fsm.state.model import Run, State
 from titan.fsm.triggers import calendars
@@ -482,6 +483,12 @@ class Reading:
     async def _history(self, query: GetPipelineHistory) -> Any:
         limit = max(1, min(query.limit, limits.GRID_RUNS_MAX))
         runs, total = await self.runs(SearchRuns(name=query.name), limit=limits.GRID_RUNS_MAX)
+        if total > len(runs):  # a long queue must not hide the runs that give the usual duration
+            known = {run.id for run in runs}
+            good = _where(
+                lambda run: run.name == query.name and is_good(run) and run.id not in known
+            )
+            runs += await self._search_memory(good, enough=limits.USUAL_RUNS)
         last = runs[:limit]
         runs[:limit] = [await self._in_part(run, ()) for run in last]
         names = job_names(runs[:limit])[: limits.GRID_JOBS_MAX]

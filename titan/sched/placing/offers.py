@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable
+from itertools import filterfalse
 
 from titan import limits
 from titan.sched.ready.lane import Lane, Standing
@@ -32,7 +33,10 @@ class Offers:
     ) -> None:
         self._fleet, self._queue, self._reservations = fleet, queue, reservations
         self._has_place = has_place
-        self.pending: dict[Lane, list[WorkerLoad]] = {}
+        self.pending: dict[Lane, None] = {}
+        self._offered: dict[WorkerLoad, dict[Lane, None]] = {}  # the lanes that fit each worker
+        self._taken: WorkerLoad | None = None  # for which a lane was woken last
+        self._woken: dict[Lane, list[WorkerLoad]] = {}  # with the workers that may have room for it
         self._unranked: list[Lane] = []
         self._turns: list[tuple[Standing, int, Lane]] = []  # a heap
         self._reranked = 0  # since a lane was last served
@@ -45,11 +49,28 @@ class Offers:
             if fleet.freed:
                 self._offer(fleet.loads[fleet.freed.popitem()[0]])
             elif self._unranked:
-                self._rank(self._unranked.pop())
+                self._rank_some()
             elif not self._turns or not self._take_turn():
-                return
+                break
+        if not self.pending:
+            self._offered.clear()
+
+    def candidates(self, lane: Lane) -> list[WorkerLoad] | None:
+        """Return all workers that may have room for a lane that was woken here, and otherwise None.
+
+        It was parked because every worker lacked room or was reserved, so it need not search the fleet.
+        """
+        if (offered := self._woken.get(lane)) is None:
+            return None
+        return [*offered, *filter(None, map(self._fleet.loads.get, self._fleet.reserved))]
 
     def _offer(self, load: WorkerLoad) -> None:
+        if self._woken:
+            self._woken = {
+                lane: [*loads, load]
+                for lane, loads in self._woken.items()
+                if lane.is_awake and len(loads) < limits.OFFERS_PER_LANE_MAX
+            }
         self._fleet.work.done += len(load.waiting) * DECISION
         for lane in list(load.waiting.values()):
             if pinned_load(self._fleet, lane) is not load or self._has_place(load, lane):
@@ -64,33 +85,54 @@ class Offers:
                     self._queue.wake(lane)
 
     def _offer_in_turn(self, load: WorkerLoad, lanes: list[Lane]) -> None:
-        self._fleet.work.done += len(lanes) // COMPARISONS_PER_UNIT
-        # The lanes of a pool ask for the same resources, in the same order.
-        for position, (name, _) in enumerate(lanes[0].need.others):
-            if name not in filters.CARD_RESOURCES:
-                free = load.room_for(name)
-                lanes = [
-                    lane
-                    for lane in lanes
-                    if lane.need.others[position][1] <= free or lane.need.overlap
-                ]
-        self._fleet.work.done += len(lanes)
-        for lane in lanes:
-            offered = self.pending.get(lane)
-            if offered is None:
-                self.pending[lane] = [load]
-                self._unranked.append(lane)
-            elif len(offered) < limits.OFFERS_PER_LANE_MAX:
-                offered.append(load)
-            else:
+        lanes = self._fitting(load, lanes)
+        if len(self._offered) >= limits.OFFERS_PER_LANE_MAX:
+            self._fleet.work.done += len(lanes)
+            for lane in lanes:
                 self._queue.wake(lane)
+        elif lanes:
+            fitting = dict.fromkeys(lanes)
+            self._offered.setdefault(load, {}).update(fitting)
+            self._unranked += filterfalse(self.pending.__contains__, lanes)
+            self.pending.update(fitting)
 
-    def _rank(self, lane: Lane) -> None:
-        self._fleet.work.done += DECISION + self._queue.standing_work
-        if lane.parked_in is None:
-            del self.pending[lane]
-        else:
-            heapq.heappush(self._turns, (self._queue.standing(lane), lane.number, lane))
+    def _fitting(self, load: WorkerLoad, lanes: list[Lane]) -> list[Lane]:
+        """Filter lanes of one pool, which ask for the same resources in the same order."""
+        self._fleet.work.done += 2 * len(lanes) // COMPARISONS_PER_UNIT
+        for position, (name, _) in enumerate(lanes[0].need.others if lanes else ()):
+            if name not in filters.CARD_RESOURCES:
+                free = max(0, load.room_for(name))
+                lanes = [lane for lane in lanes if lane.amounts[position] <= free]
+        return lanes
+
+    def _rank_some(self) -> None:
+        count = 1 + limits.PLAN_WORK_MAX // (4 * self._queue.standing_work)
+        lanes, standing = self._unranked[-count:], self._queue.standing
+        del self._unranked[-count:]
+        self._fleet.work.done += len(lanes) * self._queue.standing_work
+        for lane in lanes:
+            if lane.parked_in is None:
+                del self.pending[lane]
+            else:
+                heapq.heappush(self._turns, (lane.ranked or standing(lane), lane.number, lane))
+
+    def _withdraw(self, load: WorkerLoad) -> None:
+        """A job has taken room on the worker. Drop all lanes at once that no longer fit anywhere."""
+        before = self._offered.pop(load, {})
+        fitting = {
+            lane: None
+            for room in load.rooms
+            for lane in self._fitting(load, [lane for lane in before if lane.parked_in is room])
+        }
+        if fitting:
+            self._offered[load] = fitting
+        left: dict[Lane, None] = {}
+        for lanes in self._offered.values():
+            left |= lanes
+            self._fleet.work.done += len(lanes) // COMPARISONS_PER_UNIT
+        self._turns = [turn for turn in self._turns if turn[2] in left]
+        self.pending = {lane: None for _, _, lane in self._turns}
+        heapq.heapify(self._turns)
 
     def _take_turn(self) -> bool:
         """Let the first lane look at its offers. Return False if a lane that is awake is next."""
@@ -98,9 +140,14 @@ class Offers:
         best = self._queue.best()
         if best is not None and self._queue.standing(best) < known:
             return False
-        offered = self.pending[lane]
+        if self._taken is not None and len(self._offered) <= limits.LANES_WOKEN_AT_ONCE_MAX:
+            self._withdraw(self._taken)
+            self._taken = None
+            return True
+        self._fleet.work.done += len(self._offered) // COMPARISONS_PER_UNIT
+        offered = [load for load, lanes in self._offered.items() if lane in lanes]
         while offered and lane.parked_in is not None and not self._may_take(lane, offered[-1]):
-            offered.pop()
+            del self._offered[offered.pop()][lane]
         if not offered or lane.parked_in is None:
             heapq.heappop(self._turns)
             del self.pending[lane]
@@ -118,6 +165,7 @@ class Offers:
         heapq.heappop(self._turns)
         del self.pending[lane]
         self._queue.wake(lane)
+        self._taken, self._woken[lane] = offered[-1], offered
         return now <= known
 
     def _may_take(self, lane: Lane, load: WorkerLoad) -> bool:

@@ -59,10 +59,12 @@ class Placement:
         *,
         typical_us: int | None,
         near: Sequence[WorkerId] = (),
+        candidates: Sequence[WorkerLoad] | None = None,
     ) -> WorkerLoad | None:
         """The worker for the job, or None when no usable worker has room for it.
 
-        One of `near` gets it when it has a free slot: the job's files are there.
+        One of `near` gets it when it has a free slot: the job's files are there. If there are
+        `candidates`, no other worker has room to start it now.
         """
         self.gave_way = {}
         refuses = self._veto(lane, head)
@@ -78,7 +80,11 @@ class Placement:
                 return load
         pool = self._open(lane)
         below = FULL if need.slots else SATURATED + 1
+        if candidates is not None:
+            pool.restrict(candidates)
         load = pool.pick(need, below=below, queued=False, veto=refuses)
+        if candidates is not None:
+            pool.restore()
         depth = self.deep.depth(lane, typical_us, self._fleet.longest_cover_us)
         if load is not None or not depth or need.slots != 1:
             return load

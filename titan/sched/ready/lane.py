@@ -28,6 +28,7 @@ class Lane:
 
     __slots__ = (
         "ahead",
+        "amounts",
         "avoids",
         "behind",
         "checked",
@@ -43,6 +44,7 @@ class Lane:
         "passed",
         "port",
         "prefers",
+        "ranked",
         "service",
         "size",
         "unreserved_ms",
@@ -51,6 +53,8 @@ class Lane:
     def __init__(self, key: LaneKey, *, need: Need, number: int) -> None:
         self.key = key
         self.need = need
+        # What a worker must have free, for scans of many lanes. A call may join a running process.
+        self.amounts = [0 if need.overlap else amount for _, amount in need.others]
         self.number = number
         self.prefers: WorkerId = key[1]
         self.port = key[2]  # that services must have; 0 when any will do
@@ -62,6 +66,7 @@ class Lane:
         ] = {}  # there its head would starve jobs: `run_services.py`
         self.line: PriorityLine | FairLine = PriorityLine()  # with stale entries
         self.entered: ReadyJob | None = None  # the head it competes with
+        self.ranked: Standing | None = None  # cached until its jobs change, unless turns decide
         self.size = 0  # live entries
         self.parked_in: dict[int, Lane] | None = None  # the waiting room, while parked
         self.parked_with: ReadyJob | None = None  # the head that found no room

@@ -82,6 +82,7 @@ class ReadyQueue:
         )
         is_first = lane.line.add(entry)
         lane.size += 1
+        lane.ranked = None
         self._where[entry.seq] = (entry, lane)
         if self.turns is not None:
             self.turns.team_of(entry.run).ready += 1
@@ -99,6 +100,7 @@ class ReadyQueue:
             self.turns.team_of(entry.run).ready -= 1
             self._has_left(entry, lane)
         lane.size -= 1
+        lane.ranked = None
         if lane.behind:
             self._let_go_on(lane)  # the job may have been the one to which they left a place
         if lane.size == 0:
@@ -142,7 +144,11 @@ class ReadyQueue:
 
     def standing(self, lane: Lane) -> Standing:
         """Return the key by which the lane compares with others. The lowest goes first."""
-        return ((), self.head(lane)) if self.turns is None else lane.standing()
+        if self.turns is not None:
+            return lane.standing()
+        if lane.ranked is None:
+            lane.ranked = (), self.head(lane)
+        return lane.ranked
 
     @property
     def standing_work(self) -> int:
@@ -215,7 +221,7 @@ class ReadyQueue:
             assert isinstance(lane.line, PriorityLine)
             line = self._fair_line(lane)
             line.adopt(lane.line, turns.open(self.flow))
-            lane.line = line
+            lane.line, lane.ranked = line, None
             self.fair_race.enter(lane)
 
     def stop_turns(self) -> None:

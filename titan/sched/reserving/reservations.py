@@ -289,11 +289,15 @@ class Reservations:
             and lane.key not in self._hopeless
             and not filters.too_small(load, lane.need)
         )
-        lanes = list(islice(able, limits.RESERVATION_LANES_MAX))
+        lanes = list(islice(able, self._share(limits.RESERVATION_LANES_MAX)))
         self._checks += 1
         for lane in lanes:
             lane.checked = self._checks
         return lanes
+
+    def _share(self, most: int) -> int:
+        """Return how far a search goes. With many reservations, nearly every placement causes one."""
+        return max(1, most // (1 + len(self.by_lane) // limits.RESERVATIONS_THOROUGH_MAX))
 
     def _last(self) -> Reservation:
         return max(self.by_lane.values(), key=lambda reservation: _order(reservation.head))
@@ -331,7 +335,9 @@ class Reservations:
             for load in self.usable(lane, near=near)
             if (other := self._of(load)) is None or self._outranks(head, other)
         )
-        sample = islice(self._windows(lane, loads), count + limits.RESERVATION_CANDIDATES_MAX)
+        sample = islice(
+            self._windows(lane, loads), count + self._share(limits.RESERVATION_CANDIDATES_MAX)
+        )
         return sorted(sample, key=lambda pair: (pair[1].start_ms, pair[0].level, pair[0].id))[
             :count
         ]

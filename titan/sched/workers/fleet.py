@@ -88,6 +88,11 @@ class Pool:
                     heap = self._narrowed = self._narrow(need)
         return None
 
+    def restrict(self, loads: Sequence[WorkerLoad]) -> None:
+        """Let `pick` look at only these workers, until `restore`."""
+        members = [load for load in loads if load.id in self.members and not load.is_closed]
+        self._narrowed = sorted((load.level, load.id, load) for load in members)
+
     def _narrow(self, need: Need) -> list[tuple[int, WorkerId, WorkerLoad]]:
         """Return a heap of the entries with enough free resources. In a full fleet, this scan is far
         cheaper than taking every member off the heap and putting it back."""

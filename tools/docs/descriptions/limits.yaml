@@ -671,12 +671,13 @@ Scheduler internals:
   CALENDARS_KEPT: Parsed cron expressions in memory
   CALENDARS_PER_TURN: Schedules whose next time is computed without a pause
   RESERVATIONS_MAX: Jobs with reserved workers
+  RESERVATIONS_THOROUGH_MAX: Reservations above which the scheduler compares fewer workers and job sizes for the next
   RESERVATION_LANES_MAX: Waiting job sizes that are checked for a reservation each time a job is placed
   RESERVATION_TRIES_MAX: Waiting jobs that may reserve a worker each time a later job is placed
   RESERVATION_REVIEW_WORK_MAX: Steps of one review of reservations
   PLAN_WORK_MAX: Steps of searching before the planner lets other work run
   LANES_WOKEN_AT_ONCE_MAX: Job sizes that compete at once for a freed worker; more are asked in turn
-  OFFERS_PER_LANE_MAX: Freed workers remembered for each job size
+  OFFERS_PER_LANE_MAX: Freed workers that are offered to waiting job sizes in turn
   RESERVATION_CANDIDATES_MAX: Extra workers compared for a reservation
   RESERVATION_REVIEW_MS: Interval between reviews of reservations
   RESERVATION_STALL_MS: Time without progress before any job may use reserved capacity
