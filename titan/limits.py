@@ -423,7 +423,7 @@ FIRST_LOOK_S: Final = 1.0  # that a wait for a run or key has at least for the f
 RESUMED_LOOK_S: Final = 2.0  # that a resumed wait has at least
 LINEAGE_DEPTH_MAX: Final = 64  # tasks above a job that count for its place; deeper jobs are equals
 CIRCLE_STEPS_MAX: Final = 20_000  # nodes and edges of the wait-for graph in one search
-CIRCLE_STEPS_PER_TURN: Final = 2000  # after these, the next suspect waits: about 10 ms
+CIRCLE_STEPS_PER_TURN: Final = 1000  # after these, the next suspect waits: about 10 ms
 DEADLOCK_GRACE_MS: Final = 5000  # a cycle must last this long before the leader acts on it
 DEADLOCK_ABSENCE_MS: Final = 600_000  # a worker that is gone for less may bring the missing room
 DEADLOCK_JOBS_PER_RUN_MAX: Final = 1000  # unfinished jobs of one run that a search follows
@@ -973,6 +973,7 @@ TURNS_TICK_MS: Final = 100  # how often slot time is booked for attempts that go
 TURNS_KEPT_MS: Final = 10_000  # slot time is counted at least so long once several have waited
 TURNS_HORIZON_MS_MIN: Final = 100  # how far ahead a held slot counts: as long as jobs take
 TURNS_HORIZON_MS_MAX: Final = 600_000
+TURNS_RESTARTED_MAX: Final = 128  # lanes ranked anew when a plan begins: about 3 ms
 TURNS_RERANKED_MAX: Final = 8  # lanes compared anew for one job; later turns make up for an error
 LIMITS_TOLD_MAX: Final = 100  # keys, and rates, in a list: those that most wait for
 

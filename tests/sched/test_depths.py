@@ -4,7 +4,12 @@ from tests.sched.world import World, job
 from titan.api.states import JobState
 from titan.fsm.activity.totals import Totals
 from titan.limits import QUEUES_TOLD_MAX
-from titan.sched.why.queue_stats import queues
+from titan.sched.why.queue_stats import depths, queues
+
+
+def queues_of(world: World, namespace: str = "default"):
+    named = depths(world.state, world.planner, namespace=namespace)
+    return queues(world.state, world.planner, totals=Totals.at_once(world.state), named=named)
 
 
 def test_ready_jobs_are_counted_by_requirement_with_what_they_wait_for() -> None:
@@ -13,7 +18,7 @@ def test_ready_jobs_are_counted_by_requirement_with_what_they_wait_for() -> None
     world.submit(*[job(f"gpu{n}", requirement=("GPU",)) for n in range(3)])
     world.submit(job("a"), job("b"), job("after", "a"))
     world.plan()
-    found = queues(world.state, world.planner, totals=Totals.at_once(world.state))
+    found = queues_of(world)
     told = {depth.requirement: (depth.jobs, depth.code) for depth in found.requirements}
     assert told[("GPU",)] == (3, "capability")
     assert found.requirements[0].text == "no worker offers GPU"
@@ -28,7 +33,7 @@ def test_gates_that_wait_for_people_are_no_queue_of_workers() -> None:
     counts.pop(gate.state)
     gate.state = JobState.WAITING
     counts[JobState.WAITING] = 1
-    assert queues(world.state, world.planner, totals=Totals.at_once(world.state)).waiting == 1
+    assert queues_of(world).waiting == 1
 
 
 def test_the_deepest_queues_are_named_and_the_rest_is_counted() -> None:
@@ -36,7 +41,7 @@ def test_the_deepest_queues_are_named_and_the_rest_is_counted() -> None:
     for n in range(QUEUES_TOLD_MAX + 3):
         world.submit(*[job(f"j{m}", requirement=(f"tag{n:02}",)) for m in range(n + 1)])
     world.plan()
-    found = queues(world.state, world.planner, totals=Totals.at_once(world.state))
+    found = queues_of(world)
     assert len(found.requirements) == QUEUES_TOLD_MAX
     assert found.requirements[0].jobs == QUEUES_TOLD_MAX + 3
     assert found.others == 1 + 2 + 3

@@ -4,13 +4,12 @@ import random
 
 import pytest
 
+from tests.sched.test_depths import queues_of
 from tests.sched.world import World, job
 from titan.api.jobs import AssignAttempt
 from titan.api.workers import JoinWorker
 from titan.errors import AccessDenied, UserError
-from titan.fsm.activity.totals import Totals
 from titan.sched.why.explain import why
-from titan.sched.why.queue_stats import queues
 from titan.sched.why.unserved import unserved
 from titan.spec.worker_policy import worker_policy
 
@@ -85,9 +84,7 @@ def test_queues_name_only_the_requirements_of_the_namespace():
 
     def seen(namespace):
         world.plan()
-        found = queues(
-            world.state, world.planner, totals=Totals.at_once(world.state), namespace=namespace
-        )
+        found = queues_of(world, namespace=namespace)
         return [one.requirement for one in found.requirements], found.others
 
     world.submit(job("x", requirement=("PRIVATE",)), team="b")

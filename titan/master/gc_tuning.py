@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import random
 import sys
 import time
 from collections.abc import Callable
@@ -37,12 +38,14 @@ async def keep_garbage_small(
     `measures_first`: begin with a full collection, to predict the pause of the next.
     """
     clock = asyncio.get_running_loop().time
+    # Followers that started together must not pause together, or their leader loses its majority.
+    full_every_s = FULL_EVERY_S * random.uniform(0.5, 1.5)
     before = gc.get_threshold()
     gc.set_threshold(*THRESHOLDS)
     try:
         block_s, unfrozen_at = _collect_all() if measures_first else 0.0, clock()
         while True:
-            is_due = clock() - unfrozen_at >= FULL_EVERY_S
+            is_due = clock() - unfrozen_at >= full_every_s
             if is_due and block_s * sys.getallocatedblocks() <= pause_max_s():
                 block_s, unfrozen_at = _collect_all(), clock()
             gc.collect()

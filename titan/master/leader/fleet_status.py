@@ -7,6 +7,7 @@ began. Hints for people: nothing is decided by what stands here.
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import chain, islice
@@ -27,7 +28,7 @@ from titan.limits import FLEET_WORKERS_MAX
 from titan.master.shared_answers import SharedAnswers
 from titan.master.slices import in_slices, totals_of
 from titan.sched.planner import Planner
-from titan.sched.why.queue_stats import queues, teams
+from titan.sched.why.queue_stats import depths, queues, teams
 from titan.spec.worker_policy import WorkerPolicy
 from titan.wire.messages import CardUse, Heartbeat
 from titan.wire.own_troubles import SHARED_USER
@@ -119,11 +120,15 @@ class FleetWatch:
                 seen = seen_from(state, namespace)
                 known = (name for name in part if name in state.workers and name in self._heard)
                 workers += (self._with_jobs(seen, name) for name in known)
+            # A small fleet is read in one step, so that the figures agree with each other.
+            size = 1 if len(state.workers) > limits.WORKERS_PER_TURN else sys.maxsize
+            parts = in_slices(depths(state, planner(), namespace=namespace), size=size)
+            named = [depth async for part in parts for depth in part]
             self._last[key] = FleetStatus(
                 leader=self._address,
                 now_ms=self._now_ms(),
                 workers=tuple(workers),
-                queues=queues(state, planner(), totals=totals, namespace=namespace),
+                queues=queues(state, planner(), totals=totals, named=named),
                 teams=teams(state, planner(), totals=totals),
             )
             return self._last[key]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
-from itertools import islice, repeat
+from itertools import repeat
 
 from titan.ids import JobId, RunId
 
@@ -32,10 +32,12 @@ class Intake:
         self._runs.append(jobs)
 
     def take(self, count: int) -> Iterator[tuple[RunId, JobId]]:
-        """The next jobs to look at, at most `count`."""
-        while self._runs and count > 0:
-            taken = list(islice(self._runs[0], count))
-            if len(taken) < count:
-                self._runs.popleft()
-            count -= len(taken)
-            yield from taken
+        """Yield at most `count` jobs, of at most a quarter as many runs, as a new run costs more."""
+        runs_left, last = 1 + count // 4, ""
+        while self._runs:
+            for run, job in self._runs[0]:
+                yield run, job
+                count, runs_left, last = count - 1, runs_left - (run != last), run
+                if not count or not runs_left:
+                    return
+            self._runs.popleft()

@@ -381,9 +381,13 @@ class FairRace:
         self._entered[lane] = None
 
     def restart(self) -> None:
-        """Ranks may have fallen: all standings are to be found anew."""
-        self._entered.update(dict.fromkeys(self._standings))
-        self._standings, self._heap = {}, []
+        """Ranks may have fallen, so standings are found anew. Among many lanes, a few take turns."""
+        for lane in list(islice(self._standings, limits.TURNS_RESTARTED_MAX)):
+            del self._standings[lane]
+            self._entered[lane] = None
+        if len(self._heap) > 2 * len(self._standings):
+            self._heap = [(known, lane.number, lane) for lane, known in self._standings.items()]
+            heapq.heapify(self._heap)
 
     def best(self) -> Lane | None:
         """None when all wait."""

@@ -251,6 +251,7 @@ class Reservations:
             earlier = failed[:1] + [other for other in earlier if not other.unreserved_ms]
         for other in earlier[: self._tries_left]:
             self._tries_left -= 1
+            self._fleet.work.done += DECISION + len(self.by_lane)  # it passes over their workers
             other.unreserved_ms = self._now_ms
             if self._is_limited(other):
                 self._queue.wake(other)  # it has to wait for its limit first

@@ -7,6 +7,7 @@ there are jobs; the leader asks once a second at most. Never changes the planner
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterable, Iterator
 
 from titan.api.fleet import Depth, Queues
 from titan.api.states import JobState
@@ -24,26 +25,25 @@ from titan.sched.why.explain import binding_of_lane
 from titan.spec.sharing import written_amounts
 
 
-def queues(
-    state: State, planner: Planner, *, totals: Totals, namespace: str = DEFAULT_NAMESPACE
-) -> Queues:
-    """The current depths. Queues without jobs of the namespace are counted but not named."""
-    ready = 0  # throttled jobs want no worker yet
+def depths(state: State, planner: Planner, *, namespace: str) -> Iterator[Depth]:
+    """Yield the deepest queues with jobs of the namespace. Each takes a pass over the workers."""
     grouped: dict[tuple[str, ...], list[Lane]] = {}
     for lane in planner.queue.for_workers():
-        ready += lane.size
         if not state.namespaces or planner.queue.has_team(lane, namespace):
             grouped.setdefault(lane.need.requirement, []).append(lane)
     counted = [(sum(lane.size for lane in lanes), tags) for tags, lanes in grouped.items()]
     counted.sort(key=lambda pair: (-pair[0], pair[1]))
-    told = tuple(
-        _depth(state, planner, tags, jobs, grouped[tags])
-        for jobs, tags in counted[:QUEUES_TOLD_MAX]
-    )
+    for jobs, tags in counted[:QUEUES_TOLD_MAX]:
+        yield _depth(state, planner, tags, jobs, grouped[tags])
+
+
+def queues(state: State, planner: Planner, *, totals: Totals, named: Iterable[Depth]) -> Queues:
+    """Return what waits. Queues that are not among the `named` ones are only counted."""
+    ready, told = sum(lane.size for lane in planner.queue.for_workers()), tuple(named)
     return Queues(
         ready=ready,
         requirements=told,
-        others=ready - sum(depth.jobs for depth in told),
+        others=max(0, ready - sum(depth.jobs for depth in told)),
         held=max(0, totals.jobs[JobState.PENDING] - ready - totals.unpaid),
         unpaid=totals.unpaid,
         waiting=totals.jobs[JobState.WAITING],

@@ -690,6 +690,7 @@ Scheduler internals:
   TURNS_KEPT_MS: Shortest accounting period after contention
   TURNS_HORIZON_MS_MIN: Least time charged in advance for a slot
   TURNS_HORIZON_MS_MAX: Most time charged in advance for a slot
+  TURNS_RESTARTED_MAX: Job sizes whose fair-share rank is renewed in each scheduling pass
   TURNS_RERANKED_MAX: Queues reranked per job
 Master internals:
   KEY_CHANGES_KEPT: Key changes buffered for watchers
