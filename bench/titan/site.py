@@ -162,14 +162,19 @@ class Site:
 
     async def fire(self, count: int) -> None:
         """Let that many schedules come due in the same second."""
-        cron = time.strftime("%S %M %H * * *", time.gmtime(time.time() + 3 + count / 200))
+        began_s, sample = time.time(), range(1 + count // 10)  # times the setting of schedules
+        await self.commit((number, _schedule(number, "0 0 29 2 *")) for number in sample)
+        due_s = time.time() + 3 + 20 * (time.time() - began_s)
+        cron = time.strftime("%S %M %H * * *", time.gmtime(due_s))
         runs = len(self.term.state.runs) + count
         await self.commit((number, _schedule(number, cron)) for number in range(count))
-        while len(self.term.state.runs) < runs:
-            await asyncio.sleep(0.1)
+        assert time.time() < due_s - 1, "the machine was too busy to set the schedules in time"
+        async with asyncio.timeout(due_s - time.time() + 120):
+            while len(self.term.state.runs) < runs:
+                await asyncio.sleep(0.1)
         fired = islice(reversed(self.term.state.runs.values()), count)
         entries = len({run.revision for run in fired})
-        print(f"{count} firings took {entries} log entries")
+        print(f"{count} firings took {entries} log entries", flush=True)
         await self.planned()
 
     async def get(self, *paths: str, tabs: int = 1, rounds: int = 1) -> None:
