@@ -56,6 +56,7 @@ _EVERYTHING: Final = (
     *_PAUSES,
     *_PARTITIONS,
     "slow-master",
+    "starve-leader",
     *_DISKS,
     "rolling-restart",
     "wrong-clock",

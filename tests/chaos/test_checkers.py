@@ -63,6 +63,17 @@ def test_a_run_that_went_well_is_accepted() -> None:
     assert not check(history)
 
 
+def test_a_job_that_a_starved_leader_reran_is_rejected() -> None:
+    fault = {"type": "fault", "t": 1.0, "name": "starve-leader", "phase": "begin", "target": "m1"}
+    rerun = (
+        ran("a", 1, times=(10, 20), code=None),
+        ran("a", 2, times=(30, 40)),
+        ended(view("a", (1, -1, "lost"), (2, 0, ""))),
+    )
+    assert complaints(story(fault, *rerun, jobs=ONE)) == {"no healthy job is rerun"}
+    assert not complaints(story(fault, fault | {"name": "kill-worker"}, *rerun, jobs=ONE))
+
+
 def test_a_lost_submission_is_rejected() -> None:
     history = story({"type": "final", "t": 9.0, "runs": {}}, jobs=ONE)
     assert complaints(history) == {"no acknowledged submission is lost"}
