@@ -119,6 +119,10 @@ async def handler():
         assert await own.future((await answer.submit_async("b")).id) == Reply("b")
         assert await own.future(delayed).state_async() == "CANCELLED"
         assert (await asyncio.wait([own.future(good)]))[0].pop().result() == large
+        assert len([item async for item in own.future(streamed).stream()]) == 2
+        for reading in (own.future(delayed), anext(aiter(own.future(delayed).stream()))):
+            (error,) = await asyncio.gather(reading, return_exceptions=True)
+            assert type(error) is concurrent.futures.CancelledError, error
 asyncio.run(handler())
 
 for unknown in ("r-" + "0" * 20, good + "/other", "../x"):

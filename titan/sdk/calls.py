@@ -278,7 +278,7 @@ class CallsApi(RunsApi, ValuesApi):
     ) -> AsyncIterator[Any]:
         """Yields the items of a generator task's node as it produces them, each once and in order.
 
-        With a job id in place of the node, items are plain data.
+        With a job id in place of the node, items are plain data, or unpickled as in `future`.
 
         A retry starts the generator again. Items already delivered are skipped if it repeats them;
         otherwise this raises `Conflict` (`stream_changed`). Raises `CallFailed` after the items that

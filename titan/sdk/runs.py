@@ -71,6 +71,7 @@ _log = logging.getLogger(__name__)
 class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     """Runs of a client. Arguments named `run` take a run id or a handle."""
 
+    _unpickles = True  # the results of its own user's calls
     _user: tuple[object, str] | None = None  # its name, with the credentials that it was asked for
 
     # --- submitting -----------------------------------------------------------------------------
@@ -468,11 +469,15 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
     async def _unpickled(self, data: Readable, *, run: str, job: JobId) -> Any:
         """Return a pickled result as far as this client may load it. Raises `UserError`."""
-        is_own = False
-        if await self._has_version(Since.DETACHED_CALLS):
-            with suppress(NotFound):  # The job is no call.
-                is_own = await self._is_own(await self._get_call(GetCall(run=RunId(run), job=job)))
+        is_own = await self._may_unpickle(run, job)
         return without_task(data, b"", where=f"the result of {job}", unpickles=is_own)
+
+    async def _may_unpickle(self, run: str, job: JobId) -> bool:
+        """Ask this after reading the data, because another user may edit the job at any time."""
+        if self._unpickles and await self._has_version(Since.DETACHED_CALLS):
+            with suppress(NotFound):  # The job is no call.
+                return await self._is_own(await self._get_call(GetCall(run=RunId(run), job=job)))
+        return False
 
     async def _get_call(self, query: GetCall, *, wait_s: float = 0) -> CallView:
         """Return a call's state. The master waits for its end for up to `wait_s`, or less."""

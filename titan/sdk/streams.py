@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import hashlib
 import itertools
-from collections.abc import AsyncGenerator, Iterable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -17,6 +18,8 @@ from titan.errors import AccessDenied, Conflict, NotFound, TimedOut, UserError
 from titan.ids import AttemptId, JobId, RunId
 from titan.sdk.fingerprint import of_content
 from titan.sdk.graph.node import Node
+from titan.sdk.runs import without_task
+from titan.spec.call_marks import PICKLED
 
 if TYPE_CHECKING:
     from titan.sdk.calls import CallsApi
@@ -71,13 +74,18 @@ async def items_of(
     if isinstance(node, Node) and not (node.task.is_generator or node.task._returns_plain):
         raise UserError(f"{node.task.__qualname__} is not a generator", hint="use result()")
     job = node.id if isinstance(node, Node) else str(node)
-    decode = node.task.typed_item if isinstance(node, Node) else _plain_item
     delivered = _Delivered(job)
     query = GetStream(run=RunId(run), job=JobId(job))
     has_streams = await client._transport.cluster_version() >= GetStream.since
     if has_streams:
         async with contextlib.aclosing(_early(client, query, delivered, timeout)) as batches:
             async for batch in batches:
+                decode: Callable[..., Any] = _plain_item
+                if isinstance(node, Node):
+                    decode = node.task.typed_item
+                elif any(data.startswith(PICKLED) for data, _ in batch):
+                    is_own = await client._may_unpickle(run, query.job)
+                    decode = functools.partial(without_task, where="an item", unpickles=is_own)
                 for item in delivered.new(itertools.starmap(decode, batch)):
                     yield item
     while True:
@@ -87,7 +95,7 @@ async def items_of(
         if before is None or before == await client._read(query, StreamView):
             break
     if not isinstance(items, list):
-        raise UserError(f"the output of {job} is not a list of items, or is pickled")
+        raise UserError(f"the output of {job} is not a list of items")
     delivered.restart(AttemptId(0) if before is None else before.attempt)
     for item in delivered.new(items):
         yield item
@@ -105,10 +113,7 @@ async def items_before_failure(client: CallsApi, run: str, job: str) -> list[tup
 
 def _plain_item(data: bytes, notes: bytes) -> Any:
     from titan.calls.arrival import unannotated
-    from titan.calls.values import PICKLED
 
-    if data.startswith(PICKLED):
-        raise UserError("the items are pickled", hint="read them with the call's stream()")
     return unannotated(data, notes, where="an item")
 
 

@@ -740,7 +740,7 @@ class TitanClient(ClientBase):
     def stream(self, run: object, node: Any, timeout: Duration | None = None) -> Iterator[Any]:
         """Yields the items of a generator task's node as it produces them, each once and in order.
 
-        With a job id in place of the node, items are plain data.
+        With a job id in place of the node, items are plain data, or unpickled as in `future`.
 
         A retry starts the generator again. Items already delivered are skipped if it repeats them;
         otherwise this raises `Conflict` (`stream_changed`). Raises `CallFailed` after the items that

@@ -9,19 +9,20 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import contextvars
 import functools
 import math
 import operator
 import os
 import time
 import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from titan.api.calls import CallView, GetCall
 from titan.api.jobs import ResultView
-from titan.api.runs import CancelJob
+from titan.api.runs import CancelJob, CancelRun
 from titan.api.waits import Wait
 from titan.errors import (
     AccessDenied,
@@ -33,9 +34,9 @@ from titan.errors import (
     TransientResult,
     UserError,
 )
-from titan.ids import JobId, split_call_id
+from titan.ids import split_call_id
 from titan.limits import CLIENT_BACKOFF_CAP_MS, FIRST_LOOK_S
-from titan.sdk.futures.future import JobFuture, TaskFuture
+from titan.sdk.futures.future import ItemStream, JobFuture, TaskFuture
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
@@ -84,6 +85,22 @@ class _Listeners(list[Any]):
         super().append(listener)
         if (on_append := self._on_append()) is not None:
             on_append()
+
+
+class _ServedStream(ItemStream):
+    """Waits in a thread of its own. A few streams would use up the default pool of a server's loop."""
+
+    async def __aiter__(self) -> AsyncIterator[Any]:
+        thread, end = ThreadPoolExecutor(1, "titan-stream"), object()
+        try:
+            while True:
+                reading = thread.submit(contextvars.copy_context().run, lambda: next(self, end))
+                await asyncio.gather(asyncio.wrap_future(reading), return_exceptions=True)
+                if (item := reading.result()) is end:  # It raises the error unconverted.
+                    return
+                yield item
+        finally:
+            thread.shutdown(wait=reading.done())
 
 
 class FutureById(JobFuture[R]):
@@ -144,7 +161,8 @@ class FutureById(JobFuture[R]):
         """Cancels the call, also a running one. Returns False if it has ended in another way."""
         self._wait(0)
         if not Future.done(self):
-            command = CancelJob(run=self._query.run, job=JobId(self.job_id))
+            run, job = self._query.run, self._query.job
+            command = CancelJob(run=run, job=job) if job else CancelRun(run=run)
             with contextlib.suppress(Conflict):  # It has ended meanwhile.
                 self._client._call(self._client._there()._write(command))
             self._wait(math.inf)
@@ -171,6 +189,13 @@ class FutureById(JobFuture[R]):
     def _calls(self) -> Iterator[JobFuture[Any]]:
         self._need_job()
         yield self
+
+    def stream(self) -> ItemStream:
+        """See `TaskFuture.stream`."""
+        return _ServedStream(self._streamed())
+
+    def _streamed_node(self) -> str:
+        return self.job_id  # The call's author is then checked for each batch of items.
 
     def _streamed(self) -> Iterator[Any]:
         self._wait(0)

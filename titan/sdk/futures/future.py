@@ -408,13 +408,16 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         has_items = False
         if self.run_id:
             with contextlib.suppress(CallFailed):  # the call's own error follows
-                for item in self._client.stream(self.run_id, Node(self.job_id, self._made_by, ())):
+                for item in self._client.stream(self.run_id, self._streamed_node()):
                     has_items = True
                     yield item
         if has_items:
             self._await_success()
         else:
             yield from super()._streamed()
+
+    def _streamed_node(self) -> Node[Any] | str:
+        return Node(self.job_id, self._made_by, ())
 
     def _before_failure(self) -> Sequence[TaskFuture[Any]]:
         from titan.sdk.streams import items_before_failure

@@ -345,7 +345,7 @@ class Task(Submits[P, R]):
                 hint="define another task",
             )
         if changes == {"detach": True}:
-            return self._detached
+            return cast("Task[P, R]", self._detached)
         kept = dict(self.task_options)
         for pair in OLDER_NAMES.items():
             if not changes.keys().isdisjoint(pair):
