@@ -539,6 +539,7 @@ PORT_PATIENCE_S: Final = 10.0  # an attempt that is being killed still holds its
 # --- adapters ------------------------------------------------------------------------------
 RECORDS_AT_ONCE: Final = 32  # threads that store steps or checkpoints; as many as asyncio's at most
 SAVER_LISTING_BYTES_MAX: Final = MIB  # each listed checkpoint repeats the thread's messages
+SAVER_BATCH_BYTES_MAX: Final = 512 * KIB  # of the values in one request of the checkpointer
 SAVER_REQUESTS_AT_ONCE: Final = 16  # of the LangGraph checkpointer: they share log entries
 SAVER_WRITES_WAIT_S: Final = 900.0  # by a stream for its checkpoints: far longer than a failover
 SAVER_CACHED_THREADS_MAX: Final = 64  # whose newest checkpoint it keeps, to send only what is new

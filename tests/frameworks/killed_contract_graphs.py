@@ -75,6 +75,17 @@ def conversation(wrap, config):
 
 
 @as_plain
+def in_memory(wrap, _config):
+    """Every case uses the same thread, which only the graphs of one saver may share."""
+    shared, config = InMemorySaver(), {"configurable": {"thread_id": "1"}}
+    savers = {"a": shared, "b": InMemorySaver(), "c": shared}
+    graphs = [chain(**{name: None}).compile(saver) for name, saver in savers.items()]
+    if wrap is durable:
+        graphs = [*map(durable, graphs)]
+    return [graph.invoke({"log": []}, config) for graph in graphs]
+
+
+@as_plain
 def approvals(wrap, config):
     """A subgraph's node asks twice. The first answer must never reach the second question."""
     inner = chain(ask=lambda _: {"log": [interrupt("first"), interrupt("second")]}).compile()

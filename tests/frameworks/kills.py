@@ -66,7 +66,8 @@ def _die_at(point: int, *, is_before: bool, count: Iterator[int]) -> None:
     write, turn = AsyncClient._write, threading.Lock()
 
     async def counted(self: Any, command: Any, **how: Any) -> Any:
-        if "/d/" in getattr(command, "key", "") or isinstance(command, KvDelete):
+        parts = getattr(command, "effects", [command])
+        if all("/d/" in getattr(part, "key", "") or isinstance(part, KvDelete) for part in parts):
             return await write(self, command, **how)  # nothing refers to these
         await asyncio.to_thread(turn.acquire)  # each client has its own event loop
         try:

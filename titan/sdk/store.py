@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Container, Mapping, Sequence
+from itertools import starmap
 from typing import cast
 
 from titan.api.coordination import (
@@ -17,9 +19,15 @@ from titan.api.coordination import (
     KvSetRemove,
     KvView,
 )
+from titan.api.effects import CommitEffects
 from titan.api.waits import Wait
 from titan.errors import Conflict, ProtocolError, TimedOut
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import (
+    EFFECTS_PER_COMMIT_MAX,
+    LIST_PAGE_MAX,
+    SAVER_BATCH_BYTES_MAX,
+    SAVER_REQUESTS_AT_ONCE,
+)
 from titan.sdk.store_arguments import ANY, AnyValue, Fence, fence
 from titan.sdk.task.waiting import Waiting
 from titan.sdk.transport.key_watch import KeyChange, KeysTold
@@ -28,6 +36,7 @@ from titan.spec.durations import Duration, seconds_of
 from titan.wire.messages import decode
 
 Value = str | bytes
+_KeyWrite = KvPut | KvCas | KvDelete
 
 
 class StoreApi(ClientCore):
@@ -176,8 +185,60 @@ class StoreApi(ClientCore):
                 waiting.has_looked()
         raise ProtocolError("the master closed the key watch")
 
+    async def _store_many(
+        self,
+        values: Mapping[str, bytes | None],
+        *,
+        then: Mapping[str, bytes] = {},
+        if_absent: Container[str] = (),
+    ) -> None:
+        """Write `values` in any order, and afterwards those of `then` in their order.
+
+        None deletes a key, and a key in `if_absent` keeps the value that it has.
+        """
+
+        def write_of(key: str, value: bytes | None) -> _KeyWrite:
+            if value is None:
+                return KvDelete(key=key)
+            if key in if_absent:
+                return KvCas(key=key, expected=None, value=value, binary=True)
+            return KvPut(key=key, value=value, binary=True)
+
+        first, last = ([*starmap(write_of, part.items())] for part in (values, then))
+        if self._attempt:
+            for batch in _batches(first + last):
+                await self._commit_keys(batch)
+            return
+        # The audit log names each key that a person writes, but not those of a transaction.
+        for start in range(0, len(first), SAVER_REQUESTS_AT_ONCE):
+            await asyncio.gather(*map(self._write, first[start : start + SAVER_REQUESTS_AT_ONCE]))
+        for write in last:
+            await self._write(write)
+
+    async def _commit_keys(self, writes: Sequence[_KeyWrite]) -> None:
+        try:
+            await self._write(CommitEffects(effects=tuple(writes)))
+        except Conflict as error:
+            if error.reason != "cas_failed":
+                raise
+            for write in writes:  # a failed comparison has rejected the other writes too
+                await self._write(write)
+
     async def _item(self, key: str) -> KvView | None:
         return await self._read(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
+
+
+def _batches(writes: Sequence[_KeyWrite]) -> list[list[_KeyWrite]]:
+    batches: list[list[_KeyWrite]] = []
+    room_bytes = -1
+    for write in writes:
+        size_bytes = 0 if isinstance(write, KvDelete) else len(write.value)
+        if size_bytes > room_bytes or len(batches[-1]) == EFFECTS_PER_COMMIT_MAX:
+            batches.append([])
+            room_bytes = SAVER_BATCH_BYTES_MAX
+        batches[-1].append(write)
+        room_bytes -= size_bytes
+    return batches
 
 
 def _value(key: str, item: KvView | None) -> Value | None:

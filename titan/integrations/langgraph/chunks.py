@@ -8,16 +8,14 @@ from __future__ import annotations
 
 import hashlib
 import zlib
-from collections.abc import Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Final, cast
 
 import msgspec
 
 from titan.errors import NotFound
-from titan.limits import KV_VALUE_BYTES_MAX, SAVER_REQUESTS_AT_ONCE
+from titan.limits import KV_VALUE_BYTES_MAX
 from titan.sdk import TitanClient
-from titan.singletons import for_thread
 
 Ref = bytes  # one of these marks, then the data, a digest, or the reference to a list of parts
 _INLINE: Final = b"i"
@@ -63,12 +61,10 @@ class Chunks:
     def _add_refs(self, refs: list[Ref]) -> Ref:
         return self.add(msgspec.msgpack.encode(refs))
 
-    def store(self) -> None:
-        """Writes the new chunks."""
-        new = [digest for digest in self.used if digest not in self._known]
-        with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
-            put = for_thread(lambda one: self._client.store_put(self._key(one), self.used[one]))
-            list(pool.map(put, new))
+    def store(self, rows: Mapping[str, bytes] = {}, *, if_absent: Container[str] = ()) -> None:
+        """Write the new chunks and then the rows that refer to them. A job needs only one request."""
+        new = {self._key(id_): data for id_, data in self.used.items() if id_ not in self._known}
+        self._client._call(self._client._there()._store_many(new, then=rows, if_absent=if_absent))
 
     def read(self, ref: Ref) -> bytes:
         """The data that was given to `add`. Raises `NotFound` if a chunk was deleted."""

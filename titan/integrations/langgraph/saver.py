@@ -15,8 +15,8 @@ import builtins
 import contextlib
 import hashlib
 import threading
+import uuid
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import Any, Final, NamedTuple, Self, cast
 from urllib.parse import quote, unquote
@@ -35,13 +35,13 @@ from langgraph.checkpoint.base import (
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
 from titan.errors import UserError
-from titan.integrations.editions import frozen_class, new_object
+from titan.integrations.editions import frozen_class, new_object, running_step
 from titan.integrations.langgraph.chunks import Chunks, Ref
 from titan.integrations.langgraph.stream_items import StreamItems
-from titan.limits import SAVER_CACHED_THREADS_MAX, SAVER_REQUESTS_AT_ONCE
+from titan.limits import SAVER_CACHED_THREADS_MAX
 from titan.record_threads import in_record_thread
 from titan.sdk import TitanClient, current
-from titan.singletons import attempt_variables, for_thread
+from titan.singletons import attempt_variables
 
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes
@@ -182,10 +182,9 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
             channels={name: self._dump(value, chunks) for name, value in values.items()},
             links=self._take_links(checkpoint["id"]),
         )
-        chunks.store()
         with self._lock:  # LangGraph does not wait for the writes that lead to a checkpoint
             self._lock.wait_for(lambda: (thread, namespace, parent) not in self._writing)
-        self._client.store_put(self._row_key(thread, row), msgspec.msgpack.encode(row))
+        chunks.store({self._row_key(thread, row): msgspec.msgpack.encode(row)})
         self._remember(thread, row, chunks)
         return _config(thread, namespace, row.id)
 
@@ -232,13 +231,10 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
         if _INTERRUPT in groups:  # a crash must not part a question from the answers before it
             groups[_INTERRUPT] += groups.get(_RESUME, ())
         refs = {n: chunks.add(msgspec.msgpack.encode(group)) for n, group in groups.items()}
-        chunks.store()
-        for special, ref in sorted(refs.items(), reverse=True):  # the answers last
-            key = self._key(thread, "w", namespace, id_ or "", task_id, str(special))
-            if special or task_id == NO_TASK:  # each command repeats those before it
-                self._client.store_put(key, ref)
-            else:
-                self._client.store_cas(key, None, ref)
+        task = self._key(thread, "w", namespace, id_ or "", task_id)
+        rows = {f"{task}{n}/": refs[n] for n in sorted(refs, reverse=True)}  # the answers last
+        # Each command repeats the writes of those before it, so it replaces their row.
+        chunks.store(rows, if_absent=() if task_id == NO_TASK else [f"{task}0/"])
 
     def delete_thread(self, thread_id: str) -> None:
         """Deletes all checkpoints and writes of a thread."""
@@ -259,13 +255,8 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
                 self._key(str(one), kind) for one in (source_thread_id, target_thread_id)
             )
             items = self._client.store_list(source)
-            keys = [target + item.key.removeprefix(source) for item in items]
-            with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
-                builtins.list(
-                    pool.map(
-                        for_thread(self._client.store_put), keys, [item.value for item in items]
-                    )
-                )
+            copies = {target + item.key.removeprefix(source): item.value for item in items}
+            self._client._call(self._client._there()._store_many(copies))
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
         """Deletes all but the newest checkpoint of each namespace, or with `"delete"`, all.
@@ -293,6 +284,10 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
         return found
 
     # --- for durable calls --------------------------------------------------------------------
+
+    def _stored_name(self, thread: str) -> str:
+        """Return the name that the thread has in the store."""
+        return thread
 
     def _newest(self, thread: str, namespace: str) -> tuple[str | None, str | None]:
         """Return the ID of the newest checkpoint, and the token of the call that wrote it."""
@@ -446,7 +441,8 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
     # --- keys ---------------------------------------------------------------------------------
 
     def _key(self, thread: str, kind: str, namespace: str | None = None, *rest: str) -> str:
-        parts = thread, kind, *(() if namespace is None else (_namespace_part(namespace),)), *rest
+        within = () if namespace is None else (_namespace_part(namespace),)
+        parts = self._stored_name(thread), kind, *within, *rest
         return "/".join([self._prefix, *(quote(part, safe="") for part in parts), ""])
 
     def _row_key(self, thread: str, row: _Row) -> str:
@@ -510,8 +506,25 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
         self._delete(chunks.unused_keys())
 
     def _delete(self, keys: Sequence[str]) -> None:
-        with ThreadPoolExecutor(SAVER_REQUESTS_AT_ONCE) as pool:
-            builtins.list(pool.map(for_thread(self._client.store_delete), keys))
+        self._client._call(self._client._there()._store_many(dict.fromkeys(keys)))
+
+
+class PrivateSaver(TitanSaver):
+    """Replaces an `InMemorySaver`, whose threads no other saver or program shares.
+
+    Each thread is stored under a random name. A durable call records it, and its replay sets it again.
+    """
+
+    def __init__(self, *, serde: SerializerProtocol) -> None:
+        super().__init__(serde=serde)
+        self.names: dict[str, str] = {}
+        self.step = running_step()  # in which it was created
+
+    def _stored_name(self, thread: str) -> str:
+        return self.names.get(thread) or self.names.setdefault(thread, f"{thread}.{uuid.uuid4()}")
+
+    def _threads(self) -> Iterator[str]:
+        return iter([*self.names])
 
 
 def _place(config: RunnableConfig) -> tuple[str, str, str | None]:

@@ -55,9 +55,7 @@ class StreamItems:
         if checkpoint not in self.marked:
             self.marked.add(checkpoint)
             items, self._unstored, chunks = self._unstored, [], self._chunks()
-            reference = chunks.add(pickle.dumps(items))
-            chunks.store()
-            self._client.store_put(f"{self.prefix}i/{checkpoint}", reference)
+            chunks.store({f"{self.prefix}i/{checkpoint}": chunks.add(pickle.dumps(items))})
 
     def store_rest(self) -> None:
         """Store the last items of a stream that its reader has left for another call on the thread."""

@@ -12,9 +12,12 @@ from hashlib import sha256
 from itertools import chain, islice, repeat
 from typing import Any, Final
 
+from msgspec.msgpack import encode
+
 from titan.sdk.fingerprint import name_of
 
 SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
+_ENCODED_ITEMS_MAX: Final = 10_000_000  # `encoded` reads a shared part once for each reference
 
 
 class Columns:
@@ -30,6 +33,7 @@ class Columns:
         self.owners: dict[int, dict[str, bytes]] = {}
         self._labelled, self._attributes, self._elements = labelled, attributes, elements
         self._seen: set[int] = set()
+        self._items_left = _ENCODED_ITEMS_MAX
 
     def digests(self, values: Sequence[Any], levels: int) -> list[bytes]:
         """Return the digest of each value. Raises `TypeError` if only a walk can compare them."""
@@ -55,6 +59,37 @@ class Columns:
             return found
         shared = dict(zip(by_id, found, strict=True))
         return [shared[id(value)] for value in values]
+
+    def encoded(self, values: Sequence[Any], levels: int) -> Iterator[bytes]:
+        """Yield the content of whole columns, for a caller that needs no digest of each value.
+
+        This is several times faster than `digests`. It raises for what is not plain data.
+        """
+        names = {kind: name_of(kind) for kind in dict.fromkeys(map(type, values))}
+        if len(names) != 1:
+            yield encode([*map(names.get, map(type, values))])
+            for kind in names:
+                yield from self.encoded([value for value in values if type(value) is kind], levels)
+            return
+        yield encode(names[kind := type(values[0])])
+        if kind is str:
+            values = [self._labelled(text) if "/" in text else text for text in values]
+        if kind in SCALARS:
+            yield encode(values)
+            return
+        self._items_left -= sum(map(len, values)) if kind in (list, tuple) else len(values)
+        if levels <= 1 or self._items_left < 0:
+            raise TypeError("the table is too deep or too large, and may contain a cycle")
+        if kind in (list, tuple):
+            yield encode([*map(len, values)])
+            yield from self.encoded([*chain.from_iterable(values)], levels - 1)
+            return
+        rows = values if kind is dict else self._attributes(values)
+        if len(set(map(len, rows))) != 1:
+            raise TypeError("the rows have different keys")
+        yield from self.encoded(keys := sorted(rows[0]), levels - 1)
+        for key in keys:
+            yield from self.encoded([row[key] for row in rows], levels - 1)
 
     def _contents(self, values: Sequence[Any], levels: int) -> Iterable[bytes]:
         """Return the framed parts of each value. All have the same type."""

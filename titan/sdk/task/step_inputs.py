@@ -38,6 +38,7 @@ _OWN_CLIENTS: Final = ("TitanClient", "AsyncClient", "TaskContext", "AsyncTaskCo
 _DEPTH_MAX: Final = 40  # of nested objects; well within the recursion limit
 _LIBRARY_DEPTH_MAX: Final = 2
 _TABLE_ITEMS_MIN: Final = 32  # a smaller container is walked each time
+_COLUMN_ITEMS_MIN: Final = 1000
 _CYCLE: Final = b"cycle"
 _ABSENT: Final = b""
 
@@ -96,12 +97,18 @@ class StepInputs:
     """`digest` is empty for a top-level function with plain arguments."""
 
     def __init__(
-        self, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any], *, job: str
+        self,
+        work: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        *,
+        job: str,
+        is_agent: bool = False,
     ) -> None:
         _changes().begin(job)
         given = (*args, *(kwargs[name] for name in sorted(kwargs)))
         self._roots = []
-        walk = _Walk({})
+        walk = _AgentWalk({}) if is_agent else _Walk({})
         for one in given:
             if not _is_plain(one):
                 self._roots.append(one)
@@ -197,7 +204,13 @@ def _attributes(descriptors: _Descriptors, value: Any) -> dict[str, Any]:
     return found
 
 
-def _plain_records(values: Sequence[Any]) -> list[dict[str, Any]]:
+def _unchanged_records(values: Sequence[Any]) -> list[dict[str, Any]]:
+    if not _changes().by_owner.keys().isdisjoint(map(id, values)):
+        raise TypeError
+    return _records(values)
+
+
+def _records(values: Sequence[Any]) -> list[dict[str, Any]]:
     """Return the attributes of objects of one class. Raises `TypeError` if more than those count."""
     first = values[0]
     kind: Any = type(first)
@@ -209,7 +222,6 @@ def _plain_records(values: Sequence[Any]) -> list[dict[str, Any]]:
         or first.__class__ is not kind
         or isinstance(first, _STATELESS)
         or callable(first)
-        or not _changes().by_owner.keys().isdisjoint(map(id, values))
     ):
         raise TypeError
     descriptors = _descriptors(kind)
@@ -352,7 +364,7 @@ class _Walk:
         walk = _Walk({})
         walk._is_in_table, walk._depth = True, self._depth
         columns = Columns(
-            labelled=self._labelled, attributes=_plain_records, elements=walk._elements
+            labelled=self._labelled, attributes=_unchanged_records, elements=walk._elements
         )
         with contextlib.suppress(Exception):  # the walk handles what is not plain data
             return _Table(columns.digests([value], _DEPTH_MAX - self._depth)[0], columns.owners)
@@ -493,3 +505,14 @@ class _Walk:
         return digest(
             *(name.encode() + b"=" + one for name, one in found.items() if one != _ABSENT)
         )
+
+
+class _AgentWalk(_Walk):
+    """Reads a long list as whole columns, because no second pass looks for changed rows."""
+
+    def _remembered(self, value: Any) -> bytes | None:
+        if type(value) is list and len(value) >= _COLUMN_ITEMS_MIN:
+            columns = Columns(labelled=self._labelled, attributes=_records, elements=self._elements)
+            with contextlib.suppress(Exception):  # the walk handles what is not plain data
+                return digest(*columns.encoded(value, _DEPTH_MAX - self._depth))
+        return super()._remembered(value)

@@ -273,7 +273,7 @@ def spend_with_step(units: Mapping[str, int]) -> None:
 
 def digest_of_inputs(args: Sequence[Any], *, job: str) -> str:
     """Compares them as the arguments of a step."""
-    objects = StepInputs(_by_key, args, {}, job=job).digest
+    objects = StepInputs(_by_key, args, {}, job=job, is_agent=follows_contract()).digest
     return digest(objects, *map(of_data, to_labels()(args))).hex()
 
 

@@ -864,6 +864,7 @@ Worker and SDK internals:
   WARM_PLACES_MAX: Warm processes remembered per task
   RECORDS_AT_ONCE: Threads of a process that store the steps or checkpoints of asynchronous code
   SAVER_LISTING_BYTES_MAX: Checkpoints of one listing that a retry can repeat after their thread was deleted
+  SAVER_BATCH_BYTES_MAX: Values that the LangGraph checkpointer of a job writes in one request
   SAVER_REQUESTS_AT_ONCE: Concurrent requests of the LangGraph checkpointer
   SAVER_WRITES_WAIT_S: Longest wait of a LangGraph stream for its checkpoints to be stored
   SAVER_CACHED_THREADS_MAX: LangGraph threads whose newest checkpoint is cached
