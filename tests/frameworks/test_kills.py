@@ -11,6 +11,7 @@ from tests.cluster.cluster import Cluster, titan
 from tests.cluster.test_debugging import env_of
 from tests.frameworks.kills import job
 from tests.sizes import LONG
+from titan.api.steps import GetStepValues, StepValue
 from titan.limits import STEP_FILES_BYTES_MAX
 from titan.sdk import TitanJob
 
@@ -94,6 +95,46 @@ async def test_a_growing_database_is_restored_whole_or_never_read(shared, room, 
     run = await shared.client.submit_job(job)
     assert await run.wait() == ("COMPLETED" if rows else "FAILED"), await run.logs("a")
     assert re.findall(r"rows (\d+)", await run.logs("a")) == rows
+
+
+VERSIONS = """
+import os, pathlib
+from titan.compat.steps import recorder, versions
+from titan.sdk import current, step
+
+recorder.JOB_STEP_FILES_BYTES_MAX = versions.JOB_STEP_FILES_BYTES_MAX = 350_000
+model = pathlib.Path("model")
+
+def save(number):
+    model.write_bytes(bytes([number]) * 100_000)
+
+for number in range(12):
+    step("save", save, number)
+    if number == int(os.environ["AT"]):
+        print("saw", eval(os.environ["LOOK"]))
+if current().number == 1:
+    os.kill(os.getpid(), 9)
+print("saw", model.read_bytes()[0])
+"""
+
+
+@pytest.mark.parametrize(
+    ("at", "look", "seen"),
+    [
+        (2, "model.read_bytes()[0]", ["2", "11"]),
+        (7, "model.read_bytes()[0]", []),
+        (7, "model.exists()", []),
+    ],
+)
+async def test_a_retry_gets_the_newest_version_and_never_a_stale_one(shared, at, look, seen):
+    job = TitanJob("a", script_content=VERSIONS, env={"AT": str(at), "LOOK": look}, retries=1)
+    run = await shared.client.submit_job(job)
+    assert await run.wait() == ("COMPLETED" if seen else "FAILED"), await run.logs("a")
+    assert re.findall(r"saw (\w+)", await run.logs("a")) == seen
+    if not seen:
+        steps = await shared.client._read(GetStepValues(run=run.id, job="a"), list[StepValue])
+        sizes = [len(await shared.client._fetched(step.blob)) for step in steps]
+        assert [number for number, size in enumerate(sizes) if size > 100_000] == [0, 1, 2, 11]
 
 
 REPLACED = """

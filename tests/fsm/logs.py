@@ -919,7 +919,7 @@ def _task(state: State, dice: Dice) -> Command:
         return _wait(state, dice)
     kind = dice.randrange(6)
     if kind == 5 and state.version >= RecordStep.since:
-        return _step(dice)
+        return _step(state, dice)
     if kind == 4:
         return _spend(state, dice)
     if kind == 0:
@@ -959,8 +959,13 @@ def _wait(state: State, dice: Dice) -> Command:
     return LendSlot(waits=waits)
 
 
-def _step(dice: Dice) -> RecordStep:
+def _step(state: State, dice: Dice) -> RecordStep:
     name = dice.choice(["plan", "write", "test"])
+    if state.version >= Since.RELEASED_VERSIONS and state.blobs and name != "plan":
+        blobs = list(state.blobs)
+        if name == "write":
+            return RecordStep(key=name, name=name, work="agent.ask", blob=blobs[0])
+        return RecordStep(key="write", name="", work="", blob=blobs[-1], replaces=blobs[0])
     return RecordStep(key=name, name=name, work="agent.ask", value=b"7", duration_ms=5)
 
 

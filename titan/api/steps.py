@@ -9,7 +9,7 @@ import msgspec
 from titan.api.base import ClientCommand, Cursor, Query
 from titan.api.rules import ATTEMPT, Can, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.spec.versions import Since7, Since8
+from titan.spec.versions import Since7, Since8, Since10
 
 # How the SDK records waits as steps. Released SDKs write the same.
 WAIT_WORK: Final = "titan.sdk.task.waiting.wait"
@@ -45,6 +45,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     result: Since7[str] = ""  # the same of its value
     follows_failure: Since8[bool] = False  # as in `AddJobs`
     history: Since8[dict[str, bytes]] = {}  # the same
+    replaces: Since10[str] = ""  # instead: if the step has this blob, `blob` takes its place
 
 
 class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):

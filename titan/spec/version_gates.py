@@ -192,6 +192,7 @@ class Since:
     QUEUED_CPUS: Final = 10  # a job that waits for a slot on its worker may wait for its CPUs too
     BLOB_PACKS: Final = 10  # after a rollback, an older master would not find packed blobs
     SECOND_HELLO: Final = 10  # a function process keeps its connection for its next call
+    RELEASED_VERSIONS: Final = 10  # a step's record can give up superseded versions of files
     PICKLED_TRUTH: Final = 10  # before edition 3, a condition can test a pickled output's truth
     RESTART_SECRETS: Final = 10  # in edition 1, a restarted replica tries the current secrets
     UNRELATED_JOBS: Final = 10  # in edition 1, only a job before or after a service fails a deploy

@@ -19,6 +19,7 @@ from titan.compat.steps.generators import Generators
 from titan.compat.steps.history import OlderHistory
 from titan.compat.steps.journal import EVENTS, Guard, Journal, refuse
 from titan.compat.steps.recorder import OUTSIDE, TOO_MANY, Call, Folder
+from titan.compat.steps.versions import NewestVersions
 from titan.files.fileset import Look
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.files.changes import FileChange
@@ -70,6 +71,11 @@ class WrittenFiles:
             call.add(FileChange(uuid.uuid4().hex, "", place=_PLOT))
         if attempt:
             self._add_states(attempt.generators.changed(states, is_tool=self._is_tool))
+
+    def use_spare_room(self, spare: NewestVersions) -> None:
+        """Let a step that is neither nested nor concurrent record versions beyond the limit."""
+        if self._call.above is None and not self._call.has_company:
+            self._call.spare = spare
 
     def _add_output(self, before: bytes) -> None:
         if (attempt := _current()) and (after := attempt.output.content()) != before:

@@ -64,7 +64,7 @@ class StepEffects:
         watcher = step_watcher.get()
         self._memory = None if watcher is None else watcher(name, key, (work, *call))
         is_main = threading.current_thread() is threading.main_thread() and is_main_coroutine()
-        self._files = WrittenFiles(has_company=not (is_main or watcher))
+        self.files = WrittenFiles(has_company=not (is_main or watcher))
         self._changed: dict[str, object] = {}
         self._ends: list[int] = []
         self._parts: Iterator[Sequence[FileChange]] = iter(())  # that a replay has yet to repeat
@@ -74,9 +74,9 @@ class StepEffects:
         """Around the step's function."""
         before = {name: _glance(one) for name, one in self._variables().items()}
         memory = self._memory.watched() if self._memory else contextlib.nullcontext()
-        with memory, self._files.watched():
+        with memory, self.files.watched():
             yield
-        self._ends.append(len(self._files.changes))
+        self._ends.append(len(self.files.changes))
         for name, one in self._variables().items():
             if before.get(name) not in (None, _glance(one)):  # None: it is made on first use
                 self._changed[name] = one
@@ -91,7 +91,7 @@ class StepEffects:
         """So far. A changed object that it returns is restored as its result."""
         lost = (name for name, one in self._changed.items() if one is not result)
         memory = self._memory.record() if self._memory else None
-        files = tuple(self._files.changes)
+        files = tuple(self.files.changes)
         stores = (
             name
             for name, one in self._changed.items()
@@ -138,7 +138,7 @@ class StepEffects:
     def repeat_part(self, *, is_last: bool = False) -> None:
         """Before an item of its stream, or at the end of that."""
         for part in islice(self._parts, None if is_last else 1):
-            self._files.repeat(part)
+            self.files.repeat(part)
 
     def _variables(self) -> dict[str, Any]:
         if self._memory is not None:

@@ -17,6 +17,7 @@ from titan.compat.steps import threads
 from titan.compat.steps.handles import Handles
 from titan.compat.steps.recorder import OUTSIDE, TOO_LARGE, Call, Folder, Recorder, makers
 from titan.compat.steps.replay import Replay
+from titan.compat.steps.versions import RELEASED
 from titan.errors import Conflict
 from titan.sdk.task.call_order import note_if_refusal
 from titan.sdk.task.files.changes import FileChange
@@ -90,6 +91,7 @@ class Journal:
     def _seek(self, names: Iterable[str]) -> None:
         """The job may make them anew, so it goes on."""
         new = sorted(filter(self._replay.why_missing, set(names) - self._sought))
+        self._require(filter(self._replay.is_released, new))  # `finish` would find these restored
         self._sought.update(new)
         for name in new[:_SOUGHT_KEPT_MAX]:
             self._history.keep(self._entry + readable(name), os.fsencode(name))
@@ -133,7 +135,7 @@ class Journal:
             self._require(
                 name
                 for name, change in latest.items()
-                if change.loss == TOO_LARGE and not change.is_doubtful
+                if change.loss in (TOO_LARGE, RELEASED) and not change.is_doubtful
             )
 
     def finish(self) -> None:

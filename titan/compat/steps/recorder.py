@@ -24,6 +24,7 @@ from typing import Final
 from titan.compat.steps.handles import Handles
 from titan.compat.steps.patches import Patches
 from titan.compat.steps.random_names import RandomNames
+from titan.compat.steps.versions import NewestVersions
 from titan.files.folder_changes import Entry, OwnFolderChanges
 from titan.files.inotify import has_writer
 from titan.files.mappings import mapped_files
@@ -67,6 +68,7 @@ class Call:
     has_executed: bool = False  # unused, but records of release 0.4.0 have it
     has_too_many: bool = False  # see `TOO_MANY`
     opened: set[str] = dataclasses.field(default_factory=set)
+    spare: NewestVersions | None = None  # set if no other record gets a copy of its changes
 
     def lineage(self) -> list[Call]:
         """Itself and the calls around it."""
@@ -281,13 +283,22 @@ class Recorder:
                 kept.add(top)
         found.sort(key=_order)
         self._find_twins(found)
+        spares = {
+            call: call.spare
+            for call in self.running
+            if call.spare and sizes.total() <= min(call.spare.room_bytes, STEP_FILES_BYTES_MAX)
+        }
         for name, claim, now in found:
-            if now and name.partition("/")[0] not in kept:
+            spare = None
+            is_left_over = now and name.partition("/")[0] not in kept
+            if is_left_over and len(claim.authors) == 1 and name not in self._handles.held:
+                spare = spares.get(next(iter(claim.authors)))
+            if is_left_over and spare is None:
                 claim.loss = claim.loss or TOO_LARGE
                 if name in self._handles.held and claim.authors != {OUTSIDE}:
                     why = f"a retry could not restore the open file {readable(name)}: {claim.loss}"
                     warn("unrestored_file", f"{why}; keep it on a volume")
-            self._give(name, claim, now)
+            self._give(name, claim, now, spare=spare)
 
     def _find_twins(self, found: list[tuple[str, _Claim, Entry | None]]) -> None:
         """A hard link refers to a name that a replay has before it."""
@@ -315,7 +326,9 @@ class Recorder:
             return is_of_others and has_writer(f"{self._folder.root}/{name}")  # as `tee`
         return now == claim.first and not claim.has_changed
 
-    def _give(self, name: str, claim: _Claim, now: Entry | None) -> None:
+    def _give(
+        self, name: str, claim: _Claim, now: Entry | None, *, spare: NewestVersions | None
+    ) -> None:
         file = self._handles.file(name)
         before, self.marks[name] = self.marks.get(name, ""), file.mark()
         self.rewritten.add(name)
@@ -362,9 +375,12 @@ class Recorder:
             is_dated=bool(now and not _LOADED_S - 2 < now.mtime_ns / 1e9 < time.time() + 2),
         )
         is_alone = len(claim.authors) == 1 and not author.has_company
-        if is_alone and stat.S_ISREG(change.mode) and change.offset is None and not loss:
-            change = self.patches.shrunk(change, base)
-        self._room_bytes -= len(change.content)
+        if spare is not None:
+            spare.add(change)
+        else:
+            if is_alone and stat.S_ISREG(change.mode) and change.offset is None and not loss:
+                change = self.patches.shrunk(change, base)
+            self._room_bytes -= len(change.content)
         for call in claim.authors:
             call.add(change._replace(replayed=frozenset([call.id])))
 

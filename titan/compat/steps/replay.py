@@ -6,6 +6,7 @@ have been replayed. Many jobs never look at such a file again, so only a use of 
 
 from __future__ import annotations
 
+import contextlib
 import stat
 from collections.abc import Iterable, Iterator
 from typing import Final
@@ -14,6 +15,7 @@ from titan.compat.steps.changes import ABSENT
 from titan.compat.steps.handles import Handles
 from titan.compat.steps.patches import Patch
 from titan.compat.steps.recorder import Recorder, database_of
+from titan.compat.steps.versions import RELEASED
 from titan.sdk.task.files.changes import FileChange
 from titan.spec.file_names import readable
 from titan.user_log import warn
@@ -45,6 +47,11 @@ class Replay:
             if not self.missing.get(name):
                 self.forget(name)
                 continue
+            if change.loss == RELEASED and database_of(name) not in self._handles.held:
+                # A library in C reads without an event, and must not find an older version.
+                with contextlib.suppress(OSError):
+                    self._handles.file(name).apply(change._replace(mode=0))
+                written.add(name)
             version = self._handles.file(name).unmarked_version()
             self._outdated[name] = None if version == change.mtime_ns else version
             if database_of(name) in self._handles.held:
@@ -116,13 +123,21 @@ class Replay:
         first = waiting[0]
         return first.loss or ("it had other contents before" if self._is_ready(first) else _SHARED)
 
+    def is_released(self, name: str) -> bool:
+        """Tell whether the missing file lacks a version that a later step has superseded."""
+        return any(change.loss == RELEASED for change in self.missing.get(name, ()))
+
     def below(self, folder: str) -> list[str]:
         """The missing paths that a listing or a move of the folder would show."""
         return [one for one in self.missing if folder in parents_of(one)]
 
     def stale(self) -> list[str]:
-        """The missing files of which a program would find an older version."""
-        return [one for one in self.missing if self._handles.file(one).mark() != ABSENT]
+        """The missing files of which a program would find an older version, or miss a released one."""
+        return [
+            name
+            for name in self.missing
+            if self.is_released(name) or self._handles.file(name).mark() != ABSENT
+        ]
 
 
 def parents_of(name: str) -> Iterator[str]:

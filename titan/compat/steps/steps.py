@@ -6,16 +6,18 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from titan.api.steps import STEP_ENTRY, StepValue
+from titan.api.steps import STEP_ENTRY, RecordStep, StepValue
 from titan.compat.steps.attempt import note_output, start_files
 from titan.compat.steps.effects import StepEffects
 from titan.compat.steps.history import OlderHistory
+from titan.compat.steps.versions import NewestVersions
 from titan.errors import UserError
 from titan.sdk.fingerprint import name_of
 from titan.sdk.task.call_order import CallOrder, current_order
 from titan.sdk.task.context import Identity
 from titan.sdk.task.step_keys import Keyed
 from titan.sdk.task.steps import _KEY_CHARS, Doing, Steps, _recorded_label
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -37,6 +39,8 @@ class OlderSteps(Steps):
         super().__init__(client, me)
         self._on_paths: dict[str, list[str]] = {}  # recorded label → keys
         self._following: dict[str, list[str]] = {}  # a path, up to and with its "/" → keys
+        self._versions = NewestVersions()
+        self._can_release: bool | None = None
 
     def name(
         self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -77,7 +81,18 @@ class OlderSteps(Steps):
         start_files(history, holds_secret=holds_secret, artifacts=spec.artifacts_out)
         if doing.place is None and not is_known:
             history.note_adapters_step(is_awaited=doing.is_awaited)
+        if self._can_release is None:
+            self._can_release = await self._client._has_version(Since.RELEASED_VERSIONS)
+        if self._can_release and isinstance(doing.effects, StepEffects):
+            doing.effects.files.use_spare_room(self._versions)
         await super()._follow_history(doing, order, is_known=is_known)
+
+    async def _confirm(self, doing: Doing, step: RecordStep, /) -> None:
+        if isinstance(doing.effects, StepEffects) and doing.is_sequential:
+            for key, ids in self._versions.confirm(step, doing.effects.files.changes).items():
+                await self._versions.release(
+                    self._client, attempt=self._me.attempt, key=key, ids=ids
+                )
 
     async def _check_path(self, doing: Doing) -> None:
         """Only once it has succeeded: this attempt may still cancel it."""

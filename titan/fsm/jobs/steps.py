@@ -103,6 +103,13 @@ def apply_step(turn: Turn, cmd: RecordStep, _ticket: None) -> Any:
     if _is_no_step(state, cmd):
         return None
     attempt = state.attempts[turn.at.attempt]
+    if cmd.replaces:
+        step = state.steps.get(attempt.run, {}).get(attempt.job, JobSteps()).made.get(cmd.key)
+        if step is not None and cmd.blob and step.blob == cmd.replaces:
+            blob_refs.hold(state, [cmd.blob])
+            blob_refs.release(turn, [step.blob])
+            step.blob = cmd.blob
+        return None
     of_job = state.steps.setdefault(attempt.run, {}).setdefault(attempt.job, JobSteps())
     first = of_job.made.get(cmd.key)
     if first is not None:

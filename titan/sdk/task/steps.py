@@ -504,6 +504,10 @@ class Steps:
         if doing.order is not None:
             doing.order.history.check_compensations(doing.key)
 
+    async def _confirm(self, doing: Doing, _step: RecordStep, /) -> None:
+        """Let later records build on this one, which the cluster has committed."""
+        self.files.confirm(doing.key)
+
     def _warn(self, doing: Doing, text: str) -> None:
         if text not in self._warned:
             self._warned.add(text)
@@ -534,7 +538,7 @@ class Steps:
                     await self._client._write(cost, attempt=attempt)
                 raise
             if first is None:
-                self.files.confirm(doing.key)
+                await self._confirm(doing, step)
             _pass_files_up(doing, doing.files | doing.inner_files)
         if doing.order is not None:
             doing.order.history.confirm(step.history)
