@@ -21,7 +21,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "discarded_files": "A call wrote files that are not declared as artifacts.",
     },
     "Calls": {
-        "unsent_variables": "Variables that are set here are not sent. Imports may set them again.",
+        "unsent_variables": "Variables that are set here are not sent with a call or job.",
         "cached_path": "A cached call got an absolute path, whose content is not in the cache key.",
         "copied_generator": "Each call gets a copy of the same random generator.",
         "unsent_global": "A changed global variable cannot be sent with a call.",

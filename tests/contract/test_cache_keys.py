@@ -10,6 +10,7 @@ from tests.fsm.driver import MachineDriver, job
 from tests.fsm.test_dated_cache import LOAD, command, runs_on
 from tests.fsm.test_inputs import play
 from tests.fsm.test_run_dates import by_key_alone, starting
+from tests.master.test_bundle_scans import as_zip, scan_bundle
 from titan.api.jobs import AssignAttempt
 from titan.api.pipelines import SavePipeline
 from titan.master.leader.dispatch import run_message
@@ -62,3 +63,16 @@ def test_the_index_counts_unless_it_is_ignored_and_the_project_is_not_searched(
         ran = play(machine, machine.submit([each], name="p", bundle="a" * 64))
         assert not machine.state.scans
     assert ran == (["e.0"] if ignored else ["e.0", "e.1", "e.2"])
+
+
+@pytest.mark.parametrize(
+    ("edition", "text", "counts"), [(2, "make", True), (3, "make", False), (3, "x Makefile", True)]
+)
+def test_the_name_of_a_program_adds_no_file_to_the_key(machine, edition, text, counts):
+    cached = command("a", text, cache_ms=10**6, cache_files=("source",), edition=edition)
+    machine.submit([cached], bundle="a" * 64)
+    machine.wait(1)
+    [scan] = machine.state.scans.values()
+    projects = (as_zip({"source": "", "Makefile": content}) for content in "ab")
+    first, second = (scan_bundle(project, scan.request).files for project in projects)
+    assert (first != second) == counts

@@ -139,6 +139,27 @@ print(json.dumps([declared, task(read).submit().result(), TitanExecutor().submit
     assert (outcome.stderr.split()[0], outcome.warnings) == ("declared", ["unsent_variables"])
 
 
+async def test_variables_that_reach_the_call_get_no_warning(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    library = """
+import os
+from titan.sdk import task
+os.environ["REGION"] = "north"
+
+@task
+def region():
+    return os.environ["REGION"]
+"""
+    main = """
+from library import region
+REGION = os.environ["REGION"]
+futures = [region.submit(), task(lambda: REGION).submit()]
+print(json.dumps([[future.result(), str(future) == repr(future)] for future in futures]))
+"""
+    assert (await run(shared, tmp_path, main, library=library))[:2] == ([["north", True]] * 2, [])
+
+
 async def test_only_results_logs_and_artifacts_come_back(shared: Cluster, tmp_path: Path) -> None:
     main = """
 import state

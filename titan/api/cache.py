@@ -9,7 +9,7 @@ import msgspec
 from titan.api.base import Command
 from titan.api.rules import LEADER_ONLY
 from titan.ids import Digest
-from titan.spec.versions import Since8, Since9
+from titan.spec.versions import Since8, Since9, Since10
 
 
 class ScanRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -23,6 +23,7 @@ class ScanRequest(msgspec.Struct, frozen=True, array_like=True):
     glob: Since8[str] = ""  # instead: list the paths that this pattern of a `foreach` matches
     # Instead: compare what `patterns` select with the artifacts of this cache entry, by key and end time.
     result: Since9[tuple[str, int] | None] = None
+    ignores_tools: Since10[bool] = False  # a word of `code` such as `make` adds no further files
 
 
 class BundleScan(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -10,7 +10,7 @@ import linecache
 import re
 import sys
 from collections.abc import Iterator
-from types import CodeType, FrameType, FunctionType
+from types import CodeType, FunctionType
 from typing import Final
 
 _FRAME: Final = re.compile(r'File "<dynamic-code>", line (\d+), in (\S+)\n')
@@ -35,16 +35,6 @@ def with_source(traceback: str) -> str:
         return f'File "{file}", line {number}, in {name}\n' + (f"    {text}\n" if text else "")
 
     return _FRAME.sub(restored, traceback)
-
-
-def is_printing(frame: FrameType) -> bool:
-    """Whether the frame is in a call of `print` for standard output."""
-    place = inspect.getframeinfo(frame, context=0).positions
-    if place is None or place.lineno is None or place.end_lineno is None:
-        return False
-    lines = linecache.getlines(frame.f_code.co_filename)[place.lineno - 1 : place.end_lineno]
-    call = "".join(lines).encode()[place.col_offset :]
-    return call.startswith(b"print(") and b"file=" not in call
 
 
 def _main_codes() -> Iterator[CodeType]:

@@ -17,7 +17,7 @@ _ENVIRONMENT_FILES: Final = (
     *("uv.lock", "poetry.lock", "pylock.toml", "pyproject.toml", "setup.py", "setup.cfg"),
     *("requirements.txt", "environment.yml", "environment.yaml", ".python-version"),
 )
-# What a tool reads although its command does not name it.
+# What a tool reads although its command does not name it. Only editions 1 and 2 use this.
 READ_BY_TOOL: Final = {
     **dict.fromkeys(("make", "gmake"), ("Makefile", "makefile", "GNUmakefile", "*.mk")),
     **dict.fromkeys(("npm", "npx", "pnpm", "yarn", "bun"), ("package.json",)),

@@ -193,6 +193,13 @@ class Rule:
         now="The job's [declaration](cache.md#dates-and-indexes) decides",
         before="A search of its command and project decides",
     )
+    DECLARED_TOOL_FILES: Final = EditionRule(
+        3,
+        "Pipelines",
+        case="A job with `cache.files` runs a build tool such as `make` or `npm`",
+        now="Its Makefile or `package.json` counts only if the list or the command has it",
+        before="The name of the tool adds such files",
+    )
     PLAIN_CONDITIONS: Final = EditionRule(
         3,
         "Pipelines",
@@ -329,6 +336,13 @@ class Rule:
         case="A script's function names a global that cannot be pickled",
         now="It is refused, unless the task has `serializer='pickle'`",
         before="Workers import the script if its source seems to allow that",
+    )
+    DESCRIBED_FUTURES: Final = EditionRule(
+        3,
+        "Calls",
+        case="`str(future)`",
+        now="It describes the future, as `print(future)` does",
+        before="It raises an error, unless the source line calls `print`",
     )
     UNREAD_SAVED_DEFAULTS: Final = EditionRule(
         3,

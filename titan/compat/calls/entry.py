@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import functools
+import inspect
+import linecache
 from collections.abc import Callable, Mapping, Sequence
-from types import FunctionType
+from types import FrameType, FunctionType
 from typing import TYPE_CHECKING, Any
 
 from titan.calls import maps
@@ -41,6 +43,7 @@ __all__ = [
     "code_in",
     "inherited_variables",
     "is_as_imported",
+    "is_printing",
     "literal_defaults",
     "prepare_saved",
     "reached_code",
@@ -124,6 +127,16 @@ def reached_code(function: FunctionType) -> tuple[set[str], list[object]]:
     reads, modules = sources.reach(function)
     imported = sources.imported_by(one for one in modules if one.__name__ != "__main__")
     return imported, [vars(one)[name] for one in modules for name in reads & vars(one).keys()]
+
+
+def is_printing(frame: FrameType) -> bool:
+    """Whether the frame is in a call of `print` for standard output."""
+    place = inspect.getframeinfo(frame, context=0).positions
+    if place is None or place.lineno is None or place.end_lineno is None:
+        return False
+    lines = linecache.getlines(frame.f_code.co_filename)[place.lineno - 1 : place.end_lineno]
+    call = "".join(lines).encode()[place.col_offset :]
+    return call.startswith(b"print(") and b"file=" not in call
 
 
 class _WithGlobals:

@@ -325,7 +325,11 @@ def _request(state: State, run: Run, spec: JobSpec) -> ScanRequest | None:
             named += [path for one in above for path in code_paths(one)]
             code = tuple(dict.fromkeys((*code, *named)))
         return ScanRequest(
-            bundle, (*files, *_setup_key(spec)), code, bool(wanted(spec.environment))
+            bundle,
+            (*files, *_setup_key(spec)),
+            code,
+            bool(wanted(spec.environment)),
+            ignores_tools=Rule.DECLARED_TOOL_FILES.applies(spec.edition),
         )
     if _is_declared(spec):
         return None
@@ -364,7 +368,9 @@ def _key(run: Run, request: ScanRequest) -> str:
 def _fields(request: ScanRequest) -> tuple[Any, ...]:
     """Without the fields that earlier versions lack, whose logs hold the keys."""
     fields = msgspec.structs.astuple(request)
-    return fields if request.result else fields[: -1 if request.glob else -2]
+    if request.ignores_tools:
+        return fields
+    return fields[: -1 if request.result else -2 if request.glob else -3]
 
 
 def validate(state: State) -> None:

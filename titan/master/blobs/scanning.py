@@ -143,7 +143,8 @@ class BundleIndex:
         named = named.union(*matched.values())
         if not self._versioned.isdisjoint(named):
             named.update(self._git_refs)
-        read = (self._read_by(posixpath.basename(word)) for word in request.code)
+        tools = () if request.ignores_tools else request.code
+        read = (self._read_by(posixpath.basename(word)) for word in tools)
         chosen = sorted(named.union(declaring & self._digests.keys(), *read))
         return BundleScan(
             files=hashlib.sha256(b"".join(self._digests[name] for name in chosen)).digest(),

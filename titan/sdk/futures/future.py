@@ -30,12 +30,12 @@ from titan.concurrently import each
 from titan.errors import TitanError, UserError
 from titan.ids import JobId
 from titan.limits import BLOB_CACHED_BYTES_MAX, SMALL_FILES_AT_ONCE, SMALL_RESULTS_AT_ONCE
+from titan.project.edition import follows_contract
 from titan.sdk.call_failed import CallFailed
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
 from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
 from titan.sdk.open_runs.edges import CallFuture, error_of
-from titan.sdk.source_lines import is_printing
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.looks import AskedFuture
 from titan.singletons import of_attempt
@@ -272,8 +272,12 @@ class TaskFuture(AskedFuture[R]):
     __bool__ = __contains__ = __format__ = _refuse
 
     def __str__(self) -> str:
-        """Only `print` may describe it. Any other text would go on as if it were the value."""
-        return repr(self) if is_printing(sys._getframe(1)) else self._refuse()
+        """Describe the future. Editions 1 and 2 allow that only in a call of `print`."""
+        if follows_contract():
+            return repr(self)
+        from titan.compat.calls import entry
+
+        return repr(self) if entry.is_printing(sys._getframe(1)) else self._refuse()
 
     if not TYPE_CHECKING:  # which would accept every attribute
         __add__ = __radd__ = __lt__ = __gt__ = __le__ = __ge__ = _refuse

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import operator
 import os
 import pickle
 import re
 import sys
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
-from titan.sdk.graph.loaded_code import ENV_AT_IMPORT
+from titan.calls.by_value import variables_of
+from titan.sdk.graph.loaded_code import ENV_AT_IMPORT, SCRIPTS, plain
+from titan.sdk.graph.task import VARIABLES_AT_FIRST_TASK, Task
 from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.calls.contents import Contents
-    from titan.sdk.graph.task import Task
 
 # Python, notebooks, test runners and common libraries set these for themselves.
 _NOT_OF_THE_PROGRAM: Final = (
@@ -37,18 +39,34 @@ _generator_states: Final[dict[str, bytes]] = {}  # as last sent, by the name of 
 
 
 def check_call(
-    task: Task[..., Any], contents: Contents | None, *, inherited: Collection[str]
+    task: Task[..., Any],
+    contents: Contents | None,
+    *,
+    args: Sequence[Any],
+    inherited: Collection[str],
 ) -> None:
     """Check one call. `inherited` names the variables that editions 1 and 2 send with it."""
     if _variable_counts.get(task) != len(os.environ):  # a comparison would slow every call down
         _variable_counts[task] = len(os.environ)
         options = task.task_options
-        _check_variables({*(options.get("env") or ()), *(options.get("secrets") or ()), *inherited})
+        declared = *(options.get("env") or ()), *(options.get("secrets") or ())
+        _check_variables({*declared, *inherited, *_arriving_otherwise(task, args)})
     if contents is not None:
         if contents.generators:
             _check_generators(contents.generators)
         if task._template.cache_ms:
             _check_paths(task.job_name, contents)
+
+
+def _arriving_otherwise(task: Task[..., Any], args: Sequence[Any]) -> list[str]:
+    """Return the variables whose values travel as globals, or come with the function's import."""
+    function: Any = plain(args[0] if task.__wrapped__ is operator.call and args else task)
+    if (module := getattr(function, "__module__", "")) in SCRIPTS and task.is_by_value:
+        copied = {value for value in variables_of(function).values() if type(value) is str}
+        return [name for name, value in os.environ.items() if value in copied]
+    unchanged = VARIABLES_AT_FIRST_TASK.get(module, {}).items() & os.environ.items()
+    earlier = {} if module in SCRIPTS else ENV_AT_IMPORT  # a module's importer may have set these
+    return [name for name, _ in unchanged - earlier.items()]
 
 
 def _check_variables(sent: Collection[str]) -> None:

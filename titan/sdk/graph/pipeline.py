@@ -264,7 +264,7 @@ class Pipeline:
             if self._revise is not None and (first := self._revise(code)) is not None:
                 args = (*first, *args[len(first) :])
                 given = task.encode(args, kwargs, where=where, stored=where.stored)
-        call_warnings.check_call(task, given.contents, inherited=variables)
+        call_warnings.check_call(task, given.contents, args=args, inherited=variables)
         after = [self._own(one) for one in task.task_options.get("after", ())]
         parents = {one.id: one for one in (*inputs.values(), *after)}
         stored = [BlobRef(one.digest, one.size) for one in where.stored]

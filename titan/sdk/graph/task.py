@@ -226,6 +226,7 @@ class Task(Submits[P, R]):
             del vars(self)[name]
         if (imports := sys.modules.get(IMPORT_WATCHER)) and not follows_contract():
             imports.note_script(function)
+        _note_variables(function)
         self.task_options = options
         self.is_pickled = bool(options.get("serializer"))
         self.is_by_value = options.get("serializer") == "cloudpickle"
@@ -624,6 +625,7 @@ class Task(Submits[P, R]):
         return received(data, notes, hint, where=f"the result of {self.__qualname__}")
 
 
+VARIABLES_AT_FIRST_TASK: Final[dict[str, dict[str, str]]] = {}  # by module
 _CACHED: Final = frozenset(
     name for name, one in vars(Task).items() if isinstance(one, functools.cached_property)
 )
@@ -914,6 +916,14 @@ def keep_warm_ms(name: str, options: Mapping[str, Any]) -> int:
                 hint=f"{option} gives each call a new process",
             )
     return round(seconds * 1000)
+
+
+def _note_variables(function: Callable[..., Any]) -> None:
+    """Remember the environment variables when a module's import decorates its first task."""
+    scope, name = getattr(function, "__globals__", {}), function.__qualname__
+    is_being_defined = scope and name.isidentifier() and name not in scope
+    if is_being_defined and function.__module__ not in VARIABLES_AT_FIRST_TASK:
+        VARIABLES_AT_FIRST_TASK[function.__module__] = dict(os.environ)
 
 
 def _retry_on(name: str, options: TaskOptions) -> tuple[str, ...]:
