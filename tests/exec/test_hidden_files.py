@@ -8,8 +8,8 @@ import pytest
 
 from tests.exec.running import log_text, result
 from tests.exec.support import order
+from titan.compat.jobs.rank_saves import SaveEvents
 from titan.files.fileset import find, look_at
-from titan.files.inotify import SaveEvents
 
 STORE = ["a.zarr/.zarray", "a.zarr/0", "a.zarr/b/.zattrs"]
 

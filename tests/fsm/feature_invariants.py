@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from copy import deepcopy
 from itertools import pairwise
 
+from tests.fsm import table_invariants
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
-from titan.fsm.files import blob_refs, log_packs, objects
+from titan.fsm.files import blob_refs, log_packs
 from titan.fsm.jobs.retry_policy import service_policy_of
 from titan.fsm.kernel import timers
 from titan.fsm.propagation import pending
@@ -20,7 +21,6 @@ from titan.fsm.state.model import Run, State, is_ready
 from titan.fsm.state.propagation import Mutating
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, KeyClaim
-from titan.fsm.transient import held
 from titan.fsm.triggers.events import PAUSED
 from titan.fsm.triggers.needs import entry_of
 from titan.fsm.triggers.outbox import INSIDE
@@ -50,10 +50,10 @@ def validate_files(state: State, counted: Counted) -> None:
     refs = blob_refs.all_references(state)
     assert state.blob_refs == refs, f"blobs are referred to by {refs}, not {state.blob_refs}"
     _validate_blobs(state, counted)
-    objects.validate_objects(state)
+    table_invariants.validate_objects(state)
     _validate_keys(state)
     _validate_outputs(state)
-    held.validate(state)
+    table_invariants.validate_held(state)
     _validate_checkpoints(state, counted)
     _validate_logs(state)
 

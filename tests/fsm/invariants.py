@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from tests.fsm import table_invariants
 from tests.fsm.feature_invariants import (
     validate_budgets,
     validate_channels,
@@ -27,18 +28,14 @@ from tests.fsm.feature_invariants import (
 from titan import limits
 from titan.api import commands
 from titan.api.states import JobState
-from titan.fsm.audit import validate_orders
-from titan.fsm.inputs import scans
-from titan.fsm.jobs import ranks, steps
+from titan.fsm.jobs import ranks
 from titan.fsm.jobs.kinds import asks_for_worker
 from titan.fsm.jobs.retry_policy import asks_first, decode_spec, policy_of
 from titan.fsm.jobs.triggers import TriggerVerdict, as_parent, assess, fires_early, has_settled
 from titan.fsm.kernel import timers
-from titan.fsm.namespaces.handlers import validate_namespaces
 from titan.fsm.pipelines import capacity
 from titan.fsm.propagation import pending as settling
 from titan.fsm.runs import retention
-from titan.fsm.runs.notes import validate_notes
 from titan.fsm.runs.run_state import is_over, run_state
 from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.snapshot.codec import decode_rows
@@ -49,7 +46,6 @@ from titan.fsm.state.propagation import CancellingJob
 from titan.fsm.state.records import AWAITED, JOINED, LAUNCH_STATES
 from titan.fsm.state.security import ANYBODY
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS
-from titan.fsm.volumes.views import validate_volumes
 from titan.fsm.workers.handlers import MODES
 from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId, RunId
@@ -103,16 +99,16 @@ def validate(state: State) -> None:
     validate_locks(state, counted)
     validate_mail(state)
     validate_files(state, counted)
-    steps.validate(state)
-    scans.validate(state)
+    table_invariants.validate_steps(state)
+    table_invariants.validate_scans(state)
     _validate_families(state, counted)
     _validate_pipelines(state)
     _validate_trust(state)
     _validate_secrets(state)
     validate_channels(state, counted)
     validate_pauses(state)
-    validate_namespaces(state)
-    validate_notes(state)
+    table_invariants.validate_namespaces(state)
+    table_invariants.validate_notes(state)
     validate_sharing(state, counted)
     assert len(state.results) <= RESULTS_KNOWN_MAX, "too many results are known"
     validate_triggers(state)
@@ -120,7 +116,7 @@ def validate(state: State) -> None:
     validate_services(state, counted)
     validate_histories(state)
     validate_dead(state)
-    validate_orders(state)
+    table_invariants.validate_orders(state)
     validate_budgets(state, counted)
     assert all(run.jobs for run in state.runs.values()), "a run has no jobs"
     _validate_versions(state)
@@ -335,7 +331,7 @@ def _validate_job_timers(
 
 
 def _validate_attempts(state: State) -> None:
-    validate_volumes(state)
+    table_invariants.validate_volumes(state)
     adoptable = sorted(number for worker in state.workers.values() for number in worker.adoptable)
     assert adoptable == sorted(state.lost_attempts), f"workers may adopt {adoptable}"
     for number, attempt in state.attempts.items():
@@ -347,7 +343,7 @@ def _validate_attempts(state: State) -> None:
         assert job is not None, f"{name} has no job"
         assert job.live == number - attempt.rank, f"{name}: its job runs attempt {job.live}"
         if ranks.is_rank(attempt):
-            ranks.validate(state, attempt)
+            table_invariants.validate_ranks(state, attempt)
         assert job.attempts == attempt.number, f"{name} is number {attempt.number}"
         worker = state.workers.get(attempt.worker)
         assert worker is not None, f"{name}: its worker is unknown"

@@ -7,7 +7,6 @@ shows when the file is closed. Each watch reports once, so a busy job causes no 
 
 from __future__ import annotations
 
-import contextlib
 import ctypes
 import errno
 import fcntl
@@ -21,7 +20,6 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
-from titan.files.hidden_names import is_checkpointed
 from titan.limits import INOTIFY_SHARE_MAX
 from titan.system_calls import HAS_PROC, probe_lease
 
@@ -247,85 +245,6 @@ class Events:
                     events.add(event._replace(kind="closed") if mask & _CLOSE_WRITE else event)
                 elif not mask & _IS_FOLDER:
                     events.add(_OPENED)
-
-
-class SaveEvents:
-    """Every completed write of a file in one tree that a checkpoint includes.
-
-    Use it from one thread at a time.
-    """
-
-    def __init__(self, root: Path) -> None:
-        """Raises `OSError` if inotify is unavailable."""
-        self.fd: int = _new_instance()
-        if self.fd < 0:
-            raise OSError("inotify is unavailable")
-        weakref.finalize(self, os.close, self.fd).atexit = False
-        self.has_lost = False
-        self.writing: set[str] = set()  # modified, and not closed yet
-        self._root = root
-        self._prefixes: dict[int, str] = {}
-        self._found: dict[str, int] = {}  # change times of files that were there before the watch
-        self._watch("")
-        self._found.clear()
-
-    def _watch(self, prefix: str) -> list[str]:
-        """Returns the files that the folder already has."""
-        # The kernel merges equal events that follow each other, which those of opening prevent.
-        mask = _MODIFY | _CLOSE_WRITE | _OPEN | _ENTRIES | _NO_FOLLOW
-        watch = _libc.inotify_add_watch(self.fd, os.fsencode(self._root / prefix), mask)
-        self.has_lost |= watch < 0 and ctypes.get_errno() != errno.ENOENT
-        self._prefixes[watch] = prefix
-        found: list[str] = []
-        if (self._root / prefix).is_symlink():
-            return found
-        with contextlib.suppress(OSError), os.scandir(self._root / prefix) as entries:
-            for one in entries:
-                path = prefix + one.name
-                if not is_checkpointed(path, is_folder=one.is_dir(follow_symlinks=False)):
-                    continue
-                if one.is_dir(follow_symlinks=False):
-                    found += self._watch(f"{path}/")
-                elif one.is_file(follow_symlinks=False) and not has_writer(one.path):
-                    self._found[path] = self._changed_ns(path)
-                    found.append(path)
-        return found
-
-    def _changed_ns(self, path: str) -> int:
-        try:
-            return (self._root / path).lstat().st_ctime_ns
-        except OSError:
-            return 0
-
-    def read(self) -> list[str]:
-        """The paths that were saved since the last call, once for each save."""
-        saved: list[str] = []
-        while True:
-            try:
-                data = os.read(self.fd, _READ_BYTES)
-            except BlockingIOError:
-                self._found.clear()
-                return saved
-            at = 0
-            while at < len(data):
-                watch, mask, _, length = _EVENT.unpack_from(data, at)
-                at += _EVENT.size + length
-                self.has_lost |= bool(mask & _OVERFLOW)
-                entry = os.fsdecode(data[at - length : at].rstrip(b"\0"))
-                if not entry or watch not in self._prefixes:
-                    continue
-                path = self._prefixes[watch] + entry
-                if not is_checkpointed(path, is_folder=bool(mask & _IS_FOLDER)):
-                    continue
-                if mask & _IS_FOLDER:
-                    found = self._watch(f"{path}/") if mask & (_MOVED_IN | _CREATED) else []
-                    saved += found
-                elif mask & _MODIFY:
-                    self.writing.add(path)
-                elif mask & (_CLOSE_WRITE | _MOVED_IN):
-                    self.writing.discard(path)
-                    if path not in self._found or self._found.pop(path) != self._changed_ns(path):
-                        saved.append(path)
 
 
 def has_writer(path: str) -> bool:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import heapq
 from collections import deque
 from collections.abc import Iterator, Sized
-from itertools import islice, pairwise, takewhile
+from itertools import islice, takewhile
 
 import msgspec
 
@@ -188,17 +188,3 @@ def is_wanted(order: AuditEntry, query: ListOrders) -> bool:
         and query.since_ms <= order.at_ms
         and (not query.until_ms or order.at_ms < query.until_ms)
     )
-
-
-def validate_orders(state: State) -> None:
-    """Each kind within its bounds, in order, with numbers that were drawn."""
-    for kind, ring in state.orders.items():
-        assert 0 < len(ring) <= _bound(state, kind), f"{len(ring)} orders about {kind}"
-        for order in ring:
-            assert order.kind == kind, f"{order} is filed under {kind}"
-            assert order.who, f"{order} was given by nobody"
-            assert len(order.object) <= AUDIT_CHARS_MAX, f"{order} has a long name"
-        for before, after in pairwise(ring):
-            assert before.number < after.number, f"{after} comes before {before}"
-    newest = max((ring[-1].number for ring in state.orders.values()), default=0)
-    assert state.next_order == newest + 1, f"order {newest} is followed by {state.next_order}"

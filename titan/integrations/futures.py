@@ -120,7 +120,8 @@ class TitanExecutor(Executor):
         if variable:
             error.add_note(
                 f"hint: {_name_of(fn)} uses {variable!r}; with TitanExecutor(serializer='pickle'),"
-                " workers import the script and make their own globals"
+                " workers import the script and make their own globals. For a lambda, initargs or a"
+                " notebook, create it in a module and use it as `module.name`"
             )
         raise error
 

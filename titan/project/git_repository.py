@@ -7,7 +7,6 @@ import re
 from pathlib import Path
 from typing import Final
 
-RULE: Final = "!.git"
 _RULE: Final = re.compile(rb"(?m)^(?:\xef\xbb\xbf)?!/?\.git/?[ \r]*$")
 
 

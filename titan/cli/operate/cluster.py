@@ -7,7 +7,7 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 import msgspec
@@ -48,8 +48,6 @@ from titan.wire.messages import (
 if TYPE_CHECKING:
     from titan.master.state.inspection import Comparison, Summary
     from titan.sdk import AsyncClient
-
-SNAPSHOT_TIMEOUT_S: Final = 150.0
 
 
 class Seen(NamedTuple):

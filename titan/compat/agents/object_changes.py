@@ -40,9 +40,9 @@ from titan.compat.agents.hidden_state import (
 )
 from titan.compat.agents.unchanged import Entry, Reuse, Stretch
 from titan.compat.steps import adapters
+from titan.compat.steps.open_objects import open_state
 from titan.errors import UserError
 from titan.limits import OUTSIDE_OBJECTS_MAX
-from titan.open_objects import open_state
 from titan.sdk import current
 
 keep_released_name(globals())

@@ -49,7 +49,6 @@ keep_released_name(globals())
 # The way to a task: the supersteps and tasks around it, and its own ID. () is the call itself.
 Lineage = tuple[Any, ...]
 _Marks = dict[str, str]  # digests of variables, attributes and entries, by their path
-_RESTART_S: Final = 60.0  # about how much later than planned a retry gets to a node
 _Entries = dict[tuple[str, tuple[str, ...], str], Any]  # by cache, namespace and key; None: removed
 _HINT: Final = "return such data in the graph's state, or keep it in a store outside the process"
 _OVERLAP: Final = "it changed while several nodes or tasks ran, and not all of them finished"
@@ -552,11 +551,6 @@ class ProcessState:
                     cache._cache.setdefault(namespace, {})[key] = entry
                     if entry is None:
                         del cache._cache[namespace][key]
-                    elif entry[2] and entry[2] < time.time() + _RESTART_S:
-                        warn(
-                            "repeated_agent_work",
-                            "a node's cache ttl has run on since the kill, so it may run again",
-                        )
 
     def check_listeners(self, handlers: Iterable[object]) -> None:
         """Of a graph that is resumed or replayed. Raises `Conflict` if one collects the tree of runs."""

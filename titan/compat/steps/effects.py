@@ -20,8 +20,8 @@ from typing import Any, Final, Protocol
 from titan.calls.by_value import variables_of
 from titan.compat.steps.attempt import WrittenFiles, has_open_files
 from titan.compat.steps.journal import refuse
+from titan.compat.steps.open_objects import open_state
 from titan.limits import FAILED_STEP_EFFECTS_BYTES_MAX, FAILED_STEP_FILES_MAX
-from titan.open_objects import open_state
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.step_effects import Effects
 from titan.sdk.task.step_inputs import is_library

@@ -235,16 +235,3 @@ def _location(state: State, store: ObjectStore | None, blobs: list[Blob]) -> Sto
         min_bytes=store.min_bytes if store else 0,
         problem=store.problem if store else "",
     )
-
-
-def validate_objects(state: State) -> None:
-    """Raise `AssertionError` unless each blob has one place and no object in use is garbage."""
-    stores = state.object_stores
-    assert sum(one.is_current for one in stores.values()) <= 1, "several stores are current"
-    for blob in state.blobs.values():
-        assert bool(blob.holders) == (blob.stored is None), f"blob {blob.digest} has no one place"
-        if blob.stored is not None:
-            assert blob.stored.store in stores, f"the store of blob {blob.digest} is gone"
-            assert blob.stored.name not in state.object_garbage, f"{blob.digest} will be deleted"
-    for name, garbage in state.object_garbage.items():
-        assert not stores[garbage.store].is_detached, f"{name} belongs to another cluster"

@@ -371,13 +371,3 @@ def _fields(request: ScanRequest) -> tuple[Any, ...]:
     if request.ignores_tools:
         return fields
     return fields[: -1 if request.result else -2 if request.glob else -3]
-
-
-def validate(state: State) -> None:
-    """Invariant: every blocked job waits for a pending scan or for another job."""
-    scanning = {(one.run, name) for one in state.scans.values() for name in one.jobs}
-    for run in state.runs.values():
-        readers = run.inputs.readers.values() if run.inputs is not None else ()
-        for job in run.jobs.values():
-            if job.not_before_ms == BLOCKED_MS and (run.id, job.id) not in scanning:
-                assert any(job.id in names for names in readers), f"nothing unblocks {job.id}"

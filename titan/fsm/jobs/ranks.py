@@ -108,15 +108,3 @@ def too_few_words(demand: Demand, *, nodes: int, found: int) -> str:
     ]
     each = ", ".join((" and ".join(demand.requirement), *amounts))
     return f"needs {nodes} workers with {each}, but the cluster has {found or 'none'}"
-
-
-def validate(state: State, attempt: Attempt) -> None:
-    """Raise `AssertionError` unless the attempt agrees with the other ranks of its job."""
-    first, name = first_of(state, attempt), f"rank {attempt.rank} (attempt {attempt.id})"
-    assert attempt.rank < len(first.ranks), f"{name} is unknown to rank 0"
-    assert first.ranks[attempt.rank] == RankRecord(attempt.worker), f"{name} counts as ended"
-    assert attempt.fence == first.fence, f"{name} was assigned by another entry"
-    if attempt is first:
-        assert all(one.job == first.job for one in peers_of(state, first)), f"{name} has strangers"
-        assert len({one.worker: None for one in first.ranks}) == len(first.ranks), "shared worker"
-        assert not any(one.exit_code or one.cause for one in first.ranks), f"{name} outlived a peer"

@@ -236,19 +236,3 @@ def get_step_values(state: State, query: GetStepValues) -> list[StepValue]:
 def _after(of_job: JobSteps, key: str) -> Iterable[tuple[str, Step]]:
     rows = of_job.made.items()
     return rows if not key else islice(dropwhile(lambda row: row[0] != key, rows), 1, None)
-
-
-def validate(state: State) -> None:
-    """Invariants: whose steps there are, and how large."""
-    for run, jobs in state.steps.items():
-        assert jobs, f"run {run} has an empty list of steps"
-        for name, of_job in jobs.items():
-            job = state.job(run, name)
-            assert job is not None, f"{run}/{name} is gone and has steps"
-            assert of_job.is_done == (job.state is JobState.COMPLETED), f"steps of {run}/{name}"
-            size = sum(len(step.value) for step in of_job.made.values())
-            assert of_job.size == size, f"the steps of {run}/{name} have {size} bytes"
-            for step in of_job.made.values():
-                assert not step.blob or step.blob in state.blobs, (
-                    f"{run}/{name}: {step.blob} is gone"
-                )

@@ -20,7 +20,6 @@ from titan.fsm.state.sharing import Team
 from titan.fsm.state.tables import BY_NAME
 from titan.fsm.volumes import folders
 from titan.ids import DEFAULT_NAMESPACE
-from titan.limits import NAMESPACES_MAX
 from titan.spec.messages import msg
 from titan.spec.namespaces import namespace_of
 from titan.spec.sharing import written_amounts
@@ -149,20 +148,3 @@ def _why_inherited(state: State, name: str) -> Rejected | None:
     if found := references_to(state, name):
         return Rejected("namespace_referenced", f"the namespace {name} is still named by {found}")
     return None
-
-
-def validate_namespaces(state: State) -> None:
-    """Everything is in a namespace that is known, and refers to nothing of another."""
-    assert len(state.namespaces) <= NAMESPACES_MAX, "too many namespaces"
-    for name in (*holdings(state), *map(namespace_of, state.orders)):
-        assert name == DEFAULT_NAMESPACE or name in state.namespaces, f"{name} is no namespace"
-    for run in state.runs.values():
-        above = state.runs.get(run.parent_run)
-        assert above is None or above.namespace == run.namespace, f"{run.id} has left its parent"
-        for budget in run.budgets:
-            assert namespace_of(budget) == run.namespace, f"{run.id} is under {budget}"
-    for table, declared in TABLES.items():
-        fields = declared.qualified
-        for key, row in getattr(state, table).items() if fields else ():
-            for name in (getattr(row, field) for field in fields):
-                assert namespace_of(name) == namespace_of(key), f"{key} refers to {name}"

@@ -53,11 +53,3 @@ def note_views(run: Run) -> list[NoteView]:
     return [
         NoteView(number=one.number, text=one.text, by=one.by, at_ms=one.at_ms) for one in run.notes
     ]
-
-
-def validate_notes(state: State) -> None:
-    """Within their bound, and numbered in order."""
-    for run in state.runs.values():
-        numbers = [*(note.number for note in run.notes), run.last_note + 1]
-        assert len(run.notes) <= RUN_NOTES_MAX, f"too many notes on {run.id}"
-        assert numbers == sorted(set(numbers)), f"the notes on {run.id} are out of order"

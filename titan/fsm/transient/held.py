@@ -6,7 +6,6 @@ a row in `State.held_results`. Otherwise it was freed or lost, and `recompute.py
 
 from __future__ import annotations
 
-from titan.api.states import JobState
 from titan.api.transient import DropResults
 from titan.fsm.files import artifacts
 from titan.fsm.inputs import sources
@@ -75,13 +74,3 @@ def storing_hint(run: Run) -> str:
         f"jobs spent {percent}% of their time storing intermediate results; "
         "set `transient` on the pipeline or its jobs to keep them on the workers"
     )
-
-
-def validate(state: State) -> None:
-    """Raise `AssertionError` unless every held result is the transient result of a completed job."""
-    for name, results in state.held_results.items():
-        assert results, f"run {name} has an empty list of held results"
-        run = state.runs[name]
-        for job in results:
-            assert is_transient(state, run, job), f"{name}/{job} is held and not transient"
-            assert run.jobs[job].state is JobState.COMPLETED, f"{name}/{job} is held too early"

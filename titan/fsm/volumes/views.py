@@ -7,14 +7,12 @@ from typing import Final, NamedTuple
 
 from titan.api.backups import VolumeGap
 from titan.api.volumes import FolderView, ListVolumes, VolumeView
-from titan.fsm.state.features import Feature
 from titan.fsm.state.model import State
 from titan.fsm.state.volumes import UNKNOWN, Volume
 from titan.fsm.volumes import folders
 from titan.fsm.volumes.placement import (
     home_of,
     is_missing,
-    keys_of,
     of_folders,
     of_restore,
     unknown_words,
@@ -146,27 +144,3 @@ def _view(state: State, key: str) -> VolumeView:
         problem=problem.text if problem else "",
         unreachable_writer=unreachable_writer(state, key),
     )
-
-
-def validate_volumes(state: State) -> None:
-    """Every live attempt is the one writer of its volumes, and runs where they are."""
-    for attempt in state.attempts.values():
-        run = state.runs[attempt.run]
-        job = run.jobs[attempt.job]
-        for key in keys_of(run, job) if job.features & Feature.VOLUME else ():
-            volume = state.volumes[key]
-            assert volume.writer == attempt.id, f"{key} has two writers"
-            assert not volume.is_idle, f"{key} has a writer and counts as idle"
-            assert volume.folder, f"{key} has no folder"
-            assert volume.folder.worker == attempt.worker, f"{key} is on another worker"
-    for key, volume in state.volumes.items():
-        numbers = [one.number for one in volume.snapshots]
-        assert volume.restores in (0, *numbers), f"{key} restores a snapshot that is gone"
-        if volume.is_placed and volume.folder and (home := state.workers.get(volume.folder.worker)):
-            assert volume.folder.name not in home.discarded, f"{key} is about to be removed"
-    for key, kept in state.kept_folders.items():
-        assert kept, f"{key} has an empty list of folders"
-        assert len({one.folder for one in kept}) == len(kept), f"{key} lists a folder twice"
-        for one in folders.listed(state, key):
-            if (home := state.workers.get(one.folder.worker)) is not None:
-                assert one.folder.name not in home.discarded, f"{key} is about to lose a folder"

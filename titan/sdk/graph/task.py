@@ -499,12 +499,13 @@ class Task(Submits[P, R]):
                 elif variable := self._unsendable_variable(value):
                     error.add_note(
                         f"hint: it is {variable!r}; create that inside the function, or in a module"
-                        " that you import. Calls share no memory or lock, so return what they write"
+                        " and use it as `module.name`. Calls share no memory or lock, so return what"
+                        " they write"
                     )
                     if follows_contract() and self._inherits:
                         error.add_note(
                             "hint: with @task(serializer='pickle'), workers import the script and"
-                            " make their own"
+                            " make their own; submit under `if __name__ == '__main__':`"
                         )
                 raise error from None
 
