@@ -64,6 +64,7 @@ assert work.echo.submit(place).result() == (place, expected)
 assert work.nested.submit().result() == (1, expected)
 assert work.echo.options(isolated=True).submit(2).result() == (2, expected)
 assert work.echo.options(cache="1h").submit(sys.version).result() == (sys.version, expected)
+assert work.echo.options(environment="auto").submit(3).result() == (3, expected)
 with TitanExecutor() as executor:
     assert executor.submit(work.minor).result() == expected
 with TitanExecutor(initializer=work.minor) as executor:
@@ -97,6 +98,7 @@ def test_a_call_gets_its_callers_version_or_goes_by_name(is_provided, tmp_path):
     for python in CLIENTS if is_provided else ():
         (programs / f"python3.{minor_of(python)}").symlink_to(Path(python).resolve())
     (project := tmp_path / "project").mkdir()
+    (project / "pyproject.toml").write_text('[project]\nname = "work"\nversion = "1"\n')
     (project / "work.py").write_text(MODULE)
     (project / "main.py").write_text(PROGRAM if CLIENTS else PRETEND + PROGRAM)
     settings = {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_INSTALL_DIR": str(tmp_path / "none")}

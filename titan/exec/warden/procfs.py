@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     import psutil
 
 T = TypeVar("T")
+D = TypeVar("D")
 
 # In the command lines of processes that end by themselves, but on a busy machine not within a grace.
 PYTHON_HELPERS = (b".resource_tracker import main", b"multiprocessing.forkserver import main")
@@ -46,7 +47,7 @@ def _read(path: str) -> bytes:
         return b""
 
 
-def _ask(pid: int, question: Callable[[psutil.Process], T], *, default: T) -> T:
+def _ask(pid: int, question: Callable[[psutil.Process], T], *, default: D) -> T | D:
     """Return psutil's answer, or `default` if the process is gone or not open to this user."""
     import psutil
 
@@ -139,7 +140,7 @@ class OwnChildren:
 def descendants(pid: int) -> list[int]:
     """Every descendant of `pid`, parents before children. Children of its threads count too."""
     if not HAS_PROC:
-        below = _ask(pid, lambda process: process.children(recursive=True), default=[])
+        below = _ask(pid, lambda process: process.children(recursive=True), default=())
         return [process.pid for process in below]
     found: list[int] = []
     waiting = [pid]
@@ -228,7 +229,7 @@ def _own_listeners(port: int) -> list[tuple[int, str]]:
     return [
         (pid, connection.laddr.ip)
         for pid in all_pids()
-        for connection in _ask(pid, lambda process: process.net_connections("tcp"), default=[])
+        for connection in _ask(pid, lambda process: process.net_connections("tcp"), default=())
         if connection.status == "LISTEN" and connection.laddr.port == port
     ]
 
@@ -253,7 +254,7 @@ def _held(pid: int) -> Iterator[str]:
     if not HAS_PROC:
         yield _ask(pid, lambda process: process.cwd(), default="")
         yield from (
-            file.path for file in _ask(pid, lambda process: process.open_files(), default=[])
+            file.path for file in _ask(pid, lambda process: process.open_files(), default=())
         )
         return
     try:
