@@ -15,7 +15,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import ParamSpec, TypeVar
 
 from titan.limits import RECORDS_AT_ONCE
-from titan.singletons import OverlappingCall
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -29,6 +28,4 @@ async def in_record_thread(write: Callable[P, T], /, *args: P.args, **kwargs: P.
 
 @functools.lru_cache(maxsize=1)
 def _pool(pid: int) -> ThreadPoolExecutor:  # noqa: ARG001 - a fork needs its own
-    # A record can wait for the calls of its step, which must not hold up other overlapping calls.
-    threads = RECORDS_AT_ONCE + OverlappingCall.count_max
-    return ThreadPoolExecutor(threads, thread_name_prefix="titan-sdk-record")
+    return ThreadPoolExecutor(RECORDS_AT_ONCE, thread_name_prefix="titan-sdk-record")

@@ -6,7 +6,6 @@ variables and objects belong to the call in the current context.
 
 from __future__ import annotations
 
-import contextlib
 import functools
 import os
 import threading
@@ -52,7 +51,6 @@ class OverlappingCall:
         self.thread: threading.Thread | None = None  # these two run the call's main line
         self.task: Any = None
         self.run_coroutine: Callable[[Any], Any] | None = None
-        self.at_end = contextlib.ExitStack()
         self._objects: dict[Hashable, Any] = {}
         self._lock = threading.RLock()
 

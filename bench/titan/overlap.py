@@ -18,8 +18,7 @@ import uvloop
 from aiohttp import web
 
 from bench import program
-from bench.titan.cluster import bench_cluster, has_workers, versions
-from titan.cli.local import LocalCluster
+from bench.titan.cluster import BenchCluster, bench_cluster, has_workers, versions
 from titan.limits import MIB
 from titan.sdk import AsyncClient, task
 from titan.sdk.futures import session
@@ -36,6 +35,7 @@ class Model:
     def __init__(self, agents: int) -> None:
         self.url = ""
         self.requests: Counter[tuple[str, str]] = Counter()  # by kind and agent
+        self.was_asked = asyncio.Event()
         self.all_wait, self.answers = asyncio.Event(), asyncio.Event()
         self._missing = {str(number) for number in range(agents)}
 
@@ -61,6 +61,7 @@ class Model:
     async def _complete(self, request: web.Request) -> web.Response:
         first, *later = (await request.json())["messages"]
         agent = first["content"]
+        self.was_asked.set()
         self.requests["last" if later else "first", agent] += 1
         message: dict[str, Any] = {"role": "assistant"}
         if later:
@@ -85,15 +86,15 @@ class Model:
 
 
 @contextlib.asynccontextmanager
-async def _installed() -> AsyncIterator[LocalCluster]:
+async def _installed(sizes: Sizes) -> AsyncIterator[BenchCluster]:
     async with (
-        bench_cluster(is_installed=True) as cluster,
+        bench_cluster(is_safe=True, is_installed=sizes.get("is_installed", True)) as cluster,
         AsyncClient(cluster.addresses) as client,
     ):
         await has_workers(client)
         os.environ["TITAN_MASTERS"] = ",".join(cluster.addresses)
         try:
-            yield cluster.local
+            yield cluster
         finally:
             await asyncio.to_thread(session.finish, cancels=True)
 
@@ -104,7 +105,7 @@ async def waits(sizes: Sizes) -> program.Figures:
 
     numbers = range(sizes["jobs"])
     wait = overlapping.wait.options(calls_per_process=len(numbers) // 2)
-    async with _installed():
+    async with _installed(sizes):
         start, cpu_s = time.perf_counter(), program.family_cpu_s()
         values = await asyncio.to_thread(
             lambda: wait.map(numbers, seconds=sizes["wait_s"]).result()
@@ -129,13 +130,19 @@ async def agents(sizes: Sizes) -> program.Figures:
 
     numbers = range(sizes["agents"])
     answer = task(support_agent.answer, calls_per_process=len(numbers) // 2)
-    async with Model(len(numbers)).serving() as model, _installed() as cluster:
-        (worker,), start = cluster.workers, time.perf_counter()
-        masters = [psutil.Process(master.pid) for master in cluster.masters]
+    async with Model(len(numbers)).serving() as model, _installed(sizes) as cluster:
+        (worker,), start = cluster.local.workers, time.perf_counter()
+        masters = [psutil.Process(master.pid) for master in cluster.local.masters]
         idle_mb = _memory_mb(masters)
         work = asyncio.ensure_future(
             asyncio.to_thread(lambda: answer.map(numbers, url=model.url).result())
         )
+        if sizes.get("kills_leader"):
+            await asyncio.wait_for(model.was_asked.wait(), PATIENCE_S)
+            leader = cluster.master(await cluster.leader())
+            leader.kill()
+            assert leader.wait(time.monotonic() + 10)
+            masters = [master for master in masters if master.is_running()]
         await model.wait_for_agents(work)
         family = [top := psutil.Process(worker.pid), *top.children(recursive=True)]
         figures = {"memory_mb": _memory_mb(family), "masters_mb": _memory_mb(masters) - idle_mb}
@@ -178,6 +185,7 @@ def _measure(work: Callable[[Sizes], Any]) -> program.Measure:
 if __name__ == "__main__":
     os.environ["TITAN_EDITION"] = "3"
     sys.path.insert(0, str(WORK))
+    os.environ["TITAN_SILENCE"] = "working_directory,unsent_variables"
     make_room()
     works = (waits, plain_waits, agents, plain_agents)
     program.main({work.__name__: _measure(work) for work in works}, versions=versions)

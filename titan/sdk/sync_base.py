@@ -17,7 +17,7 @@ from titan.sdk.graph.node import as_argument
 from titan.sdk.nouns.attributes import Nouns
 from titan.sdk.task.context import Identity, TaskFacts
 from titan.sdk.task.step_keys import split_key
-from titan.singletons import OVERLAPPING, OverlappingCall, fork_safe_lock
+from titan.singletons import fork_safe_lock
 
 if TYPE_CHECKING:
     from typing import Self
@@ -75,8 +75,7 @@ class ClientBase(Nouns):
 
         self._thread_loop = ThreadLoop()
         self._client = self._new_async_client()
-        self._clients = {self._client}  # with those of overlapping calls
-        self._closer = weakref.finalize(self, _close, self._thread_loop, self._clients, os.getpid())
+        self._closer = weakref.finalize(self, _close, self._thread_loop, self._client, os.getpid())
         self._pid = os.getpid()  # Last, because other threads then use the client without a lock.
 
     def _new_async_client(self) -> AsyncClient:
@@ -93,21 +92,7 @@ class ClientBase(Nouns):
                 if os.getpid() != self._pid:
                     self._closer.detach()
                     self._open()
-        if (call := OVERLAPPING.get()) is None:
-            return self._client
-        return call.own(self._thread_loop, lambda: self._open_for(call))
-
-    def _open_for(self, call: OverlappingCall) -> AsyncClient:
-        """Overlapping calls share the thread. Each needs its own connection, which shows its token."""
-        client = self._new_async_client()
-        self._clients.add(client)
-        call.at_end.callback(self._close_for_call, client)
-        return client
-
-    def _close_for_call(self, client: AsyncClient) -> None:
-        if self._closer.alive:
-            self._call(client.close())
-            self._clients.discard(client)
+        return self._client
 
     def _call(self, work: Coroutine[Any, Any, T]) -> T:
         return self._thread_loop.call(work)
@@ -143,15 +128,10 @@ class ClientBase(Nouns):
         self.close()
 
 
-def _close(thread_loop: ThreadLoop, clients: set[AsyncClient], pid: int) -> None:
+def _close(thread_loop: ThreadLoop, client: AsyncClient, pid: int) -> None:
     if os.getpid() != pid:
         return  # the thread belongs to the parent
-
-    async def close_all() -> None:
-        for client in list(clients):
-            await client.close()
-
-    thread_loop.close(close_all())
+    thread_loop.close(client.close())
 
 
 class LockBase:

@@ -287,7 +287,7 @@ def trusting(roots: bytes) -> ssl.SSLContext:
     return context
 
 
-@functools.lru_cache(maxsize=1)  # Overlapping calls have a client each.
+@functools.lru_cache(maxsize=1)  # A process with overlapping calls has many connections.
 def following(roots: bytes) -> ssl.SSLContext:
     """The same for a process that may outlive these authorities, as a job."""
     return _Followed(roots).context

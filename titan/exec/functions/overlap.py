@@ -341,7 +341,6 @@ class OverlappingHost(Host):
             _end(exit_code)
         if not is_large:
             forget(path)
-        call.at_end.close()
         duration_us = round((time.monotonic() - call.began_s) * 1e6)
         with self._measuring:
             cpu_us, memory_kb = self._use.ended(duration_us)

@@ -41,7 +41,7 @@ from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
 from titan.sdk.runs import without_task
-from titan.singletons import singleton
+from titan.singletons import for_thread, singleton
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -307,7 +307,7 @@ class FutureById(JobFuture[R]):
                 await asyncio.sleep(CLIENT_BACKOFF_CAP_MS / 1000)
         finally:
             with contextlib.suppress(RuntimeError):  # The interpreter is exiting.
-                _callback_thread(os.getpid()).submit(end)
+                _callback_thread(os.getpid()).submit(for_thread(end))
 
     def _give_up(self, error: Exception) -> None:
         with contextlib.suppress(concurrent.futures.InvalidStateError):

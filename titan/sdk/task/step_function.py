@@ -10,6 +10,7 @@ from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from titan.sdk.task.context import STAND_IN, attempt_id, current
 from titan.sdk.task.step_keys import NO_KEY, Keyed, split_key, unwrapped
+from titan.singletons import OVERLAPPING
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -120,4 +121,7 @@ async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) 
             return doing.value
         with doing:
             value = await work(*args, **kwargs)
+        if OVERLAPPING.get() and doing.order is not None and doing.key in doing.order.in_steps:
+            # The record waits for the step's calls, and other calls need the few record threads.
+            return await asyncio.to_thread(me._end_step, doing, value)
         return await in_record_thread(me._end_step, doing, value)

@@ -35,7 +35,6 @@ from titan.errors import (
     TitanError,
     Unavailable,
     UnknownOutcome,
-    UserError,
 )
 from titan.files.outage_marker import is_worker_disconnected
 from titan.ids import DEFAULT_NAMESPACE
@@ -54,7 +53,7 @@ from titan.limits import (
 from titan.polling import Poll
 from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import namespace_of_process
-from titan.singletons import OVERLAPPING, attempt_variables
+from titan.singletons import attempt_variables
 from titan.spec.namespaces import checked_namespace
 from titan.spec.version_gates import Since
 from titan.user_log import warn
@@ -169,7 +168,6 @@ class Transport:
     ) -> None:
         self.deadline_s = deadline_s
         self._client_id = client_id
-        self._call = OVERLAPPING.get()
         self._namespace = checked_namespace(namespace) if namespace else ""
         # A function's process is one job after the other: only there the environment is read each time.
         self._follows_job = not namespace and "TITAN_ATTEMPT" in os.environ
@@ -384,11 +382,6 @@ class Transport:
             await self._connection.wait_closed()
 
     async def _connected(self, left_s: float) -> Connection:
-        if self._call is not OVERLAPPING.get():
-            raise UserError(
-                "calls that share a process (calls_per_process) cannot share an AsyncClient",
-                hint="create it inside the call, or use a TitanClient",
-            )
         if self._token != _job_token():
             self._become()
         known = self._connection

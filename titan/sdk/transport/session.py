@@ -22,7 +22,9 @@ from titan.sdk.task.context import attempt_id
 from titan.sdk.task.waiting import Waits
 from titan.sdk.transport import omissions
 from titan.sdk.transport.discovery import first_masters
+from titan.sdk.transport.pool import TransportPool
 from titan.sdk.transport.retry import Transport
+from titan.singletons import OVERLAPPING, OverlappingCall
 from titan.spec.durations import Duration, either_seconds
 from titan.spec.version_gates import Since
 from titan.spec.versions import needed_version, since_of
@@ -76,7 +78,7 @@ class ClientCore:
     ) -> None:
         self._who = caller.who("sdk") if who is None else who
         self._session, self._session_pid = ClientSession(), os.getpid()
-        self._transport = Transport(
+        self._transport = (TransportPool if OverlappingCall.count_max else Transport)(
             first_masters(masters),
             client_id=self._session.client,
             deadline_s=deadline_of(deadline, deadline_s),
@@ -87,9 +89,14 @@ class ClientCore:
         self._travelled: WeakKeyDictionary[object, tuple[Digest, Digest]] = WeakKeyDictionary()
         self._travelling: WeakKeyDictionary[object, asyncio.Event] = WeakKeyDictionary()
         self._splits = False  # the cluster is known to store projects in parts
-        self._waits = Waits(self)
+        self._own_waits = Waits(self)
         self._objects = ObjectTransfers()
         self._side_tasks: set[asyncio.Task[None]] = set()
+
+    @property
+    def _waits(self) -> Waits:
+        call = OVERLAPPING.get()
+        return self._own_waits if call is None else call.own(self._own_waits, lambda: Waits(self))
 
     @property
     def _attempt(self) -> AttemptId:

@@ -1,0 +1,94 @@
+"""The connections of calls that overlap in one process.
+
+A connection shows one attempt's token at a time, and its TLS buffers take more memory than an agent. So a
+call borrows one only while it has requests or streams under way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import Any, Final, TypeVar
+
+from titan.api.commands import VERSION
+from titan.errors import ProtocolError
+from titan.limits import RECORDS_AT_ONCE
+from titan.sdk.transport.retry import Transport
+from titan.singletons import OVERLAPPING
+from titan.wire.connection import Connection
+from titan.wire.messages import Message
+
+T = TypeVar("T")
+_TURN_S: Final = 0.1  # If no request ends for so long, one more begins: they may all be slow ones.
+
+
+class TransportPool(Transport):
+    """Passes each exchange to the transport that the current call has borrowed."""
+
+    def __init__(self, masters: Sequence[str], **options: Any) -> None:
+        super().__init__(masters, **options)
+        self._new = partial(Transport, masters, **options)
+        self._idle: list[Transport] = []
+        self._lent: dict[object, Transport] = {}  # by call
+        self._uses: Counter[object] = Counter()
+        self._requests = 0
+        self._line, self._has_room = asyncio.Lock(), asyncio.Event()
+
+    @contextlib.contextmanager
+    def _borrowed(self) -> Iterator[Transport]:
+        if self._is_closed:
+            raise ProtocolError("this client has been closed")
+        if (call := OVERLAPPING.get()) not in self._lent:
+            self._lent[call] = self._idle.pop() if self._idle else self._new()
+        self._uses[call] += 1
+        try:
+            yield self._lent[call]
+        finally:
+            self._connection = self._lent[call]._connection or self._connection  # for its greeting
+            self._uses[call] -= 1
+            if not self._uses[call]:
+                del self._uses[call]
+                self._idle.append(self._lent.pop(call))
+
+    async def retry(self, work: Callable[[Connection, float], Awaitable[T]], **how: Any) -> T:
+        """Wait for a turn, so that a burst of requests does not open a connection for each."""
+        async with self._line:
+            if self._requests >= RECORDS_AT_ONCE:
+                self._has_room.clear()
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(_TURN_S):
+                        await self._has_room.wait()
+            self._requests += 1
+        try:
+            with self._borrowed() as transport:
+                return await transport.retry(work, **how)
+        finally:
+            self._requests -= 1
+            self._has_room.set()
+
+    async def stream(
+        self, request: Callable[[], Message], *, timeout_s: float | None = None
+    ) -> AsyncGenerator[bytes | Message, None]:
+        """Keep a connection until the stream ends."""
+        with self._borrowed() as transport:
+            async with contextlib.aclosing(
+                transport.stream(request, timeout_s=timeout_s)
+            ) as pieces:
+                async for piece in pieces:
+                    yield piece
+
+    async def greeted_version(self) -> int:
+        """Answer without a connection once the cluster is known to be up to date."""
+        return VERSION if self.known_version == VERSION else await super().greeted_version()
+
+    def dial_ahead(self) -> None:
+        """Do nothing, because a connection belongs to a call."""
+
+    async def close(self) -> None:
+        """End all connections."""
+        self._is_closed = True
+        for transport in (*self._idle, *self._lent.values()):
+            await transport.close()
