@@ -65,7 +65,7 @@ OTHER_PAGES = (
     "namespaces", "gates", "services", "dead",
 )  # fmt: skip
 _TRIGGERS = {"input": TriggerSpec(on="key", what="input")}
-PARTS = ("jobs", "sync", "schedules", "pages", "dashboards", "snapshot", "workers")
+PARTS = ("jobs", "sync", "pages", "dashboards", "snapshot", "workers", "schedules")
 
 
 class Site:
@@ -175,7 +175,6 @@ class Site:
         fired = islice(reversed(self.term.state.runs.values()), count)
         entries = len({run.revision for run in fired})
         print(f"{count} firings took {entries} log entries", flush=True)
-        await self.planned()
 
     async def get(self, *paths: str, tabs: int = 1, rounds: int = 1) -> None:
         """Request the paths every three seconds, from threads whose time does not count."""
@@ -183,7 +182,8 @@ class Site:
         assert config.own_files is not None
         tls = ssl.create_default_context(cafile=config.own_files.roots)
 
-        def browse() -> None:
+        def browse(delay_s: float) -> None:
+            time.sleep(delay_s)
             with contextlib.closing(HTTPSConnection(config.http, context=tls, timeout=300)) as tab:
                 for number in range(rounds):
                     time.sleep(3 if number else 0)
@@ -195,7 +195,7 @@ class Site:
 
         with ThreadPoolExecutor(tabs) as threads:  # the master needs the loop's own threads
             await asyncio.gather(
-                *(asyncio.wrap_future(threads.submit(browse)) for _ in range(tabs))
+                *(asyncio.wrap_future(threads.submit(browse, tab / tabs)) for tab in range(tabs))
             )
 
 
@@ -344,8 +344,9 @@ class Benchmark:
 
     async def _dashboards(self, site: Site) -> None:
         paths = [f"/api/v1/{name}" for name in HOME_PAGE]
+        await report("9 idle seconds", asyncio.sleep(9))
         for tabs in (1, 20):
-            await report("9 idle seconds", asyncio.sleep(9))
+            await asyncio.sleep(6)  # shared answers expire
             await report(f"9 seconds of Home in {tabs} tabs", site.get(*paths, tabs=tabs, rounds=4))
 
     async def _snapshot(self, site: Site) -> None:
@@ -361,7 +362,7 @@ class Benchmark:
         known = [_registration(worker) for worker in term.state.workers.values()]
 
         async def until(is_reached: Callable[[], bool]) -> None:
-            async with asyncio.timeout(300):
+            async with asyncio.timeout(30 + len(known) / 20):
                 while not is_reached():
                     await asyncio.sleep(0.2)
 

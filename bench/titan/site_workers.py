@@ -19,10 +19,10 @@ from bench.titan.answering import AnsweringWorker
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.master.gc_tuning import THRESHOLDS
-from titan.wire.messages import ROLE_WORKER, AttemptEnded, Hello, Register
+from titan.wire.messages import ROLE_WORKER, AttemptEnded, Hello, Register, Registered
 from titan.wire.room import make_room
 
-JOINS_PER_S = 250
+JOINING_MAX = 8  # a TLS handshake costs each side milliseconds, and both share this machine
 TOOK_US = 100_000_000
 
 
@@ -32,6 +32,7 @@ class SiteWorker(AnsweringWorker):
     def __init__(self, master: str, known: Register, *, tls: ssl.SSLContext) -> None:
         super().__init__((master,), slots=known.slots, number=0, holds=True)
         self._known = known
+        self.has_registered = asyncio.Event()
         self._told = {held: AttemptEnded(attempt=held, exit_code=0) for held in known.holds}
         config = WorkerConfig(masters=(master,), data_dir=Path(), slots=known.slots, tls=tls)
         hello = Hello(role=ROLE_WORKER, id=known.worker, incarnation=1)
@@ -39,6 +40,10 @@ class SiteWorker(AnsweringWorker):
 
     def registration(self) -> Register:
         return msgspec.structs.replace(self._known, holds=tuple(self._told), epoch_seen=self._epoch)
+
+    def on_registered(self, registered: Registered) -> None:
+        super().on_registered(registered)
+        self.has_registered.set()
 
     def end_attempt(self) -> None:
         """Report the success of its oldest attempt."""
@@ -56,9 +61,9 @@ async def serve(master: str, certificates: Path) -> None:
         for known in msgspec.json.decode(sys.stdin.readline(), type=list[Register])
     ]
     tasks = []
-    for worker in workers:
+    for number, worker in enumerate(workers):
         tasks.append(asyncio.create_task(worker.session.run(worker), name="session"))
-        await asyncio.sleep(1 / JOINS_PER_S)
+        await workers[max(0, number + 1 - JOINING_MAX)].has_registered.wait()
     while line := await asyncio.to_thread(sys.stdin.readline):
         for worker in workers[: int(line)]:
             worker.end_attempt()

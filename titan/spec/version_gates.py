@@ -185,6 +185,7 @@ class Since:
     CACHED_REMARKS: Final = 9  # a cache hit repeats the remark and the finding of its result
     OUTSIDE_PATHS: Final = 9  # a path from a parameter or a file trigger can bypass the cache
     EDITION_3: Final = 10  # older masters and workers would treat such a job as one of edition 2
+    # Also, unchanged triggers leave the ledgers alone, and reasons sample a large fleet.
     LARGE_SITES: Final = 10  # higher limits; versions share equal jobs, and old ones make room
     DETACHED_CALLS: Final = 10  # a run can be one detached call, and calls are found by their ID
     IDLE_HEARTBEATS: Final = 10  # the idle workers of a large fleet send fewer heartbeats
