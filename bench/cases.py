@@ -85,7 +85,7 @@ def _everyday(**titles: str) -> Mapping[str, Any]:
             Figure(key=key, title=title, unit="/s", is_rate=True, digits=0)
             for key, title in titles.items()
         ),
-        "sizes": {"functions": list(titles), "seconds": 3},
+        "sizes": {"functions": list(titles), "seconds": 2},
         "quick": {"functions": list(titles), "seconds": 1},
     }
 

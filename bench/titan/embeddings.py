@@ -24,7 +24,7 @@ from bench.titan.installed import PATIENCE_S, project_with
 from titan.sdk import AsyncClient, task
 
 SLOTS = 2
-REQUIREMENTS = ("ray==2.*", "numpy", "onnxruntime", "tokenizers", "huggingface_hub")
+REQUIREMENTS = ("ray==2.*", "numpy", "onnxruntime", "tokenizers==0.*", "huggingface_hub")
 MODEL = preparing.OUT / "all-MiniLM-L6-v2"
 ENV = {
     "EMBEDDING_MODEL": str(MODEL),

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from tests.exec.running import bundle, result
 from tests.exec.support import order, until
 from tests.exec.test_functions import call
+from tests.exec.wheels import make_wheel, offline
 from titan.calls.values import decode_result
 
 CODE = """
@@ -147,3 +148,13 @@ async def test_a_call_keeps_its_artifacts_across_a_restart_of_its_worker(master,
     ended = await waiting
     assert (ended.cause, stored(master, ended)) == ("", {"out/a": b"1\n"})
     assert ended.artifacts.output_size > 10**6
+
+
+async def test_a_process_does_not_outlast_a_change_of_its_environment(master, start, tmp_path):
+    make_wheel(tmp_path / "wheels", "titan_tiny")
+    await start(slots=1)
+    calls = Calls(master, requirements_file="needs", env=offline(tmp_path / "wheels"))
+    await calls.value("0", files={"needs": ""})
+    source, files = "__import__('titan_tiny').__name__", {"needs": "titan_tiny"}
+    first = await calls.value(source, files=files)
+    assert await calls.value(source, files=files | {"result": ""}) == first

@@ -14,7 +14,6 @@ def load():
     folder, options = os.environ["EMBEDDING_MODEL"], onnxruntime.SessionOptions()
     options.intra_op_num_threads = options.inter_op_num_threads = 1
     tokenizer = Tokenizer.from_file(f"{folder}/tokenizer.json")
-    tokenizer.enable_padding()
     model = onnxruntime.InferenceSession(
         f"{folder}/onnx/model.onnx", options, providers=["CPUExecutionProvider"]
     )
@@ -22,17 +21,17 @@ def load():
 
 
 def embed(texts):
-    """Return the vectors as bytes, the ID of the model's load, and the seconds that this took."""
+    """Return the vectors as bytes, the ID of the model's load, and the CPU seconds that this took."""
     import numpy as np
 
-    start_s, (tokenizer, model, load_id) = time.perf_counter(), LOADS[-1]
-    tokens = tokenizer.encode_batch(texts)
-    ids = np.array([text.ids for text in tokens])
-    mask = np.array([text.attention_mask for text in tokens])
+    start_s, (tokenizer, model, load_id) = time.process_time(), LOADS[-1]
+    ids = np.array([text.ids for text in tokenizer.encode_batch(texts)])
+    ids = ids[:, ids.any(axis=0)].astype("int64")  # The tokenizer pads to 128 tokens with zeros.
+    mask = (ids != 0).astype("int64")
     inputs = {"input_ids": ids, "attention_mask": mask, "token_type_ids": np.zeros_like(ids)}
     sums = (model.run(None, inputs)[0] * mask[..., None]).sum(axis=1)
     vectors = (sums / np.linalg.norm(sums, axis=1, keepdims=True)).astype("float32")
-    return vectors.tobytes(), load_id, time.perf_counter() - start_s
+    return vectors.tobytes(), load_id, time.process_time() - start_s
 
 
 def batches(count):
@@ -46,7 +45,7 @@ def summary(results, seconds):
 
     return {
         "seconds": round(seconds, 2),
-        "in_model_s": round(sum(result[2] for result in results), 2),
+        "model_cpu_s": round(sum(result[2] for result in results), 2),
         "loads": len({result[1] for result in results}),
         "vectors": hashlib.sha256(b"".join(result[0] for result in results)).hexdigest()[:16],
     }

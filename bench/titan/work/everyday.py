@@ -32,13 +32,14 @@ def rates(mapper, sizes):
 
 
 def _rate(mapper, function, seconds):
-    """The first round starts the processes, and each later one is sized by the one before."""
+    """The first round starts the processes, and the later ones grow until one takes long enough."""
     run, items = mapper(function), range(8)
     run(items)
-    for share in (0.25, 1, 0):
+    while True:
         start = time.perf_counter()
         results = run(items)
         rate = len(items) / (time.perf_counter() - start)
         assert results == [function(item) if function is returns_100_kb else item for item in items]
-        items = range(items.stop, items.stop + max(8, int(rate * seconds * share)))
-    return rate
+        if len(items) > 32 and len(items) >= rate * seconds:
+            return rate
+        items = range(items.stop, items.stop + max(33, int(1.3 * rate * seconds)))

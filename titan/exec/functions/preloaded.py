@@ -27,6 +27,7 @@ _CLIENT: Final = (
     "titan.project.requirements",
     "titan.calls.pickles",
     "titan.calls.portable",
+    "cloudpickle",
     "ctypes",
     "encodings.idna",
 )
