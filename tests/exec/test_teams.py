@@ -342,3 +342,15 @@ async def test_a_worker_reports_an_installation_that_jobs_cannot_read(teams, mon
     await teams.start()
     assert teams.troubles == {"installation"}
     await teams.run("a", "true")  # jobs that need no Python have always worked
+
+
+async def test_a_forked_call_has_the_user_and_the_view_of_its_namespace(teams, master):
+    await teams.start()
+    code, script = bundle(master, mod_py=SHELL_CALL), "id -un; stat -c %i /tmp"
+    shell = call("shell", f"{script}; grep -cz . /proc/$PPID/cmdline", isolated=True)
+    for namespace in "ab":
+        for _ in range(100):
+            *seen, arguments = (await teams.run(namespace, "", call=shell, bundle=code)).split()
+            if arguments == "1":  # as only a fork shows them
+                break
+        assert (seen, arguments) == ((await teams.run(namespace, script)).split(), "1")

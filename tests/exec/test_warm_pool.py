@@ -50,3 +50,12 @@ def test_a_blank_whose_announcement_was_not_read_yet_is_no_stray(
     assert served == [server]  # whoever waits for a blank hears of it, since nothing else will tell
     server.close()
     ends[0].close()
+
+
+def test_no_variable_of_another_user_leads_a_server_to_a_file():
+    def key(**env):
+        variables = {name.encode(): value.encode() for name, value in env.items()}
+        return warm_pool._for_other_users(warm_pool.key_of([b"python"], variables, (b"program",)))
+
+    assert key(HOME="/home/a") == key(HOME="/home/b") != key(TZ="Europe/Paris") is not None
+    assert [key(OPENSSL_CONF="own"), key(TZ=":/own"), key(LC_ALL="../own")] == [None] * 3

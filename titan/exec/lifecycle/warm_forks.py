@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from collections.abc import Mapping
 from typing import Final
 
 from titan.exec.isolation.context import ProcessContext
@@ -17,7 +18,7 @@ PRELOAD: Final = (
 ).encode()
 
 
-def may_fork(context: ProcessContext, env: dict[bytes, bytes]) -> bool:
+def may_fork(context: ProcessContext, env: Mapping[bytes, bytes]) -> bool:
     """Tell whether a fork will do. `env` is that of its launch.
 
     A warm interpreter has the worker's rights, which only its forks give up. For a job of another user,

@@ -289,11 +289,12 @@ def make_main(path: str) -> None:
     sys.modules["__main__"] = main
 
 
-def has_user_packages() -> bool:
-    """Tell whether the job's home has packages, which a server without a home has not looked at."""
+def needs_home() -> bool:
+    """Tell whether the job's home has packages or a login, which the server has not looked for."""
     site: Any = sys.modules["site"]
     site.USER_BASE = site.USER_SITE = None
-    return os.access(site.getusersitepackages(), os.F_OK)
+    places = site.getusersitepackages(), f"{os.environ.get('HOME', '')}/.config/titan"
+    return any(os.access(place, os.F_OK) for place in places)
 
 
 def serve_calls(argv: list[bytes], env: dict[bytes, bytes], *, is_shared: bool) -> None:
@@ -430,7 +431,7 @@ if __name__ == "__main__":
             os.dup2(FDS[0], STREAM)
         confine_fork(USER, VIEW)
     become(ARGV, CWD, {**ENV, **ADDED}, FDS)
-    if USER and has_user_packages():
+    if USER and needs_home():
         exec_plainly(ARGV, ENV)
     if FUNCTIONS:
         serve_calls(ARGV, ENV, is_shared=len(FDS) > 1)
