@@ -161,9 +161,13 @@ def test_a_job_that_ends_leaves_no_process(client, tmp_path):
     wait_until(lambda: not any(map(is_running, pids)))
 
 
-def test_a_killed_worker_leaves_no_process(local, client, tmp_path):
+@pytest.mark.parametrize("victim", ["worker", "warden"])
+def test_a_killed_worker_leaves_no_process(victim, local, client, tmp_path):
     run, pids = start_family(client, tmp_path / "pids", "stay")
-    local.workers[0].kill()
+    psutil.Process(
+        local.workers[0].pid if victim == "worker" else psutil.Process(pids[0]).ppid()
+    ).kill()
+    wait_until(lambda: not local.workers[0].is_alive)
     wait_until(lambda: not any(map(is_running, pids)))
     run.cancel()
     local.workers[0].start()

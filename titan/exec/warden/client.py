@@ -28,7 +28,7 @@ from titan.exec.host.site import loader_variables
 from titan.exec.warden import procfs
 from titan.exec.warden.custody import Exit
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
-from titan.exec.warden.signals import become_subreaper
+from titan.exec.warden.signals import become_subreaper, kill
 from titan.ids import AttemptId
 from titan.system_calls import HAS_PROC
 
@@ -89,6 +89,7 @@ class WardenLink:
         self._doors: deque[tuple[int, int]] = deque()  # where in the outbox, which descriptor
         self._flush_scheduled = False
         self._is_closing = False
+        self._sessions: dict[AttemptId, int] = {}  # of the processes that are running
         self.warm_starts = 0  # how many processes were forks of a warm Python
         link.setblocking(False)
         self._socket = link
@@ -222,10 +223,12 @@ class WardenLink:
         match frame:
             case ("started", attempt, pid, is_warm):
                 self.warm_starts += is_warm
+                self._sessions[attempt] = pid
                 self._reports.on_started(attempt, pid)
             case ("failed", attempt, errno, text):
                 self._reports.on_start_failed(attempt, errno, text)
             case ("exited", attempt, code, duration_us, log_bytes, cpu_us, memory_kb):
+                self._sessions.pop(attempt, None)
                 self._reports.on_exited(attempt, (code, duration_us, log_bytes, cpu_us, memory_kb))
             case ("passed", attempt):
                 self._reports.on_slot_passed(attempt)
@@ -353,6 +356,10 @@ class WardenClient(WardenLink):
             return
         self._hang_up()
         self._process.wait()  # it is dead or dying: its socket is closed
+        if not HAS_PROC:  # Its orphans have gone to init, and not to this process.
+            for session in self._sessions.values():
+                for pid in (*procfs.descendants(session), *procfs.in_session(session)):
+                    kill(pid, signal.SIGKILL)
         for pid in procfs.descendants(os.getpid()):
             if procfs.environ_value(pid, b"TITAN_ATTEMPT") is not None:
                 _kill(pid)

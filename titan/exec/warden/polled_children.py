@@ -75,8 +75,9 @@ class PolledChildren:
         pids, now_s = set(procfs.all_pids()), time.monotonic()
         self._strangers &= pids if now_s - self._polled_s < _IDS_UNIQUE_S else set()
         self._polled_s = now_s
-        found = ((pid, procfs.stat(pid)) for pid in pids - self._strangers)
-        return {pid: seen for pid, seen in found if seen is not None and seen.state != "Z"}
+        found = {pid: seen for pid in pids - self._strangers if (seen := procfs.stat(pid))}
+        self._strangers.update(pid for pid, seen in found.items() if seen.state == "Z")
+        return {pid: seen for pid, seen in found.items() if seen.state != "Z"}
 
     def _tagged(self, pid: int) -> bytes:
         mark = (procfs.environ_value(pid, _TAG) or b"").partition(self._prefix)[2]
