@@ -102,7 +102,10 @@ def for_thread(work: Callable[P, T]) -> Callable[P, T]:
     call = OVERLAPPING.get()
 
     def in_call(*args: P.args, **kwargs: P.kwargs) -> T:
-        OVERLAPPING.set(call)
-        return work(*args, **kwargs)
+        token = OVERLAPPING.set(call)
+        try:
+            return work(*args, **kwargs)
+        finally:
+            OVERLAPPING.reset(token)
 
     return work if call is None else in_call

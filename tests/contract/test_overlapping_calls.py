@@ -112,6 +112,58 @@ async def test_a_crash_fails_only_its_culprit(shared, tmp_path):
     assert (await run(shared, tmp_path, code)).value == ["CallFailed", 2, 2]
 
 
+SCRIPT = """
+import asyncio, dataclasses, json, logging, os
+from titan.sdk import TitanClient, current, task
+
+@dataclasses.dataclass
+class Reply:
+    process: int
+    left: int
+
+@task(calls_per_process=4)
+async def spend(name: str, amount: int) -> Reply:
+    await asyncio.to_thread(current().client.store_put, name, "began")
+    await asyncio.to_thread(current().wait_signal, "go") if amount else await asyncio.sleep(600)
+    return Reply(os.getpid(), await asyncio.to_thread(current().spend, "tokens", amount))
+
+@task(calls_per_process=4, stop_timeout=1)
+def suspended():
+    current().suspend_after(0)
+    current().wait_signal("go")
+    open("report.txt", "w").close()
+    return current().number
+
+if __name__ == "__main__":
+    import time
+    from titan.sdk import pipeline
+
+    client, runs = TitanClient(), []
+    for amount in range(3):
+        with pipeline("spending") as graph:
+            node = spend(f"call{amount}", amount)
+        runs.append((client.submit_pipeline(graph, budget={"units": {"tokens": 10}}), node))
+        while client.store_get(f"call{amount}") is None:
+            time.sleep(0.05)
+    runs[0][0].cancel()
+    for run, _ in runs[1:]:
+        client.signal(run.id, "go")
+    replies = [run.result(node) for run, node in runs[1:]]
+    future = suspended.submit()
+    while not (future.run_id and client.get_job(future.job_id, future.run_id).history):
+        time.sleep(0.05)
+    client.signal(future.run_id, "go")
+    processes = {reply.process for reply in replies}
+    print(json.dumps([len(processes), [reply.left for reply in replies], future.result()]))
+"""
+
+
+async def test_budgets_cancellation_and_suspension_apply_to_single_calls(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path, {**PYPROJECT, "main.py": SCRIPT})
+    assert outcome.value == [1, [9, 8], 2]
+    assert "report.txt" in outcome.stderr
+
+
 def nothing():
     pass
 

@@ -34,6 +34,9 @@ def in_thread(source="pass"):
     exec(source)
     return IDENTITY
 
+async def awaiting_thread(source):
+    await asyncio.to_thread(in_thread, source)
+
 async def on_loop(source):
     exec(source)
 """
@@ -102,7 +105,8 @@ async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(mast
     await running.stop()
 
 
-async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(master, start):
+@pytest.mark.parametrize("stuck", ["in_thread", "awaiting_thread"])
+async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(master, start, stuck):
     calls = Overlapping(master, await start(slots=1))
     calls.send(1, "wait", "first")
     await calls.waiting("first")
@@ -113,7 +117,7 @@ async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(mas
     process = await calls.value(3)
     assert master.result(3).log.endswith(b"\nchild\n")
 
-    calls.send(4, "in_thread", "time.sleep(600)", timeout_ms=1000, stop_timeout_ms=2000)
+    calls.send(4, stuck, "time.sleep(600)", timeout_ms=1000, stop_timeout_ms=2000)
     assert (await result(master, 4)).cause == "timeout"
     calls.send(5, "in_thread")
     assert await calls.value(5) != process

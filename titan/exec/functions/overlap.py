@@ -20,7 +20,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from functools import partial
 from pathlib import Path
 from types import CoroutineType
@@ -48,7 +48,7 @@ from titan.exec.functions.protocol import (
 )
 from titan.exec.warden.masking import Masker
 from titan.limits import CALLS_AT_ONCE_MAX
-from titan.singletons import OVERLAPPING, OverlappingCall
+from titan.singletons import OVERLAPPING, OverlappingCall, for_thread
 from titan.spec import traceparent
 from titan.spec.call_marks import STARTED_VARIABLE
 from titan.system_calls import FILE_CLOCK
@@ -108,6 +108,7 @@ class _Call(OverlappingCall):
         super().__init__(order.env | variables)
         self.bound: BoundCall | None = None
         self.outcome: Future[Any] = Future()
+        self.in_threads: set[Future[Any]] = set()  # its unfinished work in `asyncio.to_thread`
         self.began_s = time.monotonic()
         self.is_stopped = self.has_ended = False
         self._reports = reports
@@ -149,6 +150,17 @@ class _Call(OverlappingCall):
             outcome.set_exception(error)
 
 
+class _LoopThreads(ThreadPoolExecutor):
+    """The event loop's default executor. It notes for which call each thread works."""
+
+    def submit(self, work: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        future = super().submit(for_thread(work), *args, **kwargs)
+        if isinstance(call := OVERLAPPING.get(), _Call):
+            call.in_threads.add(future)
+            future.add_done_callback(call.in_threads.discard)
+        return future
+
+
 class _Output(io.RawIOBase):
     """Leads to the log of the call that writes, and outside any call to the process's own output."""
 
@@ -186,7 +198,7 @@ class OverlappingHost(Host):
         self._loop = asyncio.new_event_loop()
         self._threads = ThreadPoolExecutor(2 * CALLS_AT_ONCE_MAX, thread_name_prefix="titan-call")
         # The default of a few threads would make the calls take turns in `asyncio.to_thread`.
-        self._loop.set_default_executor(ThreadPoolExecutor(calls_max + 32))
+        self._loop.set_default_executor(_LoopThreads(calls_max + 32))
         self._loader = ThreadPoolExecutor(1, thread_name_prefix="titan-loader")
         self._has_setup = False
         self._measuring = threading.Lock()
@@ -326,6 +338,8 @@ class OverlappingHost(Host):
 
     def _conclude(self, call: _Call) -> None:
         call.thread = threading.current_thread()
+        if call.is_stopped:  # Cancelling a coroutine does not stop the threads that it has awaited.
+            wait(call.in_threads.copy())
         order, path = call.order, value_file(call.stem)
         exit_code, output, detail, cause, is_large = 0, b"", "", "", False
         digest, notes = "", b""
