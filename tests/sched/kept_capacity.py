@@ -23,6 +23,6 @@ def wrongly_kept(state: State, planner: Planner) -> str:
         return f"services have lost {list(due - kept)}, and wrongly keep {list(kept - due)}"
     for load in loads:
         holds = (*load.held.values(), *load.proposed.values(), *load.kept)
-        if load.count != sum(not one.is_lent for one in holds):
+        if load.count != len({hold.process or hold for hold in holds if not hold.is_lent}):
             return f"worker {load.id} counts {load.count} of {holds}"
     return ""

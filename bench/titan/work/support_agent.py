@@ -4,6 +4,7 @@ import asyncio
 import functools
 import sys
 
+from openai import AsyncOpenAI
 from pydantic_ai import Agent
 from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
@@ -11,10 +12,11 @@ from pydantic_ai.providers.openai import OpenAIProvider
 
 @functools.cache
 def agent_for(url: str) -> Agent[None, str]:
-    provider = OpenAIProvider(base_url=url, api_key="none")
+    # A request that the client itself repeats would count as a repeated step.
+    client = AsyncOpenAI(base_url=url, api_key="none", timeout=600, max_retries=0)
 
     async def look_up(number: int) -> int:
-        await provider.client.get(f"/orders/{number}", cast_to=object)
+        await client.get(f"/orders/{number}", cast_to=object)
         return number
 
     capabilities = []
@@ -22,7 +24,7 @@ def agent_for(url: str) -> Agent[None, str]:
         from titan.integrations.pydantic_ai import TitanDurability
 
         capabilities.append(TitanDurability())
-    model = OpenAIChatModel("loopback", provider=provider)
+    model = OpenAIChatModel("loopback", provider=OpenAIProvider(openai_client=client))
     return Agent(model, tools=[look_up], capabilities=capabilities)
 
 

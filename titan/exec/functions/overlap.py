@@ -200,6 +200,7 @@ class OverlappingHost(Host):
         # The default of a few threads would make the calls take turns in `asyncio.to_thread`.
         self._loop.set_default_executor(_LoopThreads(calls_max + 32))
         self._loader = ThreadPoolExecutor(1, thread_name_prefix="titan-loader")
+        self._beginning = asyncio.Lock()
         self._has_setup = False
         self._measuring = threading.Lock()
         self._inherited = contextlib.ExitStack()
@@ -311,7 +312,11 @@ class OverlappingHost(Host):
         if call.bound is None and not call.outcome.done():
             await self._loop.run_in_executor(self._loader, context.run, self._bind, call)
         if (work := await in_thread(context.run, self._begin, call)) is not None:
-            await asyncio.create_task(call.settle(work, call.outcome), context=context)
+            # One call begins in each turn of the loop, so that a burst does not stall those that run.
+            async with self._beginning:
+                running = asyncio.create_task(call.settle(work, call.outcome), context=context)
+                await asyncio.sleep(0)
+            await running
             await in_thread(context.copy().run, self._conclude, call)
         del self._running[call.order.attempt]
 

@@ -160,7 +160,7 @@ class OverlapExecutor(Resource[Execution]):
     def record(self, execution: Execution) -> ProcessRecord | None:
         """Return None once the call has returned. Only its result is then handed over."""
         shared = self._joined.get(execution.key)
-        found = shared and process_of(shared).record()
+        found = None if shared is None else process_of(shared).record()
         if shared is None or found is None or found.call is None:
             return None
         is_accompanied = execution.key in shared.accompanied
