@@ -29,7 +29,7 @@ from tests.cluster.cluster import titan
 from titan.compat.calls import sources
 from titan.errors import Conflict, UserError
 from titan.integrations.futures import TitanExecutor
-from titan.limits import CALL_INPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
+from titan.limits import BLOB_CACHED_BYTES_MAX, CALL_INPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from titan.sdk import TaskFuture, TitanClient, TitanJob, pipeline, task
 from titan.sdk.futures import session
 from titan.sdk.futures.fixed_code import FixedCode
@@ -150,6 +150,20 @@ def test_a_large_result_is_downloaded_only_on_request(cluster, monkeypatch):
     assert (mix.submit([first, last]).result(), fetched) == (mix(spread(1, 50_000)[::2]), [])
     assert (last.result()[0], len(parts.result()), fetched) == (3, 3, [1])
     assert type(parts[7].exception()) is IndexError
+
+
+def test_a_map_downloads_each_medium_result_once_and_keeps_their_order(cluster, monkeypatch):
+    _, _, spread, _ = tasks()
+    fetched, fetch = [], type(cluster._client)._fetched_value
+    monkeypatch.setattr(
+        type(cluster._client), "_fetched_value", lambda *it: (fetched.append(it[1]), fetch(*it))[1]
+    )
+    monkeypatch.setattr("titan.sdk.futures.future.SMALL_RESULTS_AT_ONCE", 2)
+    sizes = [6000, 1, 6001, 6002, 6003]
+    results = spread.map(range(5), sizes).result()
+    for result, expected in zip(results, map(spread, range(5), sizes), strict=True):
+        assert list(map(list, result)) == list(map(list, expected))
+    assert [blob.size <= BLOB_CACHED_BYTES_MAX for blob in fetched] == [True] * 4
 
 
 def test_a_large_result_comes_from_where_its_call_ran(cluster, monkeypatch):

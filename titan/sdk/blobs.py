@@ -22,7 +22,12 @@ from titan.atomic_files import replacing
 from titan.concurrently import together
 from titan.errors import Conflict, Unavailable, UserError
 from titan.ids import Digest
-from titan.limits import BUNDLE_TRANSFERS_AT_ONCE, CHANNEL_WINDOW_BYTES, UPLOAD_BYTES_PER_S_MIN
+from titan.limits import (
+    BLOB_SMALL_BYTES,
+    BUNDLE_TRANSFERS_AT_ONCE,
+    CHANNEL_WINDOW_BYTES,
+    UPLOAD_BYTES_PER_S_MIN,
+)
 from titan.project.bundle import Bundle
 from titan.project.bundle_parts import read_groups, write_tar
 from titan.project.bundle_upload import store_parts
@@ -30,6 +35,7 @@ from titan.sdk.jobs.packing import digest_of
 from titan.sdk.replaced_files import mode_for
 from titan.sdk.transport.session import ClientCore
 from titan.spec.blob_index import INDEX_BYTES_MAX, BlobIndex, is_index
+from titan.spec.model import BlobRef
 from titan.spec.version_gates import Since
 from titan.wire.blob_transfer import HashedFile, ask_offset, upload, upload_group
 from titan.wire.connection import Connection
@@ -276,9 +282,11 @@ class BlobsApi(ClientCore):
         """A whole blob that may be large, checked."""
         return await self._through_file(digest, Path.read_bytes)
 
-    async def _fetched_value(self, digest: Digest) -> bytearray:
+    async def _fetched_value(self, blob: BlobRef) -> bytearray:
         """The same in writable memory, which arrays use without another copy."""
-        return await self._through_file(digest, _content_of)
+        if blob.size <= BLOB_SMALL_BYTES:
+            return bytearray(await self._load(blob.digest))
+        return await self._through_file(blob.digest, _content_of)
 
     async def _through_file(self, digest: Digest, read: Callable[[Path], T]) -> T:
         with tempfile.TemporaryDirectory(prefix="titan-output-") as folder:

@@ -26,7 +26,6 @@ from titan.errors import Conflict, ConnectionLost, InvalidSpec, TimedOut, TitanE
 from titan.ids import Digest, JobId, RunId, is_digest, new_run_id
 from titan.limits import (
     BLOB_LEASE_MS_MIN,
-    BLOB_SMALL_BYTES,
     CALLS_AWAITED_MAX,
     LIST_PAGE_MAX,
     PROJECT_PACK_TRIES_MAX,
@@ -786,9 +785,7 @@ class CallsApi(RunsApi, ValuesApi):
             return view.output
         if view.transient:
             raise unreadable(view.id)
-        if view.blob.size <= BLOB_SMALL_BYTES:
-            return bytearray(await self._load(view.blob.digest))
-        return await self._fetched_value(view.blob.digest)
+        return await self._fetched_value(view.blob)
 
     async def _value(self, run: str, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
