@@ -38,6 +38,8 @@ from titan.spec.version_gates import Since
 _ROWS_PER_BLOCK: Final = 1024
 _ROW_BYTES: Final = 128  # what a row costs besides its value
 _LATER_ROW_BYTES: Final = 8  # noting a row takes as long as encoding so many
+_RUN_ROWS: Final = 4  # noting a run takes as long as noting so many jobs
+_PIPELINE_ROWS: Final = 64  # and so does copying a saved pipeline
 _SEEN_BYTES: Final = 24  # of an event that a trigger remembers
 
 
@@ -86,7 +88,7 @@ class FrozenRuns:
             for some in by_size(as_they_were, size_of=len):
                 yield encode_block("runs", some)
 
-        return Later(encode, rows=len(runs))
+        return Later(encode, rows=_RUN_ROWS * len(runs))
 
     def _long(self, run: Run) -> Iterator[bytes | Later]:
         saved: _Saved = {}
@@ -285,7 +287,10 @@ def _saved(state: State) -> Iterator[Later]:
     shares_jobs = state.version >= Since.LARGE_SITES
     for saved in state.pipelines.values():
         copy = msgspec.structs.replace(saved, versions=dict(saved.versions))
-        yield Later(partial(_versions, copy, shares_jobs=shares_jobs), rows=len(copy.versions))
+        yield Later(
+            partial(_versions, copy, shares_jobs=shares_jobs),
+            rows=_PIPELINE_ROWS + len(copy.versions),
+        )
 
 
 def _versions(saved: SavedPipeline, *, shares_jobs: bool) -> Iterator[bytes]:

@@ -97,7 +97,7 @@ class Pool:
         """Return a heap of the entries with enough free resources. In a full fleet, this scan is far
         cheaper than taking every member off the heap and putting it back."""
         entries = list(self._heap)
-        self._work.done += 2 * len(entries) // COMPARISONS_PER_UNIT
+        self._work.done += 6 * len(entries) // COMPARISONS_PER_UNIT  # each is a cache miss
         for name, amount in need.others:
             if name not in filters.CARD_RESOURCES:
                 entries = [entry for entry in entries if entry[2].room_for(name) >= amount]
