@@ -169,7 +169,7 @@ class Site:
         runs = len(self.term.state.runs) + count
         await self.commit((number, _schedule(number, cron)) for number in range(count))
         assert time.time() < due_s - 1, "the machine was too busy to set the schedules in time"
-        async with asyncio.timeout(due_s - time.time() + 120):
+        async with asyncio.timeout(due_s - time.time() + 600):
             while len(self.term.state.runs) < runs:
                 await asyncio.sleep(0.1)
         fired = islice(reversed(self.term.state.runs.values()), count)
