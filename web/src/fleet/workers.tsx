@@ -121,7 +121,7 @@ function Card({ worker, health, fleet, onAsk }: CardProps) {
         </ul>
       )}
       <ul className="now">
-        {worker.jobs.length === 0 && <li className="idle">{worker.state === "lost" ? "offline" : "idle"}</li>}
+        {worker.jobs.length === 0 && <li className="idle">{worker.state === "lost" ? "offline" : worker.running > 0 ? "busy in other namespaces" : "idle"}</li>}
         {worker.jobs.slice(0, JOBS_SHOWN).map((job) => (
           <li key={job}>
             <Link href={`/runs/${job.split("/")[0]}`}>{job.split("/").slice(1).join("/")}</Link>
