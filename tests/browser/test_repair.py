@@ -8,6 +8,9 @@ import pytest
 
 from tests.browser.axe import findings
 from tests.browser.dashboard import change, shown, visit
+from tests.fsm.driver import job
+from titan.api.runs import SubmitRun
+from titan.ids import new_run_id
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session")]
 
@@ -54,3 +57,15 @@ async def test_failed_runs_take_the_fix_and_bad_items_are_skipped(cluster, page)
     await click("Skip", inside=page.get_by_role("dialog"))
     await shown(page, ".run-head", "1 marked")
     assert await runs[0].wait(60) == "COMPLETED"
+
+    for _ in range(3):
+        jobs = (job("mail", delay_ms=3_600_000),)
+        await cluster.client._submit(
+            SubmitRun(run=new_run_id(), name="mail", jobs=jobs, is_detached=True)
+        )
+    await visit(page, cluster, "/runs")
+    await shown(page, ".detached-tasks", "mail")
+    await shown(page, ".run-count", "2 runs")
+    assert await findings(page) == []
+    await page.get_by_role("link", name="3 pending: mail").click()
+    await shown(page, ".run-count", "3 runs")
