@@ -438,8 +438,11 @@ class Workload:
         return bundle.digest
 
     async def _upload(self, client: AsyncClient) -> None:
-        path = self.world.folder / f"upload-{self.rng.randrange(6)}"
-        path.write_bytes(path.name.encode() * self.rng.choice((1, 1000, 60_000)))
+        name, times = f"upload-{self.rng.randrange(6)}", self.rng.choice((1, 1000, 60_000))
+        # Each content has its own path, since another client may still be uploading it.
+        path = self.world.folder / f"uploads-{times}" / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(name.encode() * times)
         began_ms = self.world.committed_ms()
         try:
             digest = await client.upload_file(path)

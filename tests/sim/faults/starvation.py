@@ -40,6 +40,11 @@ class Starvation(Hurting):
             rng.random() < 0.5,
         )
         until_s = world.loop.now + rng.uniform(1, 3) * (4 if is_alone else 1)
+        awake_share = 0.1
+        if is_alone and not world.faults.count:
+            # Work takes no virtual time, so only a brief waking keeps workers from reconnecting.
+            stalls_s, is_shared, awake_share = (4.5,), True, 0.00001
+            until_s = world.loop.now + 8
 
         def stall() -> None:
             self._is_on = not world.faults.is_over and world.loop.now < until_s
@@ -50,7 +55,7 @@ class Starvation(Hurting):
                 if not master.is_paused:
                     master.pause()
                     world.loop.later(stall_s, master.resume)
-            world.loop.later(stall_s / 0.9, stall)
+            world.loop.later(stall_s / (1 - awake_share), stall)
 
         stall()
         return f"{'with all masters' if is_shared else 'alone'}, stalls of {stalls_s} s"
