@@ -59,12 +59,14 @@ import work
 def square(x):
     return x * x
 
+overlapping = work.echo.options(calls_per_process=4) if edition == 3 else work.echo
 place = work.Place(pathlib.Path("a"))
 assert work.echo.submit(place).result() == (place, expected)
 assert work.nested.submit().result() == (1, expected)
 assert work.echo.options(isolated=True).submit(2).result() == (2, expected)
 assert work.echo.options(cache="1h").submit(sys.version).result() == (sys.version, expected)
 assert work.echo.options(environment="auto").submit(3).result() == (3, expected)
+assert overlapping.submit(4).result() == (4, expected)
 with TitanExecutor() as executor:
     assert executor.submit(work.minor).result() == expected
 with TitanExecutor(initializer=work.minor) as executor:
@@ -73,7 +75,7 @@ with TitanExecutor(initializer=work.minor) as executor:
 with_code = [
     square.options(retries=2).submit(3),
     square.options(serializer="cloudpickle").submit(3),
-    work.echo.submit(lambda: 7),
+    overlapping.submit(lambda: 7),
     work.closure.submit(),
 ]
 if sys.argv[3] == "with code":

@@ -211,7 +211,7 @@ from titan.sdk import step, task, use_edition
 
 use_edition(3)
 
-@task
+@task(calls_per_process=4)
 def make(size):
     return bytes(step("size", int, size))
 
@@ -230,7 +230,7 @@ def test_setup_checkpoints_and_artifacts_work(local, tmp_path):
     assert "20000000" in done.stdout
 
 
-def test_nested_calls_steps_and_large_values_work(local, tmp_path):
+def test_nested_and_overlapping_calls_steps_and_large_values_work(local, tmp_path):
     (tmp_path / "calls.py").write_text(CALLS)
     done = python("calls.py", cwd=tmp_path, masters=local.addresses)
     assert done.stdout == "[1, 5000000]\n", done.stderr
