@@ -463,5 +463,12 @@ async def test_a_closed_connection_leaves_no_socket_behind(tmp_path: Path) -> No
     connection.close()
     await connection.wait_closed()
     assert socket.fileno() == -1
+
+    connection = await dial(listener.address, HELLO, Refusing(), tls=here.client)
+    socket = connection._transport.get_extra_info("socket")
+    connection._transport.close()  # as asyncio does just before it reports a lost connection
+    connection.hang_up()
+    await connection.wait_closed()
+    assert socket.fileno() == -1
     listener.close()
     await listener.wait_closed()

@@ -232,7 +232,12 @@ class Connection(asyncio.Protocol):
         elif not self.is_closed:
             self.flush()
             self._shut(error or ConnectionLost("closed by this side"))
-            self._transport.abort() if error else self._transport.close()
+            if error:
+                self._transport.abort()
+            elif (
+                not self._transport.is_closing()
+            ):  # Closed twice, a TLS transport cannot be aborted.
+                self._transport.close()
 
     def hang_up(self) -> None:
         """`close` without the round trip in which the other side ends TLS as well."""
