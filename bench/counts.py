@@ -27,8 +27,8 @@ from titan.errors import TitanError
 from titan.fsm.machine import Machine
 from titan.ids import JobId, RunId, WorkerId
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.proposer import Proposer
 from titan.master.leader.worker_sessions import WorkerSession
+from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.spec.model import JobSpec
 from titan.wire.connection import Connection

@@ -19,9 +19,9 @@ from hypothesis import settings
 from hypothesis.internal.conjecture import providers
 
 from titan.cli import local
+from titan.common.user_log import warn_once
 from titan.spec import fast_paths
 from titan.spec.field_rules import Fast
-from titan.user_log import warn_once
 
 pytest_plugins = ["tests.cluster.fixtures", "tests.tiers"]
 

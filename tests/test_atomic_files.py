@@ -6,7 +6,7 @@ import stat
 
 import pytest
 
-from titan.atomic_files import make_folder_durably, move_durably, replace_file, replacing
+from titan.common.atomic_files import make_folder_durably, move_durably, replace_file, replacing
 
 
 @pytest.mark.parametrize("concurrent", [False, True])

@@ -1,6 +1,6 @@
 """Exponential backoff."""
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 
 
 def test_it_doubles_up_to_the_cap_and_integers_stay_exact():

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from titan.polling import Poll
+from titan.common.polling import Poll
 
 
 @pytest.mark.parametrize("timeout_s", [None, 3600])

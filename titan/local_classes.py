@@ -16,8 +16,8 @@ from weakref import WeakSet
 
 from cloudpickle import cloudpickle
 
-from titan.lazy_annotations import cloud_dumps, cloud_pickler, read_annotations
-from titan.user_log import warn
+from titan.common.lazy_annotations import cloud_dumps, cloud_pickler, read_annotations
+from titan.common.user_log import warn
 
 _PLAIN: Final = (str, bytes, int, float, bool, type(None))
 _WRAPPED: Final = {property: "fget", classmethod: "__func__", staticmethod: "__func__"}

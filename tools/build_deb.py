@@ -20,7 +20,7 @@ from titan.cli.servers import layout
 from titan.cli.servers.layout import HOME, PROGRAM, SHARED_USER_DATA, UNITS, data_of, settings_of
 from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.servers.systemd_units import NODE, WORKER, Service, unit
-from titan.extras import OF_MASTERS
+from titan.common.extras import OF_MASTERS
 
 ROOT: Final = Path(__file__).parents[1]
 BUILD: Final = ROOT / "build/deb"

@@ -397,7 +397,7 @@ def _nouns(prefix: str) -> list[str]:
         imports.loaded[home].add(client)
     imports.loaded[MODULE].add("builtins")
     imports.loaded["titan.spec.durations"] |= {"Duration", "seconds_of"}
-    imports.loaded["titan.moments"] |= {"Moment", "check_moments", "timestamp_ms_of"}
+    imports.loaded["titan.common.moments"] |= {"Moment", "check_moments", "timestamp_ms_of"}
     imports.loaded["titan.sdk.listing"] |= {"one_named", "rows_needed", "selected"}
     imports.loaded["titan.sdk.names"] |= {"Pick", "job_and_run"}
     imports.typed["typing"].add("Any")

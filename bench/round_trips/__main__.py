@@ -21,7 +21,7 @@ from bench.round_trips import patient, work
 from bench.round_trips.lockstep import Lockstep
 from chaos.launcher import Issuer
 from titan.cli.local import Member
-from titan.polling import Poll
+from titan.common.polling import Poll
 
 COMMITTED = ROOT / "bench" / "round_trips.json"
 START_S = 60

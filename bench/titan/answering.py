@@ -19,7 +19,7 @@ import uvloop
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.ids import AttemptId, WorkerId, new_worker_id
-from titan.master.gc_tuning import THRESHOLDS
+from titan.master.process.gc_tuning import THRESHOLDS
 from titan.wire.channel import Channel
 from titan.wire.messages import (
     ROLE_WORKER,

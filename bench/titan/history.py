@@ -61,7 +61,7 @@ from titan.fsm.kernel.outcomes import Applied
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId, run_id_of
 from titan.master.history.archiver import expired_files
 from titan.master.history.writing import Draft
-from titan.master.membership.identity import load_identity, save_identity
+from titan.master.peers.identity import load_identity, save_identity
 from titan.master.state.replica import Replica
 from titan.sdk import AsyncClient, TitanJob
 from titan.spec.model import JobSpec

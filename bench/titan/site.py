@@ -47,8 +47,8 @@ from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.state.model import Worker
 from titan.ids import JobId, WorkerId, run_id_of
 from titan.master import app
-from titan.master.config import MasterConfig
-from titan.master.slices import in_slices
+from titan.master.process.config import MasterConfig
+from titan.master.process.slices import in_slices
 from titan.master.wiring import Master
 from titan.sched.workers.liveness import Leases
 from titan.security.own_files import OwnFiles

@@ -18,7 +18,7 @@ import uvloop
 from bench.titan.answering import AnsweringWorker
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
-from titan.master.gc_tuning import THRESHOLDS
+from titan.master.process.gc_tuning import THRESHOLDS
 from titan.wire.messages import ROLE_WORKER, AttemptEnded, Hello, Register, Registered
 from titan.wire.room import make_room
 

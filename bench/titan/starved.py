@@ -24,10 +24,10 @@ from msgspec.structs import replace
 from bench.titan.answering import AnsweringWorker
 from bench.titan.cluster import BenchCluster, bench_cluster, own_tls
 from titan.api.commands import VERSION
+from titan.common.polling import Poll
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
-from titan.master.gc_tuning import THRESHOLDS
-from titan.polling import Poll
+from titan.master.process.gc_tuning import THRESHOLDS
 from titan.sdk import AsyncClient, TitanJob
 from titan.wire.messages import ROLE_WORKER, Hello, Register
 from titan.wire.room import make_room

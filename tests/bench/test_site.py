@@ -28,13 +28,13 @@ from titan.api.runs import CancelRun, ListRuns
 from titan.api.schedules import ListSchedules
 from titan.api.triggers import ListTriggers, SetTriggers
 from titan.errors import NotFound, UserError
-from titan.fsm import views
+from titan.fsm.dates import needs, seams
 from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.triggers import needs, seams
+from titan.fsm.queries import views
 from titan.fsm.triggers.handlers import set_triggers
 from titan.ids import run_id_of
-from titan.master.gateway import LOCAL
+from titan.master.access.gateway import LOCAL
 from titan.master.history.reading import Reading
 from titan.master.http.activity import ActivityQuery, get_activity
 from titan.master.leader.fleet_status import FleetWatch

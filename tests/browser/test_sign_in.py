@@ -17,7 +17,7 @@ from tests.oidc import running
 from titan.api.pipelines import SavePipeline
 from titan.api.schedules import SetSchedule
 from titan.cli.local import quiet_ports
-from titan.master.http.identities import COOKIE
+from titan.master.access.identities import COOKIE
 from titan.sdk import AsyncClient, TitanJob
 from titan.spec.model import JobSpec, ScheduleSpec
 

@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from titan import extras, limits
+from titan import limits
 from titan.cli.main import ENTRIES
 from titan.cli.servers.worker import worker
+from titan.common import extras
+from titan.common.warning_codes import WARNING_CODES
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.fields import JOB_FIELDS, ROOT_FIELDS
-from titan.warning_codes import WARNING_CODES
 from tools.docs.common import Undocumented
 from tools.docs.hooks import GENERATORS, PLACEHOLDER, generate
 

@@ -22,7 +22,7 @@ from titan.cli.checkup.findings import Finding
 from titan.cli.checkup.masters import Seen
 from titan.cli.checkup.processes import MASTER, WORKER, Process
 from titan.errors import TimedOut
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import WorkerId
 from titan.sdk import AsyncClient
 from titan.security import certificates

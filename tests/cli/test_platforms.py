@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from titan import system_calls
+from titan.common import system_calls
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.launch import env_vars, old_bash
 from titan.exec.python import installers

@@ -9,8 +9,8 @@ from titan.api.fleet import Depth, FleetStatus, Queues, WorkerHealth
 from titan.cli.display.screen import keys_in
 from titan.cli.monitor.top_pages import Choice, page
 from titan.cli.text import columns_of
-from titan.fsm import overview
-from titan.fsm.views import run_view
+from titan.fsm.queries import overview
+from titan.fsm.queries.views import run_view
 from titan.ids import RunId, WorkerId
 
 WAITS = Depth(requirement=("GPU",), jobs=3, code="capability", text="no worker offers GPU")

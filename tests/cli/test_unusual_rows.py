@@ -11,7 +11,7 @@ from titan.api.pipelines import SavePipeline
 from titan.api.schedules import ListSchedules, SetSchedule
 from titan.cli import ask
 from titan.cli import main as cli_main
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import new_run_id
 from titan.sdk.payloads import plain_value
 from titan.spec.model import ScheduleSpec

@@ -32,7 +32,9 @@ from pathlib import Path
 from typing import IO
 
 # This is loaded by its path, because in the server of a past release `titan` is that release.
-open_process = runpy.run_path(f"{Path(__file__).parents[2]}/titan/system_calls.py")["open_process"]
+open_process = runpy.run_path(f"{Path(__file__).parents[2]}/titan/common/system_calls.py")[
+    "open_process"
+]
 
 MAIN = "titan.cli.main"
 READ_AT_STARTUP = ("PYTHON", "LANG", "LC_", "LD_", "SSL", "TZ", "TITAN_TEST_NO_FAST_PATHS")

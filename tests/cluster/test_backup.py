@@ -14,8 +14,8 @@ import pytest
 from tests.cluster.cluster import Cluster, Member, running, titan, wait_until
 from titan.cli.local import quiet_ports
 from titan.errors import UserError
-from titan.master.state import backup_place
-from titan.master.state.backup_place import BackupPlace
+from titan.master.backups import place as backup_place
+from titan.master.backups.place import BackupPlace
 from titan.sdk import AsyncClient
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

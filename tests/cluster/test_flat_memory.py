@@ -168,7 +168,7 @@ async def test_with_tls(tmp_path, monkeypatch):
 
 FROZEN_CYCLE = """
 import asyncio, gc, weakref
-from titan.master import gc_tuning
+from titan.master.process import gc_tuning
 
 async def main():
     gc_tuning.FULL_EVERY_S, gc_tuning.FREEZE_EVERY_S = 0, 0.01

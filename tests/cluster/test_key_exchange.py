@@ -12,8 +12,8 @@ import pytest
 from tests.cluster.cluster import Cluster, kill, running, titan, wait_until
 from tests.cluster.test_members import newcomer
 from titan.errors import AccessDenied, Unavailable
-from titan.master.key_exchange import KeyExchange
-from titan.master.membership.peers import Peers, hello_of_master
+from titan.master.keys.exchange import KeyExchange
+from titan.master.peers.connections import Peers, hello_of_master
 from titan.security.keyring import Keyring, KeyringMissing, new_secrets_key
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing

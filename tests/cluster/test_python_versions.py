@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 CLIENTS = os.environ.get("TITAN_TEST_CLIENTS", "").split()
 PRETEND = """
 from titan.calls import by_value
-by_value._PYTHON, by_value.INVOKE = "cpython 3.99", "a call of cpython 3.99"
+by_value.PYTHON, by_value.INVOKE = "cpython 3.99", "a call of cpython 3.99"
 """
 MODULE = """
 import dataclasses, pathlib, sys

@@ -19,7 +19,7 @@ from unittest import mock
 from titan.errors import TimedOut
 from titan.integrations.futures import TitanExecutor
 from titan.sdk import TitanClient, current, pipeline, step, task
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 
 def place(name):
     return Path(FOLDER, f"{os.environ['TITAN_RUN_ID']}-{name}")
@@ -93,7 +93,7 @@ def changed(way: str):
 @task(retries=1)
 def kept(way: str):
     number, logged = current().number, []
-    logging.getLogger("titan.user_log").filters = [logged.append]
+    logging.getLogger("titan.common.user_log").filters = [logged.append]
     submit = TitanExecutor().submit if way == "executor" else TitanClient().submit
     submit(write, "new" if number == 2 and way != "same" else "old").result()
     submit(count, "behind").result()

@@ -17,8 +17,8 @@ from tests.cluster.cluster import Cluster, Member, kill, titan, wait_until
 from tests.cluster.pipelines import write_pipeline
 from titan.api.services import ServiceView
 from titan.cli.local import quiet_ports
+from titan.common.polling import Poll
 from titan.errors import Conflict, DeployFailed, TitanError
-from titan.polling import Poll
 from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]

@@ -13,7 +13,7 @@ from tests.fsm.test_run_dates import by_key_alone, starting
 from tests.master.test_bundle_scans import as_zip, scan_bundle
 from titan.api.jobs import AssignAttempt
 from titan.api.pipelines import SavePipeline
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
 
 CACHED = {"cache_ms": 10**6, "edition": 3}
 

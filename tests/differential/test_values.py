@@ -40,10 +40,10 @@ from hypothesis import strategies as st
 from hypothesis.extra import numpy as st_np
 from hypothesis.extra import pandas as st_pd
 
-from titan import user_log
 from titan.api.commands import VERSION
 from titan.calls.exceptions import dump_error, read_error, restore
 from titan.calls.values import noted_result
+from titan.common import user_log
 from titan.exec.functions.codec import CallFailed, Functions, Target
 from titan.exec.functions.protocol import CallOrder
 from titan.integrations.futures import TitanExecutor

@@ -32,7 +32,7 @@ ctypes.CDLL = lambda *arguments, **options: libc
 """
 PROGRAM = """
 import os, select, signal
-from titan.system_calls import memory_file, open_process, spawn_session
+from titan.common.system_calls import memory_file, open_process, spawn_session
 
 signal.signal(signal.SIGTERM, signal.SIG_IGN)
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])

@@ -30,11 +30,11 @@ from titan.api.storage import PruneRuns
 from titan.cli.local import quiet_ports
 from titan.cli.monitor import outputs
 from titan.errors import Conflict, NotFound, Unavailable
-from titan.fsm import audit
+from titan.fsm.cluster import audit
 from titan.ids import new_run_id
+from titan.master.backups.restoring import restore
 from titan.master.blobs.packs import Packs
 from titan.master.history.archiver import Archiver
-from titan.master.state.restoring import restore
 from titan.mcp.operations import OverviewTools
 from titan.mcp.runs import RunTools
 from titan.mcp.service import Limits, Service

@@ -21,11 +21,11 @@ from titan.calls.pickles import dump_result
 from titan.calls.plain_outputs import NoJson, plain_of
 from titan.calls.values import serialize_result
 from titan.cli.monitor.outputs import _decoded, _for_json
-from titan.fsm.jobs.filling import data_for
-from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.expressions.filling import data_for
+from titan.fsm.graph.subrun_links import subrun_of
 from titan.ids import RunId
+from titan.master.duties.event_triggers import command_for
 from titan.master.http.outputs import shown
-from titan.master.leader.event_triggers import command_for
 from titan.mcp.operations import _output_text
 from titan.spec.expressions import parse
 from titan.spec.model import Input, TriggerSpec

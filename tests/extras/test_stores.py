@@ -15,10 +15,10 @@ import pytest
 from tests.fsm.driver import MachineDriver
 from titan.api.backups import ListBackupPlans, PlanBackups
 from titan.errors import Unavailable
-from titan.fsm.views import read
-from titan.master.leader.file_listing import look
-from titan.master.state.backup_place import BackupPlace, name_of
-from titan.master.state.backup_process import Order, back_up
+from titan.fsm.queries.views import read
+from titan.master.backups.place import BackupPlace, name_of
+from titan.master.backups.process import Order, back_up
+from titan.master.duties.file_listing import look
 from titan.spec.stores import typed_options
 
 SERVER = Path("/usr/lib/openssh/sftp-server")

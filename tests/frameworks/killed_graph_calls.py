@@ -22,10 +22,10 @@ from langgraph.types import Command, StateUpdate, interrupt
 
 from tests.frameworks.killed_langgraph import Mailer, _essence, _talking, chain, on
 from tests.frameworks.kills import _effects, attempt, check, die, effect, is_retry, sampled
+from titan.common.user_log import UserLog
 from titan.errors import Conflict
 from titan.integrations.langgraph import TitanSaver, durable
 from titan.sdk import step
-from titan.user_log import UserLog
 
 REFUSED = "step_not_replayable"
 

@@ -89,7 +89,7 @@ def plugin(name="pydantic_ai_plugin"):
 
 
 def warnings_of(code):
-    with mock.patch("titan.user_log.UserLog.warning") as warn:
+    with mock.patch("titan.common.user_log.UserLog.warning") as warn:
         killed(code())
     return [*map(str, warn.mock_calls)]
 

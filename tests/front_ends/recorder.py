@@ -14,7 +14,7 @@ from tests.fsm.driver import MachineDriver
 from titan.api import commands, queries
 from titan.api.files import LinkBlobs
 from titan.api.usage import GetUsage, UsageReport, UsageRow
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.master.history.store import SegmentStore
 from titan.master.http.api import Api
 from titan.master.http.log_search import Finder

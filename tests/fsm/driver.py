@@ -15,8 +15,8 @@ from titan.api.workers import DescribeWorker, JoinWorker
 from titan.fsm.kernel.events import AnyEvent
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.machine import Machine
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
 

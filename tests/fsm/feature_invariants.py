@@ -10,20 +10,20 @@ from tests.fsm import table_invariants
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
+from titan.fsm.dates.needs import entry_of
 from titan.fsm.files import blob_refs, log_packs
-from titan.fsm.jobs.retry_policy import service_policy_of
+from titan.fsm.graph import propagation
 from titan.fsm.kernel import timers
-from titan.fsm.propagation import pending
-from titan.fsm.services import deployments
-from titan.fsm.services.deployments import key_of
+from titan.fsm.kernel.trigger_outbox import INSIDE
+from titan.fsm.replicas import deployments
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.rules.retry_policy import service_policy_of
 from titan.fsm.sharing import claims, quotas
 from titan.fsm.state.model import Run, State, is_ready
 from titan.fsm.state.propagation import Mutating
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, KeyClaim
 from titan.fsm.triggers.events import PAUSED
-from titan.fsm.triggers.needs import entry_of
-from titan.fsm.triggers.outbox import INSIDE
 from titan.ids import AttemptId, RunId
 from titan.limits import (
     CHANNELS_MAX,
@@ -94,7 +94,7 @@ def _validate_outputs(state: State) -> None:
 
 def _is_being_marked(state: State, run: str, job: str) -> bool:
     """A job that is marked as succeeded keeps its files while its descendants are reopened."""
-    work = pending.operation_at(state, state.runs[run])
+    work = propagation.operation_at(state, state.runs[run])
     if not (isinstance(work, Mutating) and work.is_blocked and work.mark and work.part):
         return False
     return work.mark.action == "succeed" and work.part.root == job

@@ -28,16 +28,22 @@ from tests.fsm.feature_invariants import (
 from titan import limits
 from titan.api import commands
 from titan.api.states import JobState
-from titan.fsm.jobs import ranks
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import asks_first, decode_spec, policy_of
-from titan.fsm.jobs.triggers import TriggerVerdict, as_parent, assess, fires_early, has_settled
+from titan.fsm.graph import propagation as settling
+from titan.fsm.graph.subrun_links import subrun_of
+from titan.fsm.jobs import retention
+from titan.fsm.jobs.worker_resources import count_anew
 from titan.fsm.kernel import timers
-from titan.fsm.pipelines import capacity
-from titan.fsm.propagation import pending as settling
-from titan.fsm.runs import retention
-from titan.fsm.runs.run_state import is_over, run_state
-from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.results.run_state import is_over, run_state
+from titan.fsm.rules import namespace_capacity, ranks
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import asks_first, decode_spec, policy_of
+from titan.fsm.rules.trigger_rules import (
+    TriggerVerdict,
+    as_parent,
+    assess,
+    fires_early,
+    has_settled,
+)
 from titan.fsm.snapshot.codec import decode_rows
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.features import UNKNOWN, features_of
@@ -47,7 +53,6 @@ from titan.fsm.state.records import AWAITED, JOINED, LAUNCH_STATES
 from titan.fsm.state.security import ANYBODY
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS
 from titan.fsm.workers.handlers import MODES
-from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId, RunId
 from titan.limits import RESULTS_KNOWN_MAX
 from titan.spec.model import JobSpec
@@ -491,7 +496,7 @@ def _validate_pipelines(state: State) -> None:
             jobs = [version.jobs for version in saved.versions.values()]
             size += 512 * len(jobs) - sum(map(len, jobs)) + sum(map(len, set(jobs)))
     assert sum(state.pipelines_bytes.values()) == size, f"{size} bytes, not {state.pipelines_bytes}"
-    assert state.pipelines_bytes == capacity.recount(state)
+    assert state.pipelines_bytes == namespace_capacity.recount(state)
 
 
 def _validate_pools(state: State, counted: dict[tuple[str, tuple[str, ...]], int]) -> None:

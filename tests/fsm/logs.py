@@ -150,9 +150,9 @@ from titan.api.workers import (
     SettleLaunch,
     SetWorkerMode,
 )
+from titan.fsm.graph import submitted
 from titan.fsm.kernel.handlers import UNBOUNDED
 from titan.fsm.machine import Machine
-from titan.fsm.runs import submitted
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.records import AWAITED
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId

@@ -5,9 +5,9 @@ from __future__ import annotations
 from itertools import pairwise
 
 from titan.api.states import JobState, RankRecord
-from titan.fsm.audit import _bound
-from titan.fsm.jobs.ranks import first_of, peers_of
-from titan.fsm.namespaces.handlers import holdings
+from titan.fsm.cluster.audit import _bound
+from titan.fsm.cluster.namespaces import holdings
+from titan.fsm.rules.ranks import first_of, peers_of
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import BLOCKED_MS
 from titan.fsm.state.model import TABLES, Attempt, State

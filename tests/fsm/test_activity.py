@@ -24,7 +24,7 @@ from titan.api.runs import AddJobs, RetryJob
 from titan.api.schedules import ListSchedules, PauseSchedule, SetSchedule
 from titan.errors import UserError
 from titan.fsm.kernel.events import AttemptAssigned
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.limits import GRID_JOBS_MAX, SEARCH_WORDS_MAX, TIMELINE_ROWS_MAX
 from titan.master.http.activity import with_firings

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from titan.api.commands import VERSION
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.runs.admission import make_job, make_jobs
+from titan.fsm.rules.admission import make_job, make_jobs
 from titan.limits import JOB_SPEC_BYTES_MAX
 from titan.spec.model import BlobRef, Call, JobSpec
 

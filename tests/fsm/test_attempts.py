@@ -13,9 +13,9 @@ from titan.api.coordination import KvPut
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.workers import ExpireWorker, SetWorkerMode
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AttemptAssigned, AttemptRevoked, JobReady, TimerSet
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import LOSSES_IN_A_ROW_MAX
 from titan.spec.more_memory import MoreMemory

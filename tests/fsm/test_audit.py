@@ -16,9 +16,9 @@ from titan.api.runs import CancelRun, SubmitRun
 from titan.api.schedules import PauseSchedule, SetSchedule
 from titan.api.security import EndSessions, SetUser
 from titan.api.workers import RecordLaunch, SetPool, SetWorkerMode
-from titan.fsm import audit
+from titan.fsm.cluster import audit
 from titan.fsm.machine import Machine
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import RunId
 from titan.spec.model import ScheduleSpec
 

@@ -14,9 +14,9 @@ from titan.api.cluster import RaiseVersion
 from titan.api.commands import VERSION
 from titan.api.security import Bar, DropRoot, RemoveUser, SetUser, TrustRoot
 from titan.fsm.kernel.outcomes import Applied, Rejected
+from titan.fsm.queries.views import read
 from titan.fsm.security import authorities
 from titan.fsm.snapshot.codec import decode
-from titan.fsm.views import read
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from titan.api.schedules import GetSchedule, StopBackfill
 from titan.errors import Conflict
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 
 
 def day(number: int) -> str:

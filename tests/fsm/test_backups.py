@@ -14,7 +14,7 @@ from titan.api.backups import (
     NoteBackup,
     PlanBackups,
 )
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 
 
 def seen(machine: MachineDriver) -> BackupPlanView:

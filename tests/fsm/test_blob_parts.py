@@ -11,7 +11,7 @@ from titan.api.runs import SubmitRun
 from titan.errors import AccessDenied, Conflict
 from titan.fsm.kernel.outcomes import Rejected
 from titan.limits import BLOB_LEASE_MS
-from titan.master.blobs.access import BlobAccess
+from titan.master.access.blobs import BlobAccess
 from titan.security.permissions import SUBMIT, VIEW, Principal
 from titan.spec.blob_index import BlobIndex
 

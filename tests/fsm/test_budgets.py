@@ -31,7 +31,7 @@ from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import HISTORY_KEEP_MS
 from titan.spec.budgets import BudgetSpec
@@ -299,7 +299,7 @@ def test_a_waiting_job_that_is_cancelled_and_retried_still_has_to_be_paid(
 def test_many_jobs_are_paid_over_several_entries(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.fsm.budgets.payments.PAID_PER_ENTRY", 3)
+    monkeypatch.setattr("titan.fsm.jobs.payments.PAID_PER_ENTRY", 3)
     run = machine.submit(jobs(8), budget=BudgetSpec(jobs=1, on_limit="queue"))
     machine.wait(0)
     machine.do(raised(run, 8))

@@ -17,8 +17,8 @@ from titan.api.jobs import FinishAttempt, GetResults, ReleaseAttempt
 from titan.api.runs import AddJobs, CancelRun, RetryJob, StageJobs, SubmitRun
 from titan.fsm.kernel.events import RunChanged
 from titan.fsm.machine import Machine
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import State
-from titan.fsm.views import read
 from titan.ids import JobId, RunId
 from titan.limits import OUTPUT_BYTES_MAX, STREAM_BYTES_MAX
 from titan.spec.call_marks import RAISED

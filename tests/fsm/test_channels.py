@@ -22,7 +22,7 @@ from titan.api.gates import DecideGate
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import CancelRun, RetryJob
 from titan.api.schedules import FireSchedule, SetSchedule
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.spec.model import JobSpec, ScheduleSpec
 

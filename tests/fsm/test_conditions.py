@@ -13,9 +13,9 @@ from titan import limits
 from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import AddJobs, CancelRun, RetryJob, StageJobs, SubmitRun
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import JobReady
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.ids import JobId, RunId
 from titan.spec.model import TRIGGERS, JobSpec
 
@@ -237,7 +237,7 @@ def test_looking_for_ancestors_has_a_bound(
 def test_one_expression_reads_only_so_much(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.fsm.jobs.filling.EXPRESSION_DATA_BYTES_MAX", 100)
+    monkeypatch.setattr("titan.fsm.expressions.filling.EXPRESSION_DATA_BYTES_MAX", 100)
     run = machine.submit([job("a"), job("b", "a", when="outputs.a == 'x'")])
     put_out(machine, run, "a", b"y" * 101)
     machine.wait(0)

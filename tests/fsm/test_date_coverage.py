@@ -9,10 +9,10 @@ import pytest
 from tests.fsm.test_date_triggers import FRIDAY, World
 from titan.api import backfills
 from titan.api.schedules import GetSchedule, ScheduledRun
+from titan.fsm.dates.calendars import steps_due
 from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import Run
-from titan.fsm.triggers.calendars import steps_due
-from titan.fsm.views import read
 from titan.spec.cron import Calendar
 from titan.spec.dates import ms_of
 from titan.spec.timetable import interval_on

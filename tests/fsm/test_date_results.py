@@ -12,7 +12,7 @@ from titan.api.repairs import RepairRun
 from titan.api.runs import RetryJob
 from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.ids import RunId
-from titan.master.run_dates import dated
+from titan.master.requests.writes import dated
 from titan.spec.model import Concurrency, Input, ScheduleSpec
 
 

@@ -16,14 +16,14 @@ from titan.api.schedules import (
     SetSchedule,
     TriggerSchedule,
 )
+from titan.fsm.dates.calendars import missing
+from titan.fsm.dates.superseded import successors
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.repairs.superseded import successors
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import Run
 from titan.fsm.state.triggers import DatedRun
-from titan.fsm.triggers.calendars import missing
-from titan.fsm.views import read
 from titan.ids import RunId
-from titan.master.run_dates import dated
+from titan.master.requests.writes import dated
 from titan.spec.model import Input, ScheduleSpec
 
 

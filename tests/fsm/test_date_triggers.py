@@ -14,9 +14,9 @@ from titan.api.schedules import PauseSchedule
 from titan.api.triggers import DeleteTrigger, GetTrigger, SetTriggers
 from titan.fsm.activity.attention import conditions, open_failures
 from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import Run
-from titan.fsm.views import read
-from titan.master.leader.event_triggers import command_for
+from titan.master.duties.event_triggers import command_for
 from titan.spec import triggers as declared
 from titan.spec.model import Input
 from titan.spec.versions import needed_version

@@ -13,7 +13,7 @@ from titan.api.pipelines import SavePipeline
 from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.state.model import is_ready
-from titan.master.run_dates import dated
+from titan.master.requests.writes import dated
 from titan.spec import triggers
 from titan.spec.model import Input, JobSpec, ScheduleSpec
 

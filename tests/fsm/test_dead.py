@@ -13,7 +13,7 @@ from titan.api.mutations import CountDead, DeadView, ListDead, MutateRun, Rerun
 from titan.api.runs import CancelRun, RetryJob
 from titan.errors import NotFound
 from titan.fsm.machine import Machine
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.limits import HISTORY_KEEP_MS
 

@@ -20,8 +20,8 @@ from titan.api.security import (
 from titan.api.teams import SetTeam
 from titan.api.volumes import DeleteFolder
 from titan.api.workers import ExpireWorker, RemovePool, SetPool
-from titan.fsm.namespaces.handlers import remove_namespace
-from titan.master.leader.dispatch import run_message
+from titan.fsm.cluster.namespaces import remove_namespace
+from titan.master.dispatch.orders import run_message
 from titan.spec.scopes import Scope
 from titan.spec.worker_policy import WorkerPolicy
 

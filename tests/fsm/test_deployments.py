@@ -21,9 +21,9 @@ from titan.api.workers import ExpireWorker
 from titan.errors import NotFound
 from titan.fsm.kernel.events import AttemptRevoked, JobChanged
 from titan.fsm.machine import Machine
-from titan.fsm.services.replicas import was_replaced
+from titan.fsm.queries.views import read
+from titan.fsm.replicas.counts import was_replaced
 from titan.fsm.state.records import Deployment
-from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import CRASH_LOOP_FAILURES
 from titan.spec.model import JobSpec

@@ -28,11 +28,11 @@ from titan.api.jobs import FinishAttempt, GetOutput, ReleaseAttempt
 from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.runs import AddJobs, CancelJob, RetryJob
 from titan.api.workers import ExpireWorker
-from titan.fsm import effects as batch
+from titan.fsm.coordination import effects as batch
 from titan.fsm.kernel.events import KeyChanged, ProgressReported
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import is_ready
-from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId
 from titan.spec.model import JobSpec
 

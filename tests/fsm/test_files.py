@@ -28,7 +28,7 @@ from titan.fsm.files.log_packs import packs_with
 from titan.fsm.kernel.events import BlobForgotten
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import (
     BLOB_LEASE_MS,
@@ -38,7 +38,7 @@ from titan.limits import (
     LOG_INLINE_BYTES_MAX,
     MANIFEST_FILES_MAX,
 )
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
 from titan.spec.manifest import FileEntry, FileMetadata, Manifest, manifest_of
 from titan.spec.model import BlobRef, Call
 

@@ -17,12 +17,12 @@ from titan.api.pipelines import SavePipeline
 from titan.api.runs import RetryJob, SubmitRun
 from titan.api.secrets import KeepSecret
 from titan.api.waits import ResumeJob, SuspendAttempt, Wait
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import JobReady
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.ids import JobId, RunId
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
 from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk.edits import read_fields
 from titan.spec.model import JobSpec

@@ -14,9 +14,9 @@ from titan.api.jobs import AssignAttempt
 from titan.api.mutations import Cancel, ChangeEdit, Fields, MutateRun, Rerun, RerunFailed, Skip
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.ids import JobId, RunId
 from titan.spec.model import JobSpec
 
@@ -301,7 +301,7 @@ def test_many_instances_come_over_several_entries(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "FOREACH_PER_ENTRY", 10)
-    monkeypatch.setattr("titan.fsm.due_timers.EVENTS_PER_ADVANCE_MAX", 1)
+    monkeypatch.setattr("titan.fsm.cluster.due_timers.EVENTS_PER_ADVANCE_MAX", 1)
     run = split(machine, list(range(25)), job("end", "each"))
     assert len(machine.run(run).jobs) == 3 + 10
     machine.run_job(run, "each.3")
@@ -326,7 +326,7 @@ def test_a_cancel_and_a_retry_meet_whatever_there_is(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch, steps: int, when: str
 ) -> None:
     monkeypatch.setattr(limits, "FOREACH_PER_ENTRY", 2)
-    monkeypatch.setattr("titan.fsm.due_timers.EVENTS_PER_ADVANCE_MAX", 1)
+    monkeypatch.setattr("titan.fsm.cluster.due_timers.EVENTS_PER_ADVANCE_MAX", 1)
     with steps_at_most(steps):
         run = split(machine, list(range(7)), job("end", "each"))
         for _ in range(3 if when == "in the middle" else 0):

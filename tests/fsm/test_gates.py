@@ -17,7 +17,7 @@ from titan.errors import NotFound
 from titan.fsm.gates.handlers import is_gate
 from titan.fsm.kernel.events import JobChanged, JobReady
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.spec.gates import with_gates
 from titan.spec.model import Approvers, Input, JobSpec
@@ -415,7 +415,7 @@ def test_a_gate_that_cannot_be_is_refused(machine: MachineDriver, fields: dict[s
 def test_many_gates_open_a_few_at_a_time(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.fsm.due_timers.TIMERS_PER_ENTRY_MAX", 3)
+    monkeypatch.setattr("titan.fsm.cluster.due_timers.TIMERS_PER_ENTRY_MAX", 3)
     run = machine.submit([gate(f"g{n}") for n in range(7)])
     opened = []
     for _ in range(3):

@@ -20,8 +20,8 @@ from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.secrets import KeepSecret
 from titan.api.states import CHILD_KILLED
 from titan.api.steps import RecordStep
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.master.leader.dispatch import run_message
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.master.dispatch.orders import run_message
 from titan.spec.manifest import FileEntry, manifest_of
 from titan.spec.model import Call, ScheduleSpec
 

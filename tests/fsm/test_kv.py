@@ -17,7 +17,7 @@ from titan.api.coordination import (
     KvSetRemove,
 )
 from titan.fsm.kernel.events import KeyChanged
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 
 
 def get(machine: MachineDriver, key: str) -> object:

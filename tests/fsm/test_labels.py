@@ -11,7 +11,7 @@ from titan.api.runs import ListRuns, RetryJob, SubmitRun
 from titan.api.schedules import FireSchedule, SetSchedule
 from titan.errors import UserError
 from titan.fsm.machine import Machine
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.spec.model import ScheduleSpec
 

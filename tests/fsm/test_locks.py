@@ -16,7 +16,7 @@ from titan.api.effects import CommitEffects
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.workers import ExpireWorker
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import AttemptId, JobId, WorkerId
 
 

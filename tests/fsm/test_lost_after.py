@@ -10,7 +10,7 @@ from titan.api.coordination import KvPut
 from titan.api.jobs import FinishAttempt
 from titan.api.runs import CancelRun, RetryJob
 from titan.api.workers import DisconnectWorker, ExpireWorker, ListWorkers, SetWorkerMode
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.spec.worker_policy import WorkerPolicy
 
 HOUR = 3_600_000

@@ -13,7 +13,7 @@ from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.triggers import PauseTrigger, SetTriggers
-from titan.master.leader.event_triggers import command_for
+from titan.master.duties.event_triggers import command_for
 from titan.spec import triggers
 from titan.spec.model import Input
 

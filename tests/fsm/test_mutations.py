@@ -38,13 +38,13 @@ from titan.api.mutations import (
 )
 from titan.api.runs import AddJobs, CancelRun
 from titan.errors import NotFound
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.jobs import edges
 from titan.fsm.kernel.events import AttemptRevoked, JobReady, JobWithdrawn
 from titan.fsm.kernel.handlers import Budget
 from titan.fsm.kernel.outcomes import SETTLING, Applied, Rejected
 from titan.fsm.machine import Machine
-from titan.fsm.mutations import edges
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.ids import JobId, RunId
 
 J = JobId

@@ -35,10 +35,10 @@ from titan.fsm.kernel.events import AnyEvent
 from titan.fsm.machine import Machine
 from titan.fsm.namespaces import events, writing
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.pauses.standing import pause_over
+from titan.fsm.queries.views import read
+from titan.fsm.rules.pauses import pause_over
 from titan.fsm.state.model import TABLES, State
 from titan.fsm.state.tables import HIDDEN, SHARED
-from titan.fsm.views import read
 from titan.master.notices.message import compose
 from titan.spec.namespaces import MARK, qualified
 

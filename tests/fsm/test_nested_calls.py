@@ -13,8 +13,8 @@ from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
 from titan.api.steps import CLEANUP_AFTER_STEPS, RecordStep
 from titan.fsm.inputs.progress import keep_calls
-from titan.fsm.jobs.callers import why_used
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
+from titan.fsm.results.callers import why_used
 from titan.spec.call_marks import BY_VALUE
 from titan.spec.model import Call, JobSpec
 from titan.spec.tolerance import ANY, CALLER
@@ -447,7 +447,7 @@ def test_the_first_step_of_a_task_does_not_search_its_run(machine, monkeypatch):
     run = machine.submit([job("top"), job("other")])
     attempt = machine.assign(run, "top")
     with monkeypatch.context() as patch:
-        patch.setattr("titan.fsm.runs.added.read_only", Unsearchable)
+        patch.setattr("titan.fsm.inputs.added_jobs.read_only", Unsearchable)
         assert earlier(machine, run) == EarlierCalls(may_have_secrets=False)
     machine.do(AddJobs(run=run, jobs=(job("call"),)), attempt=attempt)
     assert list(earlier(machine, run).calls) == ["call"]
@@ -455,5 +455,5 @@ def test_the_first_step_of_a_task_does_not_search_its_run(machine, monkeypatch):
 
 def test_a_task_with_secrets_is_told_to_look_for_them_in_its_steps(machine, monkeypatch):
     run, spec = machine.submit([job("top")]), job("top", secrets={"KEY": "${{ secrets.key }}"})
-    monkeypatch.setattr("titan.fsm.runs.added.decode_spec", lambda _: spec)
+    monkeypatch.setattr("titan.fsm.inputs.added_jobs.decode_spec", lambda _: spec)
     assert earlier(machine, run).may_have_secrets

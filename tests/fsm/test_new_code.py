@@ -15,9 +15,9 @@ from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFaile
 from titan.api.runs import AddJobs
 from titan.api.steps import RecordStep
 from titan.errors import UserError
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.views import read
-from titan.master.leader.dispatch import run_message
+from titan.fsm.queries.views import read
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.master.dispatch.orders import run_message
 from titan.spec import partial
 from titan.spec.call_marks import BY_VALUE
 from titan.spec.model import Call, PipelineSpec

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.fsm.driver import MachineDriver, job
 from titan.api.notes import AddNote, ListNotes, RemoveNote
 from titan.api.runs import GetRun, RetryJob
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.limits import RUN_NOTE_CHARS_MAX, RUN_NOTES_MAX
 

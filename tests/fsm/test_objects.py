@@ -8,8 +8,8 @@ from tests.fsm.driver import MachineDriver
 from titan.api.files import PublishArtifact, PublishBlob
 from titan.api.objects import DropStore, ExpireUploads, PublishObject, UseStorage, bucket_settings
 from titan.errors import UserError
-from titan.fsm import new_age
 from titan.fsm.activity.attention import attention
+from titan.fsm.backups import restore_counters
 from titan.ids import Digest
 from titan.limits import BLOB_LEASE_MS
 from titan.spec.objects import BucketSettings, StoredObject
@@ -77,7 +77,7 @@ def test_a_restored_cluster_never_deletes_the_originals_objects(machine: Machine
     machine.do(USE)
     machine.do(upload(1))
     machine.do(upload(2))
-    new_age.begin(machine.state, at=machine.state.index)
+    restore_counters.begin(machine.state, at=machine.state.index)
     assert (
         attention(machine.state, namespaces=["default"], now_ms=0).counts["default"]["bucket"] == 1
     )

@@ -9,9 +9,9 @@ from titan.api.cluster import RaiseVersion
 from titan.api.pipelines import SavePipeline
 from titan.api.schedules import SetSchedule
 from titan.api.triggers import SetTriggers
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.limits import DAY_MS
-from titan.master.job_identity import identity_of
+from titan.master.access.job_identity import identity_of
 from titan.spec.model import ScheduleSpec, TriggerSpec
 from titan.spec.scopes import read_scopes
 from titan.spec.worker_policy import WorkerPolicy

@@ -8,7 +8,7 @@ from tests.fsm.logs import long_log
 from titan.api.paging import rest_of
 from titan.api.queries import KINDS
 from titan.fsm.machine import Machine
-from titan.fsm.views import read, read_part
+from titan.fsm.queries.views import read, read_part
 
 PAGED = [kind for kind in KINDS if kind.cursor]
 

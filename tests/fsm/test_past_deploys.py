@@ -15,9 +15,9 @@ from titan.api.services import ListServiceRevisions, ListServices, StopService
 from titan.api.workers import ConfirmExits, ConfirmWorkerOff, DisconnectWorker, ExpireWorker
 from titan.errors import Conflict
 from titan.fsm.activity.attention import _failure
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.queries.views import read
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.secrets.earlier import value_for
-from titan.fsm.views import read
 from titan.ids import JobId, RunId
 from titan.master.http.redeploy import command_to_repeat
 

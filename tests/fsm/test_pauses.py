@@ -14,7 +14,7 @@ from titan.api.pauses import ListPauses, PauseRun, PauseStarts
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.runs import CancelRun, GetRun
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 
 

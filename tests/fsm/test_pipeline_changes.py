@@ -15,7 +15,7 @@ from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.schedules import DeleteSchedule, SetSchedule, TriggerSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.limits import STAGE_TTL_MS
 from titan.spec.model import Input, ScheduleSpec, TriggerSpec
 
@@ -121,7 +121,7 @@ def test_a_full_namespace_does_not_block_others(monkeypatch, limit) -> None:
     machine = MachineDriver(version=9) if "BYTES" in limit else MachineDriver()
     machine.do(STEPS[0], namespace="ml")
     used = machine.state.pipelines_bytes["ml"] if "BYTES" in limit else 1
-    monkeypatch.setattr(f"titan.fsm.pipelines.capacity.{limit}", used)
+    monkeypatch.setattr(f"titan.fsm.rules.namespace_capacity.{limit}", used)
     other = SavePipeline(name="q", jobs=chain("a"))
     assert "in namespace ml" in machine.apply(other, namespace="ml").why
     assert machine.refuse(ApplyPipelineChanges(steps=(STEPS[0], other))) == "too_large"

@@ -23,7 +23,7 @@ from titan.api.schedules import SetSchedule
 from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import Digest, RunId
 from titan.master.storage.usage import Usage, measure
 from titan.spec.model import Input, ScheduleSpec
@@ -164,7 +164,7 @@ def test_versions_with_equal_jobs_store_them_once() -> None:
 def test_old_versions_never_block_a_deploy(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch, namespace: str
 ) -> None:
-    monkeypatch.setattr("titan.fsm.pipelines.capacity.PIPELINES_BYTES_MAX", 1000)
+    monkeypatch.setattr("titan.fsm.rules.namespace_capacity.PIPELINES_BYTES_MAX", 1000)
     pin = SetSchedule(name="s", spec=ScheduleSpec(cron="@daily"), pipeline="p", version=2)
     for number in range(1, 13):
         step = save(f"j{number}")
@@ -186,12 +186,13 @@ def test_saved_pipelines_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     machine = MachineDriver(version=9)
     many = tuple(job(f"j{n}") for n in range(limits.PIPELINE_JOBS_MAX + 1))
     assert machine.refuse(SavePipeline(name="p", jobs=many)) == "too_large"
-    monkeypatch.setattr("titan.fsm.pipelines.capacity.PIPELINES_MAX", 1)
+    monkeypatch.setattr("titan.fsm.rules.namespace_capacity.PIPELINES_MAX", 1)
     machine.do(save("a"))
     machine.do(save("b"))
     assert machine.refuse(save("a", name="q")) == "too_large"
     monkeypatch.setattr(
-        "titan.fsm.pipelines.capacity.PIPELINES_BYTES_MAX", machine.state.pipelines_bytes["default"]
+        "titan.fsm.rules.namespace_capacity.PIPELINES_BYTES_MAX",
+        machine.state.pipelines_bytes["default"],
     )
     assert machine.refuse(save("a", "b")) == "too_large"
     inputs = {f"n{n}": Input() for n in range(limits.INPUTS_MAX + 1)}

@@ -20,9 +20,9 @@ from titan.api.workers import (
     SetPool,
     SettleLaunch,
 )
+from titan.fsm.queries.views import read
 from titan.fsm.snapshot.codec import decode
 from titan.fsm.state.records import ASKED, ENDING, JOINED, STARTED
-from titan.fsm.views import read
 from titan.ids import WorkerId
 from titan.limits import POOL_OPTIONS_CHARS_MAX, POOLS_MAX
 from titan.spec.worker_policy import WorkerPolicy

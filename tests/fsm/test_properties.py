@@ -25,14 +25,14 @@ from titan.api.runs import ListRuns
 from titan.api.states import JobState
 from titan.api.workers import ListWorkers
 from titan.fsm.jobs import bulk
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import asks_first
 from titan.fsm.kernel.request_dedup import encode_outcome
 from titan.fsm.machine import Machine, Result
+from titan.fsm.queries.views import read
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import asks_first
 from titan.fsm.snapshot import freeze
 from titan.fsm.state.model import is_ready
 from titan.fsm.state.propagation import Starting
-from titan.fsm.views import read
 
 slowly = settings(
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],

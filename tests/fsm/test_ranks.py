@@ -12,8 +12,8 @@ from titan.api.steps import RecordStep
 from titan.api.waits import LendSlot, Wait
 from titan.api.workers import DescribeWorker, DisconnectWorker, ExpireWorker, JoinWorker
 from titan.fsm.kernel.events import AttemptAssigned, AttemptRevoked
-from titan.master.leader import ranks
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch import ranks
+from titan.master.dispatch.orders import run_message
 from titan.spec.manifest import FileEntry, manifest_of
 
 

@@ -18,10 +18,10 @@ from titan.api.runs import RetryJob
 from titan.api.security import TrustRoot
 from titan.api.triggers import SetTriggers
 from titan.errors import UserError
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
-from titan.master.leader.dispatch import run_message
+from titan.fsm.queries.views import read
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.master.dispatch.orders import run_message
 from titan.spec.model import Call, Concurrency, Input
 from titan.spec.triggers import PIPELINE, TriggerSpec
 

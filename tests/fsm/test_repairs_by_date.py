@@ -18,8 +18,8 @@ from titan.api.repairs import PlanRepair, Repair
 from titan.api.runs import GetRun, SubmitRun
 from titan.api.schedules import DeleteSchedule, GetSchedule, SetSchedule
 from titan.errors import Conflict, NotFound
+from titan.fsm.queries.views import read
 from titan.fsm.schedules.views import get_schedule
-from titan.fsm.views import read
 from titan.master.http.redeploy import command_to_repeat
 from titan.spec.model import Input, ScheduleSpec
 

@@ -11,7 +11,7 @@ from titan.api import backfills
 from titan.api.cache import BundleScan, RecordScan
 from titan.api.pipelines import SavePipeline
 from titan.api.schedules import GetSchedule, TriggerSchedule
-from titan.master.run_dates import dated
+from titan.master.requests.writes import dated
 from titan.spec.model import Call, JobSpec
 
 DATED = {"env": {"DAY": "$TITAN_RUN_DATE"}}

@@ -13,9 +13,9 @@ from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelRun, RetryJob
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.fsm.activity.attention import open_failures
-from titan.fsm.triggers.calendars import steps_due
-from titan.fsm.views import read
-from titan.master.leader.event_triggers import command_for
+from titan.fsm.dates.calendars import steps_due
+from titan.fsm.queries.views import read
+from titan.master.duties.event_triggers import command_for
 from titan.spec import triggers
 from titan.spec.model import Input
 from titan.spec.triggers import PIPELINE, TriggerSpec

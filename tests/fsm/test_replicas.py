@@ -27,17 +27,17 @@ from titan.api.services import (
     StopService,
 )
 from titan.api.workers import ConfirmExits, SetWorkerMode
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.services.endpoints import endpoints, named_endpoints
+from titan.fsm.queries.views import read
+from titan.fsm.replicas.endpoints import endpoints, named_endpoints
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.services.handlers import has_leaving
 from titan.fsm.services.reconcile import active_runs, next_steps
 from titan.fsm.services.steps import Facts
 from titan.fsm.state.model import is_ready
-from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import REPLICA_DRAIN_MS_MIN, SCALE_DOWN_WINDOW_MS, SCALE_UP_WINDOW_MS
-from titan.master.leader.replicas import Stabilizer, replicas_for
+from titan.master.duties.replicas import Stabilizer, replicas_for
 from titan.master.metrics.figures import service_figures
 from titan.project.environment import find_declaration
 from titan.spec.environments import EnvironmentSpec

@@ -7,9 +7,9 @@ import pytest
 from tests.fsm.driver import MachineDriver, job
 from titan.api.cluster import OpenEpoch, Retention, SetRetention
 from titan.api.runs import AddJobs, CancelRun, RetryJob, SubmitRun
+from titan.fsm.jobs import retention
 from titan.fsm.kernel.events import RunForgotten
 from titan.fsm.machine import Machine
-from titan.fsm.runs import retention
 from titan.ids import JobId, RunId
 from titan.limits import FINISHED_JOBS_MAX, HISTORY_KEEP_MS
 

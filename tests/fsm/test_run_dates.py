@@ -15,12 +15,12 @@ from titan.api.runs import ListRuns
 from titan.api.schedules import GetSchedule, SetSchedule, TriggerSchedule
 from titan.api.triggers import SetTriggers
 from titan.errors import Unavailable
-from titan.fsm.inputs import cache
-from titan.fsm.repairs.superseded import successors
-from titan.fsm.views import read
+from titan.fsm.dates.superseded import successors
+from titan.fsm.jobs import cache
+from titan.fsm.queries.views import read
 from titan.ids import new_run_id
-from titan.master.leader.dispatch import described
-from titan.master.run_dates import dated
+from titan.master.dispatch.orders import described
+from titan.master.requests.writes import dated
 from titan.spec.dates import Interval
 from titan.spec.expressions import parse
 from titan.spec.inputs import declared, fill

@@ -23,7 +23,7 @@ from titan.calls.values import encode_argument, encode_call
 from titan.cli.display.job_table import print_folded
 from titan.errors import NotFound, UserError
 from titan.fsm.budgets.views import _counts
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId, new_run_id
 from titan.limits import FOLDED_CALLS_MIN, SHOWN_VALUE_CHARS_MAX
 from titan.master.history.reading import Reading

@@ -10,9 +10,9 @@ from titan import limits
 from titan.api.commands import Entry, Proposal, encode_entry
 from titan.api.runs import AddJobs, CancelJob, CancelRun, StageJobs, SubmitRun
 from titan.api.workers import ExpireWorker
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import JobReady, RunChanged, RunSubmitted
 from titan.fsm.kernel.outcomes import Applied, Rejected
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.ids import JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
 from titan.spec.service import HealthSpec, RestartSpec

@@ -21,8 +21,8 @@ from titan.api.schedules import (
     TriggerSchedule,
 )
 from titan.errors import NotFound
+from titan.fsm.queries.views import read
 from titan.fsm.schedules.firing import jitter_of
-from titan.fsm.views import read
 from titan.ids import RunId
 from titan.limits import SCHEDULE_QUEUE_MAX
 from titan.spec.model import Input, ScheduleSpec

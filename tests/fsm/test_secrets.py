@@ -17,7 +17,7 @@ from titan.api.secrets import (
     ResealSecret,
     SecretView,
 )
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import RunId
 from titan.spec.model import JobSpec
 

@@ -17,9 +17,9 @@ from titan.api.security import (
     UseJoinToken,
 )
 from titan.fsm.kernel.outcomes import Applied, Rejected
+from titan.fsm.queries.views import read
 from titan.fsm.security import handlers
 from titan.fsm.snapshot.codec import decode
-from titan.fsm.views import read
 
 SECRET = b"d" * 32
 

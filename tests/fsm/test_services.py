@@ -13,8 +13,8 @@ from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
 from titan.api.services import ListServices, ServiceView, SetServiceHealth, StopService
 from titan.api.workers import ExpireWorker, SetWorkerMode
 from titan.fsm.kernel.events import AttemptRevoked, JobChanged, JobReady
+from titan.fsm.queries.views import read
 from titan.fsm.state.records import Service
-from titan.fsm.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.master.metrics.throughput import ready_ms
 from titan.spec.model import JobSpec

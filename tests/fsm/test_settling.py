@@ -28,11 +28,11 @@ from titan.api.secrets import KeepSecret, RemoveSecret
 from titan.api.states import JobState
 from titan.api.teams import SetTeam
 from titan.api.workers import ExpireWorker, JoinWorker
+from titan.fsm.graph import revisions
 from titan.fsm.kernel.events import JobReady, RunChanged, RunSettled
 from titan.fsm.kernel.outcomes import SETTLING, Applied, Outcome, Rejected
 from titan.fsm.kernel.timers import counts
 from titan.fsm.machine import Machine
-from titan.fsm.mutations import revisions
 from titan.fsm.state.model import State
 from titan.ids import Digest, JobId, RunId, WorkerId
 from titan.limits import CHECKPOINT_KEEP_MS

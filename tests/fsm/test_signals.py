@@ -11,7 +11,7 @@ from titan.api.coordination import AckSignal, KvIncr, PeekSignal, SendSignal, Si
 from titan.api.effects import CommitEffects
 from titan.api.runs import CancelRun
 from titan.api.workers import ExpireWorker
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 
 
@@ -113,12 +113,12 @@ def test_nobody_is_told_what_nobody_can_read(mail: Mail) -> None:
 
 def test_mailboxes_are_bounded(mail: Mail, monkeypatch: pytest.MonkeyPatch) -> None:
     full = SendSignal(run=mail.its_run, job="a", name="go", payload=b"12345")
-    monkeypatch.setattr("titan.fsm.coordination.signals.SIGNALS_PER_MAILBOX_MAX", 2)
+    monkeypatch.setattr("titan.fsm.tasks.signals.SIGNALS_PER_MAILBOX_MAX", 2)
     mail.do(full)
     mail.do(full)
     assert mail.refuse(full) == "mailbox_full"
     mail.send("12345", to="b")
-    monkeypatch.setattr("titan.fsm.coordination.signals.MAIL_BYTES_MAX", 19)
+    monkeypatch.setattr("titan.fsm.tasks.signals.MAIL_BYTES_MAX", 19)
     assert mail.refuse(SendSignal(run=mail.its_run, name="go", payload=b"12345")) == "mailbox_full"
-    monkeypatch.setattr("titan.fsm.coordination.signals.MAILBOX_BYTES_MAX", 4)
+    monkeypatch.setattr("titan.fsm.tasks.signals.MAILBOX_BYTES_MAX", 4)
     assert mail.refuse(SendSignal(run=mail.its_run, name="go", payload=b"12345")) == "mailbox_full"

@@ -19,8 +19,8 @@ from titan.api.runs import CancelJob, CancelRun, GetRun, StageJobs
 from titan.api.workers import ExpireWorker
 from titan.errors import Fatal
 from titan.fsm.machine import Machine
+from titan.fsm.queries.views import read
 from titan.fsm.snapshot import freeze
-from titan.fsm.views import read
 from titan.ids import Digest, JobId, RunId, WorkerId
 
 DIGEST = Digest("ab" * 32)

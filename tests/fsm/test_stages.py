@@ -7,7 +7,7 @@ import pytest
 from tests.fsm.driver import MachineDriver, job
 from titan import limits
 from titan.api.runs import CancelRun, StageJobs, SubmitRun
-from titan.fsm import due_timers
+from titan.fsm.cluster import due_timers
 from titan.fsm.jobs import bulk
 from titan.fsm.kernel.events import JobReady, JobsChanged, JobsReady
 from titan.fsm.kernel.outcomes import Applied, Rejected

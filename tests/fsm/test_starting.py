@@ -12,7 +12,7 @@ from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.errors import Conflict
-from titan.fsm.views import worker_view
+from titan.fsm.queries.views import worker_view
 from titan.ids import RunId
 from titan.master.http.redeploy import command_to_repeat
 from titan.spec.model import SCHEDULED_TIME, Input, ScheduleSpec, TriggerSpec

@@ -14,10 +14,10 @@ from titan.api.gates import DecideGate
 from titan.api.jobs import AssignAttempt
 from titan.api.pipelines import DeletePipeline, SavePipeline
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
+from titan.fsm.graph.subrun_links import subrun_id
 from titan.fsm.kernel.events import AttemptRevoked, RunForgotten
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
-from titan.fsm.runs.subrun_links import subrun_id
 from titan.ids import JobId, RunId, is_run_id
 from titan.limits import HISTORY_KEEP_MS
 from titan.spec.json_text import as_json
@@ -250,7 +250,7 @@ def test_a_pipeline_that_runs_itself_ends(machine: MachineDriver) -> None:
 def test_a_pipeline_that_runs_itself_twice_ends(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.fsm.runs.subruns.SUBRUNS_PER_RUN_MAX", 20)
+    monkeypatch.setattr("titan.fsm.pipelines.subruns.SUBRUNS_PER_RUN_MAX", 20)
     save(machine, "p", (call("one", "p"), call("two", "p")))
     run = machine.submit([call("sub", "p")])
     for _ in range(60):
@@ -266,7 +266,7 @@ def test_a_pipeline_that_runs_itself_twice_ends(
 def test_one_entry_begins_only_so_many_sub_runs(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.fsm.due_timers.SUBRUN_JOBS_PER_ENTRY", 10)
+    monkeypatch.setattr("titan.fsm.cluster.due_timers.SUBRUN_JOBS_PER_ENTRY", 10)
     save(machine, "p", tuple(job(f"j{n}") for n in range(4)))
     run = machine.submit([call(f"s{n}", "p") for n in range(5)])
     counts = []
@@ -297,7 +297,7 @@ def test_a_sub_run_is_forgotten_with_its_root_and_not_before(machine: MachineDri
 def test_a_large_family_is_forgotten_a_few_runs_at_a_time(
     machine: MachineDriver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("titan.fsm.runs.retention.FORGET_JOBS_PER_ENTRY", 2)
+    monkeypatch.setattr("titan.fsm.jobs.retention.FORGET_JOBS_PER_ENTRY", 2)
     save(machine, "p", chain("a"))
     run = machine.submit([call(f"s{n}", "p") for n in range(3)])
     machine.wait(0)

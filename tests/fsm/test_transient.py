@@ -19,8 +19,8 @@ from titan.api.transient import DropResults
 from titan.api.workers import ExpireWorker
 from titan.fsm.state.model import is_ready
 from titan.limits import LAST_INPUT_BYTES_MIN
-from titan.master.leader.dispatch import run_message
-from titan.master.leader.last_inputs import with_last_inputs
+from titan.master.dispatch.last_inputs import with_last_inputs
+from titan.master.dispatch.orders import run_message
 from titan.master.leader.transient import ResultCollector, lost_in_restart, may_stay
 from titan.sched.placing.locality import nearest
 from titan.spec.manifest import FileEntry, Manifest, manifest_of

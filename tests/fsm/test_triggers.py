@@ -24,11 +24,11 @@ from titan.api.triggers import (
     TakeEvent,
     TryTrigger,
 )
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import RunId
 from titan.limits import TRIGGER_EVENTS_KEPT, TRIGGER_HOPS_MAX, TRIGGER_REMEMBERED_MAX
+from titan.master.duties.event_triggers import command_for
 from titan.master.http.hook_payloads import Payload, evaluate
-from titan.master.leader.event_triggers import command_for
 from titan.spec import triggers as declared
 from titan.spec.model import Input, TriggerSpec
 

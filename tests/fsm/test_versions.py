@@ -21,7 +21,7 @@ from titan.api.workers import JoinWorker
 from titan.errors import Fatal, Unavailable
 from titan.fsm.machine import Machine
 from titan.ids import AttemptId, JobId, RunId, WorkerId
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
 from titan.spec.model import JobSpec
 from titan.spec.service import HealthSpec
 from titan.spec.versions import known_to, needed_version, newest_part

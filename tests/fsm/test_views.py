@@ -12,7 +12,7 @@ from titan.api.runs import GetRun, ListRuns, SubmitRun
 from titan.api.workers import SetWorkerMode
 from titan.errors import NotFound
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.views import read, reason
+from titan.fsm.queries.views import read, reason
 from titan.ids import JobId, RunId, WorkerId
 from titan.spec.model import Call, JobSpec
 

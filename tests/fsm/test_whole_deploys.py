@@ -24,9 +24,9 @@ from titan.api.services import (
     StopServices,
 )
 from titan.api.workers import DisconnectWorker, SetWorkerMode
+from titan.fsm.queries.views import read
 from titan.fsm.secrets.earlier import value_for
 from titan.fsm.state.model import is_ready
-from titan.fsm.views import read
 from titan.ids import JobId, RunId, WorkerId
 from titan.master.discovery.routes import services_of
 from titan.master.leader.service_load import ServiceLoad

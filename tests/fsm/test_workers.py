@@ -7,7 +7,7 @@ from titan import limits
 from titan.api.jobs import FinishAttempt
 from titan.api.workers import ExpireWorker, JoinWorker, ListWorkers, SetWorkerMode
 from titan.fsm.kernel.events import AttemptRevoked, JobReady, WorkerExpired, WorkerJoined
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import AttemptId, JobId, WorkerId
 
 W1 = WorkerId("w1")

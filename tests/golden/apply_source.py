@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import titan.fsm.machine
-from titan.fsm.effects import BATCHABLES
+from titan.fsm.coordination.effects import BATCHABLES
 from titan.fsm.kernel.handlers import HANDLERS
 
 Name = tuple[str, str]  # a module, and a name at its top level

@@ -22,7 +22,7 @@ from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.exec.launch.command_line import command_elsewhere
 from titan.fsm.state.model import Job, Run, is_ready
 from titan.ids import Digest, JobId, RunId
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
 from titan.pipeline_file.loader import parse_pipeline
 from titan.spec.model import JobSpec
 from titan.spec.versions import needed_version

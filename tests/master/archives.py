@@ -28,10 +28,10 @@ from titan.master.history.archiver import Archiver, ArchiveRetention
 from titan.master.history.audit import AuditArchiver
 from titan.master.history.dates import LedgerFeeder
 from titan.master.history.reading import Reading
+from titan.master.history.retention import RetentionEnforcer
 from titan.master.history.store import SegmentStore
 from titan.master.history.writing import SegmentWriter
-from titan.master.leader.proposer import Settled
-from titan.master.storage.retention import RetentionEnforcer
+from titan.master.state.proposer import Settled
 
 
 class Archive(MachineDriver):

@@ -10,8 +10,8 @@ from typing import Any
 
 from titan.cli.local import quiet_ports
 from titan.master.app import run_master
-from titan.master.config import MasterConfig
-from titan.master.runtime import Runtime
+from titan.master.membership.runtime import Runtime
+from titan.master.process.config import MasterConfig
 
 
 class OneMaster:

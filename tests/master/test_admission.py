@@ -17,10 +17,10 @@ from titan.api.coordination import KvGet, KvList, KvPut
 from titan.api.runs import CancelRun
 from titan.errors import Unavailable
 from titan.limits import CLIENT_ATTEMPT_TIMEOUT_S
-from titan.master.admission import Admission, Priority
-from titan.master.config import MasterConfig
-from titan.master.gateway import Route
+from titan.master.access.admission import Admission, Priority
+from titan.master.access.gateway import Route
 from titan.master.metrics.loop_lag import LagMeter
+from titan.master.process.config import MasterConfig
 from titan.master.state.replica import Replica
 from titan.master.wiring import Master
 from titan.wire.messages import GetCluster, Message, Ok, Read, Write

@@ -14,9 +14,9 @@ from titan.api.security import SetUser, TrustRoot
 from titan.api.workers import ExpireWorker
 from titan.errors import Conflict
 from titan.ids import WorkerId
-from titan.master.authorities import Authorities, CaRotation
-from titan.master.leader.proposer import Settled
-from titan.master.security import new_authority_key
+from titan.master.state.proposer import Settled
+from titan.master.trust.authorities import Authorities, CaRotation
+from titan.master.trust.tls import new_authority_key
 from titan.security.keyring import AUTHORITY, Keyring
 from titan.wire.messages import ReplaceAuthority
 

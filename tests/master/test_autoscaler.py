@@ -14,15 +14,15 @@ from titan.api.base import Command
 from titan.api.cluster import OpenEpoch
 from titan.api.workers import ExpireWorker, RecordLaunch, RemovePool, SetPool, SettleLaunch
 from titan.consensus.api import Role
-from titan.fsm import new_age
+from titan.fsm.backups import restore_counters
 from titan.ids import WorkerId
 from titan.limits import SATURATED_MS
 from titan.master.leader.autoscaler import Autoscaler
-from titan.master.leader.proposer import Answer, Settled
 from titan.master.providers import strays
 from titan.master.providers.local import LocalProvider, end_launched
 from titan.master.providers.registry import Providers
 from titan.master.providers.strays import Strays
+from titan.master.state.proposer import Answer, Settled
 from titan.providers import PoolConfig, Provider, ProviderContext, ProviderFailed, WorkerOrder
 from titan.sched.planner import Planner
 
@@ -145,7 +145,7 @@ async def test_a_restored_copy_calls_no_provider_until_the_pool_is_set_again(
     )  # fmt: skip
     machine.do(pool)
     machine.do(RecordLaunch(pool="p", launches=("old",), master="m1"))
-    new_age.begin(machine.state, at=machine.state.index)
+    restore_counters.begin(machine.state, at=machine.state.index)
     leader = Leader(machine, calls)
     for _ in range(3):
         await leader.look(after_ms=SATURATED_MS)

@@ -8,8 +8,8 @@ import pytest
 
 from titan.cli.operate import backup
 from titan.errors import Unavailable
-from titan.master.state import restoring
-from titan.master.state.backup_place import BackupPlace
+from titan.master.backups import restoring
+from titan.master.backups.place import BackupPlace
 
 
 def test_every_file_and_folder_of_a_backup_and_its_restored_blobs_is_synced(tmp_path, monkeypatch):

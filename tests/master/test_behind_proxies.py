@@ -8,9 +8,9 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 
 from titan.errors import UserError
-from titan.master.config import MasterConfig
-from titan.master.http.trusted_proxies import Origin, TrustedProxies
-from titan.master.public_url import PublicUrl
+from titan.master.process.config import MasterConfig
+from titan.master.process.public_url import PublicUrl
+from titan.master.process.trusted_proxies import Origin, TrustedProxies
 
 PROXIES = TrustedProxies(["10.0.0.5", "192.168.0.0/24", "2001:db8::/64"])
 SITE = "https://titan.example"

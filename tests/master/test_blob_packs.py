@@ -12,14 +12,14 @@ from tests.master.stored_blobs import damage_packed, digests_in
 from tests.master.test_blobs import pieces
 from tests.master.test_kept_files import Alone
 from tests.master.test_restoring import YEAR_2026_MS, one_master
+from titan.common.polling import Poll
 from titan.limits import BLOB_LEASE_MS
+from titan.master.backups.restoring import restore
 from titan.master.blobs import packs as module
 from titan.master.blobs.packs import PACK_FILES, Packs
 from titan.master.blobs.store import BlobDamaged, BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
 from titan.master.leader.carried_results import CarriedResults
-from titan.master.state.restoring import restore
-from titan.polling import Poll
 from titan.sdk import AsyncClient
 from titan.spec.version_gates import Since
 from titan.wire.messages import AttemptEnded

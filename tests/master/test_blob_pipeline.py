@@ -17,9 +17,9 @@ from titan.api.commands import encode_command
 from titan.errors import Conflict, ConnectionLost, LimitExceeded
 from titan.ids import Digest
 from titan.limits import BLOB_SMALL_BYTES, BLOB_TAIL_BYTES, ENTRY_BYTES_MAX, INDEX_PARTS_MAX
-from titan.master.blobs.ledger import BlobLedger
 from titan.master.blobs.store import BlobDamaged, BlobStore, Received
 from titan.master.blobs.uploads import Growth, Settling, Uploads
+from titan.master.duties.blob_ledger import BlobLedger
 from titan.wire.blob_transfer import is_group
 from titan.wire.messages import BlobMissing
 

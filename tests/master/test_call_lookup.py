@@ -13,7 +13,7 @@ from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.runs import NOT_DETACHED
 from titan.errors import NotFound
 from titan.fsm.activity.attention import open_failures
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import drawn_at_ms, run_id_of
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from titan.master.leader.clock_check import ClockCheck, right_clock
+from titan.master.duties.clock_check import ClockCheck, right_clock
 from titan.wire.messages import MasterInfo
 
 HOUR_MS = 3_600_000

@@ -23,7 +23,7 @@ from titan.api.runs import ListRuns, RetryJob
 from titan.api.storage import PruneRuns
 from titan.api.usage import GetUsage
 from titan.errors import NotFound
-from titan.fsm.runs.archive import family_of
+from titan.fsm.archive.segments import family_of
 from titan.ids import Digest, JobId
 from titan.master.history.usage import usage_report
 

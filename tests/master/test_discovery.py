@@ -13,9 +13,9 @@ from titan.api.workers import DescribeWorker, ExpireWorker
 from titan.errors import InvalidSpec, UserError
 from titan.ids import RunId
 from titan.master.discovery import formats
-from titan.master.discovery.publisher import RoutePublisher
 from titan.master.discovery.routes import all_routes, route_of
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
+from titan.master.leader.route_publisher import RoutePublisher
 from titan.master.leader.service_load import ServiceLoad
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.sdk import TitanJob

@@ -11,10 +11,10 @@ from tests.fsm.driver import MachineDriver, job
 from titan.api.files import GetOutputs, PublishBlob
 from titan.api.jobs import FinishAttempt
 from titan.api.services import DeployServices, SetServiceHealth
-from titan.fsm.files.views import get_outputs
+from titan.fsm.queries.files import get_outputs
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.master.leader import dispatch
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch import orders
+from titan.master.dispatch.orders import run_message
 from titan.spec.manifest import FileEntry, manifest_of
 from titan.spec.model import Call, JobSpec
 from titan.spec.service import DEFAULT_HEALTH, variable_of
@@ -146,7 +146,7 @@ def test_who_takes_files_of_a_foreach_job_is_told_of_its_instances(
     later = msgspec.structs.replace(query, after="part.0")
     assert [one.job for one in get_outputs(machine.state, later)] == ["part.1"]
     assert get_outputs(machine.state, GetOutputs(run=run, job="part")) == []
-    monkeypatch.setattr(dispatch, "ARTIFACTS_TOLD_BYTES_MAX", 150)
+    monkeypatch.setattr(orders, "ARTIFACTS_TOLD_BYTES_MAX", 150)
     assert told() == {"part.1": []}
 
 

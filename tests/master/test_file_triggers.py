@@ -13,8 +13,9 @@ import pytest
 
 from titan.errors import Unavailable, UserError
 from titan.fsm.state.triggers import Trigger
-from titan.master.leader import file_triggers, services
-from titan.master.leader.file_listing import look
+from titan.master.duties import file_triggers
+from titan.master.duties.file_listing import look
+from titan.master.leader import services
 from titan.spec.model import TriggerSpec
 
 

@@ -11,11 +11,11 @@ import pytest
 
 from tests.master.one_master import one_master
 from tests.polling import until
-from titan import atomic_files
+from titan.common import atomic_files
 from titan.consensus.disk import OsFile
 from titan.files import data_folders
 from titan.fsm.files import blobs
-from titan.master import security
+from titan.master.trust import tls
 from titan.sdk import AsyncClient, TitanJob
 from titan.security import certificates
 from titan.security.credentials import Credentials
@@ -87,7 +87,7 @@ async def test_a_master_starts_on_a_full_disk_and_frees_space(tmp_path, monkeypa
     async def has_saved_a_certificate():
         return not Credentials(data / "tls").has_ended(now=datetime.now(UTC))
 
-    monkeypatch.setattr(security, "LOOK_S", 0.05)
+    monkeypatch.setattr(tls, "LOOK_S", 0.05)
     with monkeypatch.context() as full:
         fill_disk(full)
         async with one_master(data, **settings), AsyncClient([at]) as client:

@@ -27,11 +27,11 @@ from titan.errors import (
     UnknownOutcome,
     UserError,
 )
-from titan.master import leader_forwarding
-from titan.master.config import MasterConfig
-from titan.master.gateway import Caller, Gateway
-from titan.master.leader.proposer import Proposer
-from titan.master.leader_forwarding import LeaderForwarding
+from titan.master.access.gateway import Caller, Gateway
+from titan.master.peers import forwarding as leader_forwarding
+from titan.master.peers.forwarding import LeaderForwarding
+from titan.master.process.config import MasterConfig
+from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.master.wiring import Master
 from titan.wire.messages import KINDS, Enroll, Message, PutBlob, Read, ReadDone, Write, WriteDone

@@ -44,14 +44,14 @@ from titan.api.schedules import GetSchedule, SetSchedule, TriggerSchedule
 from titan.api.storage import PruneRuns
 from titan.api.usage import GetUsage
 from titan.errors import AccessDenied, Conflict, NotFound, Unavailable
-from titan.fsm import audit
+from titan.fsm.archive.rows import records_of, rows_of
+from titan.fsm.archive.segments import family_of, stamp
+from titan.fsm.cluster import audit
+from titan.fsm.jobs.cuts import REMOVED
 from titan.fsm.machine import Machine
-from titan.fsm.runs.archive import family_of, stamp
-from titan.fsm.runs.archived_rows import records_of, rows_of
-from titan.fsm.runs.cuts import REMOVED
 from titan.fsm.schedules.views import get_schedule
 from titan.ids import AttemptId, Digest, JobId, RunId, new_run_id
-from titan.master.blobs.access import BlobAccess
+from titan.master.access.blobs import BlobAccess
 from titan.master.history import checked_file, store
 from titan.master.history.checked_file import CheckedFile
 from titan.master.history.index import Index
@@ -59,7 +59,7 @@ from titan.master.history.usage import usage_report
 from titan.master.history.writing import Draft
 from titan.master.http.comparison import last_good
 from titan.master.leader.problems import ClusterProblems
-from titan.master.leader.proposer import Settled, write_done
+from titan.master.state.proposer import Settled, write_done
 from titan.security.permissions import ROLES, Principal
 from titan.spec.model import ScheduleSpec
 

@@ -34,8 +34,8 @@ from titan.api.storage import PruneRuns
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import NotFound, Unavailable
 from titan.fsm.activity.attention import open_failures
+from titan.fsm.archive.segments import family_of
 from titan.fsm.machine import Machine
-from titan.fsm.runs.archive import family_of
 from titan.ids import Digest, JobId, RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.manifest import FileEntry, manifest_of

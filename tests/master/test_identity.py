@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from titan.errors import Fatal, UserError
-from titan.master.config import MasterConfig
-from titan.master.membership.identity import load_identity, save_identity
+from titan.master.peers.identity import load_identity, save_identity
+from titan.master.process.config import MasterConfig
 
 
 def test_the_identity_survives_a_restart(tmp_path: Path) -> None:

@@ -11,9 +11,9 @@ import titan
 from titan.errors import Unavailable, UserError
 from titan.fsm.state.security import JoinToken, Trust
 from titan.limits import JOIN_SECRET_TOKEN_MS
-from titan.master.config import MasterConfig
-from titan.master.kubernetes.join_secret import decide, is_current, resolve
-from titan.master.membership.identity import IDENTITY_FILE
+from titan.master.duties.join_secret import decide, is_current, resolve
+from titan.master.peers.identity import IDENTITY_FILE
+from titan.master.process.config import MasterConfig
 from titan.security.tokens import JOIN, Token
 
 PEERS = ("m-0:9090", "m-1:9090", "m-2:9090")

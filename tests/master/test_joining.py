@@ -15,9 +15,9 @@ from titan.consensus.raft import RaftNode
 from titan.consensus.transport import PeerTransport
 from titan.errors import Unavailable, UserError
 from titan.master.app import run_master
-from titan.master.config import MasterConfig
-from titan.master.membership.identity import load_identity
 from titan.master.membership.members import Members
+from titan.master.peers.identity import load_identity
+from titan.master.process.config import MasterConfig
 from titan.sdk import AsyncClient
 from titan.security.credentials import Credentials
 from titan.security.enrolling import enroll

@@ -23,9 +23,9 @@ from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.limits import BLOB_LEASE_MS, HISTORY_KEEP_MS
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.blobs.store import BlobStore
-from titan.master.leader.proposer import Settled
 from titan.master.logs import packs as kept_logs
 from titan.master.logs.packs import KeptLogs, LogPacker
+from titan.master.state.proposer import Settled
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.wire.log_pack import PackWriter

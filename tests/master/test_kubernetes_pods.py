@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from titan.master.kubernetes.pod_status import launch_status
 from titan.master.kubernetes.worker_pod import labels, pod_name, token_secret, worker_pod
+from titan.master.providers.kubernetes import launch_status
 from titan.providers import Phase, PoolConfig, UserError, WorkerOrder
 
 NOW = datetime(2026, 1, 1, tzinfo=UTC)

@@ -25,8 +25,8 @@ from titan.master.leader import leadership as leadership_module
 from titan.master.leader import worker_sessions
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.proposer import Answer, Proposer, Settled
 from titan.master.leader.worker_sessions import WorkerSession
+from titan.master.state.proposer import Answer, Proposer, Settled
 from titan.master.state.replica import Replica
 from titan.spec.model import JobSpec
 from titan.wire.messages import (

@@ -14,7 +14,7 @@ from titan.api.cluster import NoteOrder
 from titan.consensus.api import RaftStatus, Role
 from titan.consensus.membership import REMOVED_REASON, Removed
 from titan.errors import Conflict, ConnectionLost, Unavailable
-from titan.master.gateway import Caller
+from titan.master.access.gateway import Caller
 from titan.master.membership import members
 from titan.master.membership.members import Joining, Members
 from titan.security.permissions import ON_MASTER

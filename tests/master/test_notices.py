@@ -23,9 +23,9 @@ from tests.fsm.driver import MachineDriver
 from tests.master.problems import monitor_of
 from titan.api.backups import NoteBackup, PlanBackups
 from titan.api.channels import ListChannels, NoteTrouble, NoticeView, SetChannel
-from titan.backoff import Backoff
-from titan.extras import install_hint
-from titan.fsm.views import read
+from titan.common.backoff import Backoff
+from titan.common.extras import install_hint
+from titan.fsm.queries.views import read
 from titan.ids import JobId, RunId
 from titan.master.notices import outbox
 from titan.master.notices.mail import Mailer
@@ -33,7 +33,7 @@ from titan.master.notices.message import Message, compose, gathered
 from titan.master.notices.others import Others, requests_of
 from titan.master.notices.outbox import Notifier
 from titan.master.notices.web import WebHook, request_of
-from titan.master.outbound import DeliveryError
+from titan.master.process.outbound import DeliveryError
 from titan.security import certificates
 from titan.spec.notify import KINDS
 from titan.wire.messages import MasterInfo, OwnTrouble

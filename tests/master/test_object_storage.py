@@ -17,7 +17,8 @@ from tests.master.one_master import one_master
 from titan import limits
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest
-from titan.master.objects import storage, upkeep
+from titan.master.duties import object_upkeep
+from titan.master.objects import storage
 from titan.master.objects.bucket import Credentials, presign
 from titan.project.bundle import bundle_project
 from titan.sdk import AsyncClient
@@ -62,9 +63,9 @@ class Setup:
 
 @pytest.fixture
 async def setup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Setup]:
-    monkeypatch.setattr(upkeep.ObjectCollector, "period_s", 0.02)
-    monkeypatch.setattr(upkeep.BlobMover, "period_s", 0.02)
-    monkeypatch.setattr(upkeep.DamageChecker, "period_s", 0.1)
+    monkeypatch.setattr(object_upkeep.ObjectCollector, "period_s", 0.02)
+    monkeypatch.setattr(object_upkeep.BlobMover, "period_s", 0.02)
+    monkeypatch.setattr(object_upkeep.DamageChecker, "period_s", 0.1)
     for name in ("OBJECT_CHECK_MS", "OBJECT_RECHECK_MS", "OBJECT_GARBAGE_DELAY_MS"):
         monkeypatch.setattr(limits, name, 50)
     async with (

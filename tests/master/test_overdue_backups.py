@@ -14,7 +14,7 @@ from titan.cli import main as cli_main
 from titan.consensus.journal import Journal
 from titan.fsm.activity.attention import attention
 from titan.fsm.backups import views
-from titan.master.leader.due_backups import BackupScheduler
+from titan.master.backups.due_backups import BackupScheduler
 from titan.sdk import AsyncClient
 
 MINUTE = 60_000

@@ -15,8 +15,8 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.machine import Result
 from titan.ids import AttemptId, RunId
 from titan.limits import ENTRY_BYTES_MAX, HELD_BACK_AT_ONCE
-from titan.master.leader import proposer as proposer_module
-from titan.master.leader.proposer import Proposer
+from titan.master.state import proposer as proposer_module
+from titan.master.state.proposer import Proposer
 from titan.master.state.replica import AppliedEntry
 
 STATUS = RaftStatus(

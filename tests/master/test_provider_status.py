@@ -18,7 +18,7 @@ from tests.fsm.driver import MachineDriver, job
 from tests.master.test_autoscaler import CONTEXT, Calls, Leader, states
 from titan.api.workers import DisconnectWorker, ListPools, PoolView, RecordLaunch, SetPool
 from titan.errors import AccessDenied, UserError
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import JobId, WorkerId
 from titan.limits import PROVIDER_SWEEP_MS, SATURATED_MS
 from titan.master.metrics.figures import pool_figures

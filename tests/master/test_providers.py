@@ -19,7 +19,7 @@ import pytest
 from aiohttp import web
 
 from titan.limits import LAUNCHED_KEPT_MAX
-from titan.master.outbound import retry_after_s
+from titan.master.process.outbound import retry_after_s
 from titan.master.providers.local import Folder, LocalProvider, end_launched, launched_home
 from titan.master.providers.webhook import WebhookProvider
 from titan.providers import PoolConfig, ProviderContext, ProviderFailed, WorkerOrder

@@ -13,7 +13,7 @@ from titan.api.masters import QUORUM_HINT
 from titan.cli.checkup import doctor, masters
 from titan.cli.checkup.findings import WRONG, Finding
 from titan.cli.checkup.processes import MASTER, Process
-from titan.master.leader_forwarding import LeaderForwarding
+from titan.master.peers.forwarding import LeaderForwarding
 from titan.sdk import AsyncClient
 from titan.wire.own_troubles import OwnTroubles
 

@@ -9,7 +9,7 @@ import pytest
 from tests.fsm.driver import MachineDriver, job
 from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.runs import AddJobs
-from titan.fsm.runs.submitted import submitted_jobs
+from titan.fsm.graph.submitted import submitted_jobs
 from titan.ids import JobId
 from titan.master.http.sources import _specs
 from titan.pipeline_file.loader import parse_pipeline

@@ -18,8 +18,8 @@ from titan.cli.local import quiet_ports
 from titan.errors import Conflict
 from titan.exec.config import WorkerConfig
 from titan.exec.leader import session as worker_session
+from titan.master.backups.place import BackupPlace
 from titan.master.notices.web import WebHook
-from titan.master.state.backup_place import BackupPlace
 from titan.sdk import AsyncClient
 from titan.wire.endpoint import listen
 from titan.wire.handler import Refusing

@@ -11,8 +11,8 @@ import pytest
 from tests.master.one_master import one_master
 from titan.cli import main as cli_main
 from titan.errors import UserError
-from titan.master.membership.identity import load_identity, save_identity
-from titan.master.state.restoring import restore
+from titan.master.backups.restoring import restore
+from titan.master.peers.identity import load_identity, save_identity
 from titan.sdk import AsyncClient
 
 YEAR_2026_MS = 1_790_000_000_000

@@ -15,7 +15,7 @@ from titan.api.files import LinkBlobs, PublishBlob
 from titan.api.retention import ExpireRuns, SetPipelineRetention
 from titan.ids import Digest, RunId
 from titan.limits import RETENTION_FRESH_MS
-from titan.master.storage.retention import RetentionEnforcer, expired_runs
+from titan.master.history.retention import RetentionEnforcer, expired_runs
 from titan.sdk import AsyncClient, TitanJob
 from titan.spec.blob_index import BlobIndex
 

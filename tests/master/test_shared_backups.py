@@ -6,8 +6,8 @@ from tests.fsm.driver import MachineDriver
 from tests.master.test_restored_copy import drill, one_master, quiet_ports, titan, until
 from titan.api.backups import DropBackups, PlanBackups
 from titan.errors import Conflict
-from titan.fsm import new_age
-from titan.master.state.backup_place import BackupPlace
+from titan.fsm.backups import restore_counters
+from titan.master.backups.place import BackupPlace
 from titan.sdk import AsyncClient
 
 
@@ -46,7 +46,7 @@ async def test_a_recovery_goes_on_with_the_backups_of_its_original(tmp_path):
 def test_a_drill_sets_the_plan_of_the_original_again_only_by_adopting_it():
     machine = MachineDriver()
     machine.do(PlanBackups(to="/b", every_ms=60_000))
-    new_age.begin(machine.state, at=machine.state.index, is_drill=True)
+    restore_counters.begin(machine.state, at=machine.state.index, is_drill=True)
     assert machine.refuse(PlanBackups(to="/b/", every_ms=60_000)) == "conflict"
     machine.do(PlanBackups(to="/b", every_ms=60_000, adopt=True))
     machine.do(PlanBackups(to="/b", every_ms=120_000))

@@ -21,7 +21,7 @@ from titan.api.retention import SetNamespaceRetention, SetPipelineRetention
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.storage import PruneRuns
 from titan.fsm.machine import Machine
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import Digest, RunId
 from titan.master.storage.shares import fair_shares
 

@@ -10,8 +10,8 @@ from titan.api.pipelines import SavePipeline
 from titan.api.repairs import RepairRun
 from titan.api.schedules import GetSchedule, GetScheduledRuns
 from titan.fsm.activity.history import past_run
-from titan.fsm.runs.archived_rows import outline_of
-from titan.fsm.views import read
+from titan.fsm.archive.rows import outline_of
+from titan.fsm.queries.views import read
 from titan.master.http.comparison import compare
 from titan.master.http.folds import Folds
 

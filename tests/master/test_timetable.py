@@ -14,8 +14,8 @@ from titan.api.pipelines import SavePipeline
 from titan.api.runs import CancelRun
 from titan.api.schedules import BackfillSchedule, FireSchedule, PauseSchedule, SetSchedule
 from titan.limits import BACKFILLS_RUNNING_MAX
-from titan.master.leader import due_schedules
-from titan.master.leader.due_schedules import CronScheduler, choose
+from titan.master.duties import due_schedules
+from titan.master.duties.due_schedules import CronScheduler, choose
 from titan.master.leader.leadership import Leadership
 from titan.spec.model import ScheduleSpec
 

@@ -23,7 +23,7 @@ from titan.api.runs import CancelRun, RetryJob, SubmitRun
 from titan.api.storage import PruneRuns
 from titan.api.usage import GetUsage, UsageReport, UsageRow, as_csv
 from titan.errors import Unavailable, UserError
-from titan.fsm.runs.archive import family_of
+from titan.fsm.archive.segments import family_of
 from titan.ids import AttemptId, JobId, RunId
 from titan.master.history.usage import usage_report
 

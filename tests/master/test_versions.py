@@ -9,7 +9,7 @@ import pytest
 from tests.master.one_master import one_master
 from titan.api.cluster import RaiseVersion
 from titan.errors import Conflict
-from titan.master.leader.version_upgrade import VersionUpgrade
+from titan.master.duties.version_upgrade import VersionUpgrade
 from titan.master.state.replica import Replica
 from titan.sdk import AsyncClient, TitanJob
 from titan.wire.messages import MasterInfo

@@ -13,7 +13,7 @@ from titan.errors import NotLeader
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.ids import AttemptId, WorkerId
-from titan.master.worker_relay import WorkerRelay
+from titan.master.requests.worker_relay import WorkerRelay
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.endpoint import listen

@@ -16,9 +16,9 @@ import psutil
 import pytest
 
 import titan
-from titan import system_calls
 from titan.cli.local import MASTER_PORT, LocalCluster, is_free, quiet_ports
 from titan.cli.servers.up import wait_ready
+from titan.common import system_calls
 from titan.sdk import TitanClient, TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]

@@ -24,17 +24,17 @@ from titan.api.retention import ExpireRuns
 from titan.api.runs import CancelRun, RetryJob
 from titan.api.schedules import BackfillSchedule, GetSchedule, SetSchedule
 from titan.api.triggers import PauseTrigger, SetTriggers
-from titan.fsm import views
+from titan.fsm.dates.calendars import steps_due
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.queries import views
 from titan.fsm.snapshot.codec import decode
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import Run, is_ready
-from titan.fsm.triggers.calendars import steps_due
 from titan.ids import RunId
 from titan.limits import RETENTION_FRESH_MS
-from titan.master.leader.due_schedules import CronScheduler
-from titan.master.storage.retention import expired_runs
+from titan.master.duties.due_schedules import CronScheduler
+from titan.master.history.retention import expired_runs
 from titan.spec.model import Concurrency, Input, ScheduleSpec
 from titan.spec.namespaces import qualified
 from titan.spec.triggers import read

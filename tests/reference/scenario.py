@@ -30,8 +30,8 @@ from titan.api.services import SetServiceHealth, StopService
 from titan.api.submission import addition
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import ConfirmExits
+from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.runs.subrun_links import subrun_of
 from titan.fsm.state.model import is_ready
 from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk.graph.pipeline import Pipeline

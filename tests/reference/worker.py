@@ -16,9 +16,9 @@ from titan.api.jobs import FinishAttempt, GetOutput, GetResults
 from titan.api.steps import GetStepValues, RecordStep
 from titan.api.submission import addition
 from titan.calls.values import decode_call, decode_result, encode_result
-from titan.fsm.views import read
-from titan.master.leader.dispatch import run_message
-from titan.master.leader.ranks import variables
+from titan.fsm.queries.views import read
+from titan.master.dispatch.orders import run_message
+from titan.master.dispatch.ranks import variables
 from titan.master.leader.transient import may_stay
 from titan.pipeline_file.written_form import job_form
 from titan.sdk import task

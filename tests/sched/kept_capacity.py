@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from titan.fsm.services.capacity import kept_by
+from titan.fsm.replicas.capacity import kept_by
 from titan.fsm.state.model import State
 from titan.sched.planner import Planner
 

@@ -11,7 +11,7 @@ from tests.sched.test_volumes import DB
 from tests.sched.world import job
 from titan.api.services import DeployServices
 from titan.api.workers import ConfirmWorkerOff, DisconnectWorker
-from titan.fsm.services.endpoints import named_endpoints
+from titan.fsm.replicas.endpoints import named_endpoints
 from titan.spec import volumes
 from titan.spec.model import JobSpec
 

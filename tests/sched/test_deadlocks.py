@@ -21,8 +21,8 @@ from titan.api.states import JobState
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, SuspendAttempt, Wait
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
-from titan.master.leader.deadlock_monitor import DeadlockMonitor
+from titan.fsm.queries.views import read
+from titan.master.duties.deadlock_monitor import DeadlockMonitor
 from titan.sched.lookahead import foresee
 from titan.sched.why.explain import why
 from titan.spec.model import JobSpec

@@ -11,8 +11,8 @@ from titan.api.runs import CancelRun
 from titan.api.services import DeployServices, ListExits, StopService
 from titan.api.volumes import ListVolumes
 from titan.api.workers import ConfirmExits
-from titan.fsm import new_age
-from titan.fsm.views import read
+from titan.fsm.backups import restore_counters
+from titan.fsm.queries.views import read
 from titan.sched.why.explain import why
 
 ONE = job("one", type="service", update="stop_first", listens=False)
@@ -64,7 +64,9 @@ def test_after_a_restore_it_waits_for_all_workers_and_their_unknown_attempts() -
     world.host("w1", reads=8)
     world.host("w2", reads=8)
     index = world.state.index
-    new_age.begin(world.state, at=new_age.beginning(world.state, now_ms=world.now_ms))
+    restore_counters.begin(
+        world.state, at=restore_counters.beginning(world.state, now_ms=world.now_ms)
+    )
     world.state.index = index
     world.host("w1", reads=8)
     deploy(world, "v1", ONE)

@@ -10,7 +10,7 @@ from tests.sched.world import World, job
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.workers import DescribeWorker
 from titan.fsm.jobs.reasons import Reasons
-from titan.master.leader.dispatch import finding_of, result_notes
+from titan.master.dispatch.orders import finding_of, result_notes
 from titan.sched.why.explain import why
 from titan.sdk import task
 from titan.sdk.graph.pipeline import call_graph

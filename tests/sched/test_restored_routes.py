@@ -11,13 +11,13 @@ from tests.sched.test_withheld_ports import PORT, Shop, service
 from titan.api.jobs import FinishAttempt
 from titan.api.services import StopService
 from titan.api.workers import AcknowledgeRoutes, ConfirmWorkerOff
-from titan.fsm import new_age
+from titan.fsm.backups import restore_counters
 from titan.limits import WORKER_FORGET_MS
 from titan.spec.service import PortUse
 
 
 def restore(world: Shop) -> None:
-    new_age.begin(world.state, at=world.state.index)
+    restore_counters.begin(world.state, at=world.state.index)
     world.planner = world.rebuilt()
 
 
@@ -104,7 +104,7 @@ def test_a_service_of_the_backup_gets_no_port_that_another_had_since(
         service=user,
         is_deployed=True,
     )
-    new_age.begin(world.state, at=world.state.index + 1000)
+    restore_counters.begin(world.state, at=world.state.index + 1000)
     world.planner = world.rebuilt()
 
     world.host("db", reads=8, capabilities=("DB",), port_uses=(use,), machine="db")

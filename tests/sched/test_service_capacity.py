@@ -22,12 +22,12 @@ from titan.api.teams import SetTeam
 from titan.api.volumes import FinishSnapshot, SnapshotVolume
 from titan.api.waits import LendSlot, RecallSlot, Wait
 from titan.api.workers import ConfirmExits
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.queries.views import read
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.services.reconcile import active_runs, next_steps
 from titan.fsm.services.steps import Facts
-from titan.fsm.views import read
 from titan.ids import JobId, RunId
-from titan.master.leader.deadlock_monitor import DeadlockMonitor
+from titan.master.duties.deadlock_monitor import DeadlockMonitor
 from titan.sched.explain_types import Why
 from titan.sched.planner import Planner
 from titan.sched.why.explain import why

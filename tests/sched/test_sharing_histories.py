@@ -13,7 +13,7 @@ from titan.api.runs import AddJobs, CancelRun
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, RecallSlot, SuspendAttempt, Wait
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.waits.awaited import has_happened, suspension_of
+from titan.fsm.tasks.awaited import has_happened, suspension_of
 from titan.sched.planner import Planner
 from titan.sched.why.explain import why
 from titan.spec.sharing import read_concurrency, read_quota, read_rates

@@ -24,13 +24,13 @@ from titan.api.volumes import (
     SnapshotVolume,
 )
 from titan.api.workers import DisconnectWorker, ExpireWorker
-from titan.fsm import new_age
+from titan.fsm.backups import restore_counters
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.services.endpoints import named_endpoints
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
+from titan.fsm.replicas.endpoints import named_endpoints
 from titan.fsm.volumes.views import backup_gaps
 from titan.limits import WORKER_FORGET_MS
-from titan.master.leader.volumes import tasks_for
+from titan.master.dispatch.volumes import tasks_for
 from titan.sched.why.explain import why
 from titan.spec import volumes
 from titan.spec.worker_policy import WorkerPolicy
@@ -72,7 +72,9 @@ class Database(Disks):
 
     def restore_cluster(self) -> None:
         index = self.state.index
-        new_age.begin(self.state, at=new_age.beginning(self.state, now_ms=self.now_ms))
+        restore_counters.begin(
+            self.state, at=restore_counters.beginning(self.state, now_ms=self.now_ms)
+        )
         self.state.index = index
 
     def routed(self) -> list[int]:

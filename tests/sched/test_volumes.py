@@ -27,10 +27,10 @@ from titan.api.waits import LendSlot, Wait
 from titan.api.workers import DescribeWorker, DisconnectWorker, JoinWorker
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.limits import VOLUME_SNAPSHOTS_MAX, WORKER_FORGET_MS
-from titan.master.leader.dispatch import run_message
-from titan.master.leader.volumes import tasks_for
+from titan.master.dispatch.orders import run_message
+from titan.master.dispatch.volumes import tasks_for
 from titan.sched.ready import volumes as planning
 from titan.sched.why.explain import why
 from titan.sched.why.unserved import stranded

@@ -13,10 +13,10 @@ from tests.sched.world import job
 from titan.api.runs import CancelRun
 from titan.api.volumes import AdoptFolder, DeleteVolume, RestoreVolume, SnapshotVolume
 from titan.api.workers import ConfirmWorkerOff, DisconnectWorker
-from titan.fsm import new_age
+from titan.fsm.backups import restore_counters
 from titan.fsm.volumes.views import problem_of
 from titan.limits import ATTENTION_OUTAGE_MS, WORKER_FORGET_MS
-from titan.master.leader.volumes import tasks_for
+from titan.master.dispatch.volumes import tasks_for
 
 NEWER = "default.db.9000-50"
 
@@ -174,8 +174,14 @@ def test_a_worker_that_was_confirmed_off_does_not_skip_the_wait(world: Database)
 
 def test_repeated_restores_keep_their_true_times(world: Database) -> None:
     for now_ms in range(1_798_000_000_123, 1_798_000_100_000, 30_000):
-        before, at = world.state.next_attempt, new_age.beginning(world.state, now_ms=now_ms)
-        assert (new_age.restored_ms(at), at - before >= new_age.MARGIN) == (now_ms, True)
+        before, at = (
+            world.state.next_attempt,
+            restore_counters.beginning(world.state, now_ms=now_ms),
+        )
+        assert (restore_counters.restored_ms(at), at - before >= restore_counters.MARGIN) == (
+            now_ms,
+            True,
+        )
         world.state.next_attempt = at + 7
 
 

@@ -19,7 +19,7 @@ from titan.api.runs import GetRun
 from titan.api.workers import JoinWorker
 from titan.errors import NotFound, NotLeader, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.master.state.replica import Replica
 from titan.master.watch.runs import RunWatches

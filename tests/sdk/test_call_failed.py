@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 from titan.calls.exceptions import dump_error
+from titan.common.progress import CallProgress
 from titan.errors import Unavailable
 from titan.limits import CALL_ERROR_BYTES_MAX
-from titan.progress import CallProgress
 from titan.sdk.call_failed import CallFailed, call_failed
 
 # From Python 3.14 on, an HTTPError warns unless its handler closes it.

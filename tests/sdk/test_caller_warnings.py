@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from titan.user_log import warn_caller
+from titan.common.user_log import warn_caller
 
 
 def test_only_the_listed_code_is_silenced(monkeypatch, recwarn):

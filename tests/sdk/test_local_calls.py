@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
+from titan.common.shared_memory import warn_if_shared
 from titan.sdk import task
 from titan.sdk.futures.future import ListFuture, TaskFuture
-from titan.shared_memory import warn_if_shared
 
 
 @pytest.mark.parametrize(
@@ -52,7 +52,10 @@ def test_maps_add_up_to_a_list_of_their_futures():
         ("logging.basicConfig()", 1),
         ("logging.basicConfig(level=logging.ERROR)", 1),
         ("logging.basicConfig(filename=os.devnull)", 1),
-        ("logging.getLogger('titan.shared_memory'); logging.config.dictConfig({'version': 1})", 1),
+        (
+            "logging.getLogger('titan.common.shared_memory'); logging.config.dictConfig({'version': 1})",
+            1,
+        ),
         ("logging.getLogger('titan').setLevel(logging.ERROR)", 0),
     ],
 )

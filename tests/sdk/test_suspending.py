@@ -6,9 +6,9 @@ import contextvars
 import pytest
 
 from titan.api.waits import CountReturns, LendSlot, SuspendAttempt, Wait
+from titan.sdk.session import ClientCore
 from titan.sdk.task.context import Identity, TaskFacts, shared_by
 from titan.sdk.task.waiting import Waiting
-from titan.sdk.transport.session import ClientCore
 
 
 class Unanswered(ClientCore):

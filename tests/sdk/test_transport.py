@@ -14,8 +14,8 @@ import pytest
 
 from tests.sdk.fake_cluster import FakeCluster
 from titan.cli import ask
+from titan.common.polling import Poll
 from titan.errors import Conflict, ProtocolError, Unavailable, UnknownOutcome
-from titan.polling import Poll
 from titan.sdk import AsyncClient
 from titan.sdk.transport import dials, retry
 from titan.wire.connection import Connection

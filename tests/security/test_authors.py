@@ -14,11 +14,11 @@ from titan.api.runs import AddJobs, SubmitRun
 from titan.api.schedules import FireSchedule, SetSchedule, TriggerSchedule
 from titan.api.workers import RemovePool, SetPool
 from titan.errors import AccessDenied
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.limits import DAY_MS
-from titan.master import rights
-from titan.master.exec_relay import authorize
-from titan.master.job_identity import identity_of
+from titan.master.access import rights
+from titan.master.access.job_identity import identity_of
+from titan.master.requests.exec_relay import authorize
 from titan.spec.model import JobSpec, ScheduleSpec
 from titan.spec.objects import BucketSettings
 from titan.spec.scopes import read_scopes

@@ -9,8 +9,8 @@ from titan.api.files import PublishBlob, PublishCheckpoint
 from titan.api.runs import SubmitRun
 from titan.errors import Conflict
 from titan.files.fileset import manifest_of
-from titan.master.blobs.access import BlobAccess
-from titan.master.worker_access import WorkerGuard
+from titan.master.access.blobs import BlobAccess
+from titan.master.access.worker_access import WorkerGuard
 from titan.security.permissions import SUBMIT, Principal
 from titan.spec.manifest import FileEntry
 from titan.spec.worker_policy import WorkerPolicy

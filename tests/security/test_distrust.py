@@ -12,9 +12,9 @@ from titan.api.workers import RecordLaunch, SetPool
 from titan.cli.local import quiet_ports
 from titan.errors import AccessDenied, TitanError
 from titan.fsm.kernel.outcomes import Rejected
-from titan.master import security
-from titan.master.config import MasterConfig
-from titan.master.leader.proposer import Settled
+from titan.master.process.config import MasterConfig
+from titan.master.state.proposer import Settled
+from titan.master.trust import tls as security
 from titan.security import certificates as c
 from titan.security.credentials import Credentials, trusting
 from titan.security.enrolling import enroll, enroll_if_needed

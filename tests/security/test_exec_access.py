@@ -8,8 +8,8 @@ from tests.fsm.driver import MachineDriver, job
 from titan.api.exec import Reconstruct
 from titan.errors import AccessDenied
 from titan.fsm.state.security import User
-from titan.master import rights
-from titan.master.exec_relay import authorize
+from titan.master.access import rights
+from titan.master.requests.exec_relay import authorize
 from titan.security.permissions import ROLES, JobScope
 from titan.spec.scopes import read_scopes
 from titan.wire.messages import Exec

@@ -15,11 +15,11 @@ from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.sign_in import AdmitPerson
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import AccessDenied
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.limits import DAY_MS, FORMER_SCOPES_KEPT, WHO_CHARS_MAX
-from titan.master import rights
-from titan.master.exec_relay import authorize
-from titan.master.job_identity import identity_of
+from titan.master.access import rights
+from titan.master.access.job_identity import identity_of
+from titan.master.requests.exec_relay import authorize
 from titan.security.permissions import Principal
 from titan.spec.model import ScheduleSpec, TriggerSpec
 from titan.spec.scopes import read_scopes

@@ -12,8 +12,8 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
-from titan.master.config import MasterConfig
 from titan.master.installer import served
+from titan.master.process.config import MasterConfig
 from titan.security.install_line import install_line
 
 TOKEN = "titan-join-admin-secret"

@@ -12,8 +12,9 @@ from titan.api.runs import CancelRun, SubmitRun
 from titan.api.security import SetUser
 from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable
 from titan.exec.logs import reader
-from titan.master import rights, writes
-from titan.master.job_identity import JobIdentities, of_worker
+from titan.master.access import rights
+from titan.master.access.job_identity import JobIdentities, of_worker
+from titan.master.requests import writes
 from titan.security.keyring import Keyring, new_secrets_key
 from titan.spec.version_gates import Since
 from titan.wire.messages import Hello, Write

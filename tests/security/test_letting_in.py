@@ -20,9 +20,11 @@ from titan.exec.config import WorkerConfig
 from titan.files.data_folders import CREDENTIALS
 from titan.fsm.state.model import State
 from titan.fsm.state.security import AccessToken, JoinToken, Root, User
-from titan.master import gateway, security, writes
-from titan.master.config import MasterConfig
-from titan.master.http.identities import Identities, SignIn
+from titan.master.access import gateway
+from titan.master.access.identities import Identities, SignIn
+from titan.master.process.config import MasterConfig
+from titan.master.requests import writes
+from titan.master.trust import tls
 from titan.master.wiring import Master
 from titan.sdk.transport import retry
 from titan.security import certificates as c
@@ -68,12 +70,12 @@ async def master(tmp_path, monkeypatch):
         while missed:
             missed.pop(0)()
 
-    made = security.Security(
+    made = tls.Security(
         MasterConfig(listen="127.0.0.1:9090", http="", data_dir=tmp_path, tls=True),
         member_id="m-1",
         state=lambda: state,
     )
-    made.cluster = security.Cluster(
+    made.cluster = tls.Cluster(
         routes=None,
         leads=None,
         has_left=lambda _: False,
@@ -92,8 +94,8 @@ async def master(tmp_path, monkeypatch):
 
 
 async def test_a_master_that_was_off_for_weeks_certifies_itself(master, monkeypatch):
-    credentials, now = master.security.credentials, security._now()
-    monkeypatch.setattr(security, "_now", lambda: now + LATER)
+    credentials, now = master.security.credentials, tls._now()
+    monkeypatch.setattr(tls, "_now", lambda: now + LATER)
     assert credentials.is_due(now=now + LATER)
     await master.security.prepare()
     assert not credentials.is_due(now=now + LATER)
@@ -136,7 +138,7 @@ async def test_only_certificates_of_masters_name_addresses(master):
 
 
 async def test_a_master_that_missed_a_rotation_renews_by_the_new_authority(master):
-    new = security.new_authority_key("127.0.0.1:9090", now=security._now())
+    new = tls.new_authority_key("127.0.0.1:9090", now=tls._now())
 
     def rotate():
         master.security.keyring.add(new)
@@ -188,9 +190,7 @@ async def test_so_does_a_worker(master):
 def test_two_commands_of_one_person_renew_at_the_same_time(master, monkeypatch):
     mine = master.security.credentials
     other = Credentials(mine.folder)
-    first, second = (
-        security.new_authority_key(name, now=security._now()).certificate for name in "ab"
-    )
+    first, second = (tls.new_authority_key(name, now=tls._now()).certificate for name in "ab")
 
     def meanwhile(_):
         monkeypatch.setattr("os.fsync", lambda _: None)
@@ -298,7 +298,7 @@ def test_what_is_secret_is_in_no_repr():
 
 async def test_a_worker_that_was_off_for_too_long_says_what_it_needs(master, tmp_path):
     roots, key = master.security.roots(), c.new_key()
-    authority, long_ago = master.security._own_authority(), security._now() - 2 * LATER
+    authority, long_ago = master.security._own_authority(), tls._now() - 2 * LATER
     ended = authority.issue(
         c.request_for(key), c.Holder("worker", "w"), hosts=(), now=long_ago, valid=LATER
     )

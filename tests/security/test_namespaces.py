@@ -39,7 +39,7 @@ from titan.api.usage import GetUsage
 from titan.cli.checkup import masters as checkup
 from titan.errors import NotFound, UserError
 from titan.fsm.state.security import AccessToken, User
-from titan.master.rights import of_user
+from titan.master.access.rights import of_user
 from titan.sdk import AsyncClient, TitanJob
 from titan.security import permissions as p
 from titan.security.credentials import trusting

@@ -14,7 +14,7 @@ from titan.api.schedules import DeleteSchedule, SetSchedule, StopBackfill, Trigg
 from titan.api.security import AddAccessToken, RevokeAccessToken, SetUser
 from titan.errors import AccessDenied
 from titan.fsm.state.security import AccessToken, User
-from titan.master.rights import of_user
+from titan.master.access.rights import of_user
 from titan.security.permissions import OPERATE
 from titan.spec.model import ScheduleSpec
 from titan.spec.scopes import Scope, covers, read_scopes

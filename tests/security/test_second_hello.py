@@ -8,9 +8,9 @@ import pytest
 from tests.security.test_job_tokens import Cluster
 from titan.api.jobs import FinishAttempt
 from titan.errors import Conflict, ConnectionLost, NotSignedIn
-from titan.master import job_identity
-from titan.master.connections import _JobHandler
-from titan.master.gateway import Caller
+from titan.master.access import job_identity
+from titan.master.access.gateway import Caller
+from titan.master.requests.connections import _JobHandler
 from titan.sdk.transport.retry import Transport
 from titan.spec.version_gates import Since
 from titan.wire.endpoint import listen

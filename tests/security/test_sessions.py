@@ -13,9 +13,9 @@ from titan.api.security import AddAccessToken, Bar, EndSessions, RemoveUser, Set
 from titan.errors import NotSignedIn
 from titan.fsm.security import handlers
 from titan.limits import SIGN_IN_TRIES_ADDRESS_MAX, SIGN_IN_TRIES_MAX, SIGN_IN_TRIES_NAME_MAX
-from titan.master.http import identities
-from titan.master.http import identities as tries
-from titan.master.http.identities import DEVICE, SESSION_MS, Identities, SignIn, SignInRateLimit
+from titan.master.access import identities
+from titan.master.access import identities as tries
+from titan.master.access.identities import DEVICE, SESSION_MS, Identities, SignIn, SignInRateLimit
 from titan.security.keyring import Keyring, new_secrets_key
 from titan.security.passwords import hashed
 from titan.security.seals import Seals

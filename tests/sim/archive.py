@@ -17,7 +17,7 @@ from titan.api.activity import RunsFound, SearchRuns
 from titan.api.jobs import GetResults, ResultView
 from titan.api.runs import ListRuns, RunView, SubmitRun
 from titan.errors import Conflict, NotFound, TitanError
-from titan.fsm.runs.archive import family_of
+from titan.fsm.archive.segments import family_of
 from titan.fsm.state.model import Run, State
 from titan.ids import JobId, RunId, new_run_id
 from titan.master.history import archiver, writing

@@ -17,10 +17,10 @@ import titan.consensus.snapshots
 import titan.exec.leader_handler
 import titan.exec.lifecycle.function_process
 import titan.exec.volumes.archive
+import titan.fsm.coordination.effects
 import titan.fsm.coordination.kv
 import titan.fsm.coordination.locks
-import titan.fsm.effects
-import titan.fsm.propagation.pending
+import titan.fsm.graph.propagation
 import titan.fsm.sharing.claims
 import titan.fsm.volumes.folders
 import titan.master.leader.elections
@@ -39,12 +39,12 @@ from titan.fsm.state.model import State
 from titan.fsm.state.records import Lock
 from titan.master.blobs import packs
 from titan.master.blobs.keeper import BlobKeeper
+from titan.master.duties.object_upkeep import ObjectCollector
 from titan.master.leader.clock import LeaderClock
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.proposer import Proposer, Settled
 from titan.master.leader.worker_sessions import WorkerSessions
 from titan.master.membership.members import Joining
-from titan.master.objects.upkeep import ObjectCollector
+from titan.master.state.proposer import Proposer, Settled
 from titan.master.state.replica import Replica
 from titan.sched.workers.liveness import Leases
 
@@ -204,7 +204,7 @@ def files_once() -> None:
 
 def unfenced_writes() -> None:
     """Writes under a lock that has passed to somebody else."""
-    for module in (titan.fsm.coordination.kv, titan.fsm.effects):
+    for module in (titan.fsm.coordination.kv, titan.fsm.coordination.effects):
         module.why_not_held = lambda _state, _name, _token: None  # type: ignore[attr-defined]
 
 
@@ -260,7 +260,7 @@ def partial_commits() -> None:
 
 def unfenced_commits() -> None:
     """Effects of attempts that have ended or were superseded."""
-    titan.fsm.propagation.pending.why_not_live = lambda _state, _attempt: None
+    titan.fsm.graph.propagation.why_not_live = lambda _state, _attempt: None
 
 
 def shared_volumes() -> None:

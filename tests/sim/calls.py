@@ -19,7 +19,7 @@ from tests.sim.children import KILLED, TERMINATED, Execution
 from tests.sim.function_processes import SEGFAULT, Broken, Crash
 from titan.api.states import SHARED_CRASH, JobState
 from titan.errors import NotFound, TitanError, TransientResult
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import Digest
 from titan.limits import CALL_VALUE_BYTES_MAX, OUTPUT_BYTES_MAX

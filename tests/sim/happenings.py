@@ -15,8 +15,8 @@ from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.triggers import SetTriggers, TakeEvent
 from titan.errors import TitanError
+from titan.fsm.dates.calendars import steps_due
 from titan.fsm.state.model import State
-from titan.fsm.triggers.calendars import steps_due
 from titan.ids import JobId, new_run_id
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import Input, JobSpec, TriggerSpec

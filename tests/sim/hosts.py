@@ -20,8 +20,8 @@ from titan.errors import Conflict, Fatal
 from titan.exec.app import Worker
 from titan.exec.config import WorkerConfig
 from titan.master.app import run_master
-from titan.master.config import MasterConfig
-from titan.master.runtime import Runtime
+from titan.master.membership.runtime import Runtime
+from titan.master.process.config import MasterConfig
 from titan.master.wiring import Master
 
 if TYPE_CHECKING:

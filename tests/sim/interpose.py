@@ -1,8 +1,8 @@
 """Puts the simulation where the process meets its machine: time, chance, threads, and the warden.
 
 One table of everything that is replaced. It changes modules for good, so it is only ever done in a
-process of its own (`fork` in `runner.py`). Where the product has a seam (`titan.master.runtime`),
-the seam is used instead.
+process of its own (`fork` in `runner.py`). Where the product has a seam
+(`titan.master.membership.runtime`), the seam is used instead.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ import titan.exec.services.ports
 import titan.exec.services.usage
 import titan.exec.warden.procfs
 import titan.master.app
-import titan.master.leader.last_inputs
+import titan.master.dispatch.last_inputs
 import titan.master.watch.watcher
 import titan.sdk.graph.projects
 import titan.sdk.transport.retry
@@ -124,7 +124,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     for kind in (Connection, titan.master.watch.watcher.Watcher):
         kind.__hash__ = _by_number(itertools.count(1))  # type: ignore[method-assign, assignment]
     Path.stat = _without_real_time(Path.stat)  # type: ignore[method-assign]
-    titan.master.leader.last_inputs.LAST_INPUT_BYTES_MIN = limits.OUTPUT_BYTES_MAX
+    titan.master.dispatch.last_inputs.LAST_INPUT_BYTES_MIN = limits.OUTPUT_BYTES_MAX
     for name, value in SMALL.items():
         setattr(limits, name, value)
 

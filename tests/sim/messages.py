@@ -16,9 +16,8 @@ from typing import TYPE_CHECKING, Final
 from titan.errors import TitanError
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.model import State
-from titan.master.notices.carrier import Fill
-from titan.master.notices.message import Message
-from titan.master.outbound import DeliveryError
+from titan.master.notices.message import Fill, Message
+from titan.master.process.outbound import DeliveryError
 from titan.sdk.async_client import AsyncClient
 
 if TYPE_CHECKING:

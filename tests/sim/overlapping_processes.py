@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tests.sim.function_processes import Crash, SimFunctionProcess
+from titan.common.singletons import OVERLAPPING, OverlappingCall
 from titan.exec.functions import protocol
 from titan.exec.functions.protocol import CallEnd, CallOrder, News, Report
-from titan.singletons import OVERLAPPING, OverlappingCall
 
 if TYPE_CHECKING:
     from tests.sim.children import Execution

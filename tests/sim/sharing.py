@@ -13,11 +13,11 @@ from titan.api.base import Command
 from titan.api.teams import SetTeam
 from titan.api.waits import ReturnSlot
 from titan.api.workers import JoinWorker
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, AttemptRevoked, LoanChanged
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.shared_slots import overlap_of
 from titan.fsm.state.model import State
-from titan.fsm.workers.overlap import overlap_of
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import ON_LIMIT, Concurrency, Rate

@@ -24,7 +24,7 @@ from typing import Any, Final
 
 import msgspec
 
-import titan.atomic_files
+import titan.common.atomic_files
 from tests.sim.hosts import PORT, MasterHost
 from tests.sim.loop import EPOCH_S, Life, ProcessGone
 from tests.sim.network import DATA, Endpoint
@@ -32,7 +32,7 @@ from tests.sim.runner import preload, reexec
 from tests.sim.world import World
 from titan.api.security import AddJoinToken
 from titan.errors import Unavailable, UnknownOutcome
-from titan.master.config import MasterConfig
+from titan.master.process.config import MasterConfig
 from titan.sdk.async_client import AsyncClient
 from titan.security.tokens import JOIN, Token
 
@@ -77,7 +77,7 @@ class Join(World):
         super().__init__(1, folder=folder)
         self.network.rng = _Lengthless(step)
         self.faults.restart_later = lambda host: self.loop.later(HARDSHIP_S, host.start)
-        titan.atomic_files.sync_file = self._before(titan.atomic_files.sync_file)
+        titan.common.atomic_files.sync_file = self._before(titan.common.atomic_files.sync_file)
 
     def _make_hosts(self) -> None:
         names = [f"m{number + 1}" for number in range(HARDSHIPS[self.hardship] + 1)]

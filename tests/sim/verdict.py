@@ -22,9 +22,9 @@ from titan import limits
 from titan.api.states import JobState
 from titan.exec.functions.protocol import given_file, output_file
 from titan.fsm.files.blob_refs import with_parts
-from titan.fsm.jobs.ranks import record_of
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.rules.ranks import record_of
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId
 

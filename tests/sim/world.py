@@ -34,7 +34,7 @@ from tests.sim.witness import Witness
 from tests.sim.workload import Workload
 from titan.errors import Conflict, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.state.model import Attempt, State
-from titan.master.leader.dispatch import run_message
+from titan.master.dispatch.orders import run_message
 from titan.master.wiring import Master
 from titan.sdk.async_client import AsyncClient
 from titan.wire.messages import RunAttempt

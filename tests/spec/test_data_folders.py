@@ -12,7 +12,7 @@ from titan.exec.datadir import DataDir
 from titan.files.data_folders import entries, is_only_data, mark
 from titan.files.fileset import Incomplete, find, look_at
 from titan.ids import new_master_id
-from titan.master.membership.identity import Identity, save_identity
+from titan.master.peers.identity import Identity, save_identity
 from titan.project.bundle import bundle_project
 
 

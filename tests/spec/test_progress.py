@@ -5,7 +5,7 @@ import os
 import pty
 import sys
 
-from titan import progress
+from titan.common import progress
 from titan.limits import MIB
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import gc
 
-from titan import syntax_trees
+from titan.common import syntax_trees
 
 
 def test_a_parse_survives_another_in_its_midst():

@@ -1,5 +1,5 @@
 """Backups that the cluster makes by itself. Handlers: `titan/fsm/backups`; the leader makes them
-(`titan/master/leader/due_backups.py`)."""
+(`titan/master/backups/due_backups.py`)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """Open runs, the calls of tasks, and the items that generators yield. Handlers: `open_runs.py` and
-`added.py` in `titan/fsm/runs`, and `titan/fsm/jobs/call_records.py`."""
+`added.py` in `titan/fsm/runs`, and `titan/fsm/tasks/call_records.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The cluster itself: epochs, time, versions, retention, and the audit. Handlers: `titan/fsm/epochs.py`."""
+"""The cluster itself: epochs, time, versions, retention, and the audit.
+
+Handlers: `titan/fsm/cluster/epochs.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Commands in jobs (`titan exec`). Handlers: `titan/fsm/runs/debugging.py`.
 
-The leader proposes these for a caller that `titan/master/exec_relay.py` has authorized. Sessions themselves
-are not replicated: they live on the worker.
+The leader proposes these for a caller that `titan/master/requests/exec_relay.py` has authorized. Sessions
+themselves are not replicated: they live on the worker.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Folding a run's jobs for people: one row for the instances of a foreach, or for many calls of a function.
 
-The masters say which group a job is in (`titan/fsm/jobs/items.py`). The dashboard folds the same way
+The masters say which group a job is in (`titan/fsm/rules/fan_outs.py`). The dashboard folds the same way
 (`web/src/run/fanouts.ts`).
 """
 

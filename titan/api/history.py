@@ -1,4 +1,4 @@
-"""The archive of finished runs and of the audit log. Handlers: `titan/fsm/runs/archive.py`, `audit.py`.
+"""The archive of finished runs and of the audit log. Handlers: `titan/fsm/archive/segments.py`, `audit.py`.
 
 The leader writes the segments and decides what expires (`titan/master/history/`).
 """
@@ -103,7 +103,7 @@ class RestoreRun(Command, frozen=True, kw_only=True, tag="archive.restore"):
     growth = Growth.NONE
     since: ClassVar[int] = Since.ARCHIVE
     replace: ReplaceSegment
-    records: bytes  # see `titan/fsm/runs/restoring.py`
+    records: bytes  # see `titan/fsm/archive/restoring.py`
     replaced_by: RunId = RunId("")  # an archived run that has taken over its date
     is_revision: bool = False  # for a rollback, which only reads it
     parts: Since10[int] = 0  # how many staged parts come before `records`
@@ -137,7 +137,7 @@ class TakeDates(Command, frozen=True, kw_only=True, tag="archive.dates"):
     since: ClassVar[int] = Since.ARCHIVE
     pipeline: str  # qualified
     unread: int  # as in the ledger
-    runs: bytes  # see `titan/fsm/triggers/archived_dates.py`
+    runs: bytes  # see `titan/fsm/dates/archived_dates.py`
     is_last: bool = False
 
 

@@ -1,6 +1,6 @@
-"""Retention of the runs of one namespace or pipeline, and by size. Handlers: `titan/fsm/runs/retention.py`.
+"""Retention of the runs of one namespace or pipeline, and by size. Handlers: `titan/fsm/jobs/retention.py`.
 
-The leader decides which runs exceed these limits (`titan/master/storage/retention.py`).
+The leader decides which runs exceed these limits (`titan/master/history/retention.py`).
 """
 
 from __future__ import annotations

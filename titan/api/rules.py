@@ -1,6 +1,7 @@
 """The rules that every command declares: permission, namespace scope and audit entry.
 
-Enforced by `titan/master/writes.py`, `titan/fsm/namespaces/writing.py` and `titan/fsm/audit.py`.
+Enforced by `titan/master/requests/writes.py`, `titan/fsm/namespaces/writing.py` and
+`titan/fsm/cluster/audit.py`.
 """
 
 from __future__ import annotations

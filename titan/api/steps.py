@@ -1,4 +1,4 @@
-"""Steps: what a job has worked out, kept for its next attempt. Handlers: `titan/fsm/jobs/steps.py`."""
+"""Steps: what a job has worked out, kept for its next attempt. Handlers: `titan/fsm/tasks/steps.py`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Storage budgets: how much memory and disk of the masters a cluster or a namespace may use.
 
-Handlers: `titan/fsm/storage`. Usage is measured and enforced by `titan/master/storage`.
+Handlers: `titan/fsm/cluster/storage.py`. Usage is measured and enforced by `titan/master/storage`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Usage reports. `titan/fsm/runs/usage.py` measures a run, and `titan/master/history/usage.py` adds up."""
+"""Usage reports. `titan/fsm/jobs/usage.py` measures a run, and `titan/master/history/usage.py` adds up."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tasks that wait: lending a slot, leaving a process. Handlers: `titan/fsm/waits`."""
+"""Tasks that wait: lending a slot, leaving a process. Handlers: `titan/fsm/jobs/waits.py`."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ from types import ModuleType
 from typing import Any, Final
 
 from titan.calls import script_classes
-from titan.lazy_annotations import cloud_dumps, read_annotations
+from titan.common.lazy_annotations import cloud_dumps, read_annotations
 
 _NAME: Final = re.compile(r"(?<![\w.])[^\W\d]\w*")
 _QUOTED: Final = re.compile(r"'([^']*)'")

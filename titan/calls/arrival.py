@@ -35,10 +35,10 @@ from titan.calls.data_classes import fields_of, is_model, is_named_data
 from titan.calls.noted_types import MAPPINGS, with_type
 from titan.calls.notes import SINGLE
 from titan.calls.values import decode_argument, decode_result, notes_in
+from titan.common.user_log import warn
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Readable
 from titan.spec.call_marks import NOT_NOTED
-from titan.user_log import warn
 
 _COLLECTIONS: Final = frozenset((list, tuple, set, frozenset))
 _MISSING: Final = object()

@@ -22,7 +22,7 @@ import msgspec
 
 from titan.calls import annotation_names
 from titan.calls.object_copies import Calling
-from titan.lazy_annotations import read_annotations
+from titan.common.lazy_annotations import read_annotations
 
 _MEMBERS: Final = "members"  # in the part of a class's state that cloudpickle passes over
 _VALUES: Final = "values"  # there too: further values, each with the name of its member

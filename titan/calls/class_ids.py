@@ -14,7 +14,7 @@ import sys
 from pathlib import PurePath
 from typing import Final
 
-from titan.lazy_annotations import CLASS_ATTRIBUTES
+from titan.common.lazy_annotations import CLASS_ATTRIBUTES
 
 _ADDED_ON_USE: Final = frozenset(("__slotnames__", *CLASS_ATTRIBUTES))
 

@@ -17,8 +17,8 @@ from types import FunctionType
 from typing import Any, Final
 
 from titan.calls import class_copies, libraries, script_classes
-from titan.calls.by_value import globals_named_by
 from titan.calls.notes import SINGLE
+from titan.calls.variables import globals_named_by
 
 _OF_A_MODEL: Final = ("__pydantic_init_subclass__", "__pydantic_on_complete__")
 _OF_AN_ENUM: Final = ("__init_subclass__", "__new_member__", "__init__")

@@ -49,8 +49,8 @@ class Contents:
         """Of arrays that share memory here, and do not in the calls of `name`. `parts`: what was
         serialized, by name."""
         from titan.calls.views import warning_for
-        from titan.shared_memory import warn_if_shared
-        from titan.user_log import warn
+        from titan.common.shared_memory import warn_if_shared
+        from titan.common.user_log import warn
 
         warn_if_shared(self.arrays, name=name)
         if text := warning_for(self.arrays, parts):

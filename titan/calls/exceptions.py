@@ -16,9 +16,9 @@ from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
+from titan.common.user_log import warn
 from titan.limits import CALL_ERROR_BYTES_MAX, CALL_TRACEBACK_CHARS_MAX, OUTPUT_BLOB_BYTES_MAX
 from titan.spec.call_marks import RAISED
-from titan.user_log import warn
 
 ORIGINAL: Final = "__titan_original__"  # of a `CallFailed`: the remote exception that it stands for
 _MESSAGE: Final = "__titan_message__"  # of a `_Guarded` exception

@@ -13,9 +13,9 @@ import sys
 from types import ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import SCRIPT_MODULE
 from titan.calls.libraries import is_in_package
-from titan.lazy_annotations import CLASS_ATTRIBUTES
+from titan.calls.variables import SCRIPT_MODULE
+from titan.common.lazy_annotations import CLASS_ATTRIBUTES
 from titan.project.edition import follows_contract
 
 _OF_A_MARKER: Final = frozenset((

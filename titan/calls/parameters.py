@@ -14,10 +14,10 @@ from titan.calls.conversion import check_arrival
 from titan.calls.notes import Survey, classes_of
 from titan.calls.subclasses import SCRIPTS
 from titan.calls.values import decode_argument, types_of
-from titan.lazy_annotations import evaluate_aliases, read_annotations, read_signature
+from titan.common.lazy_annotations import evaluate_aliases, read_annotations, read_signature
+from titan.common.user_log import warn
 from titan.spec.call_annotations import Unknown
 from titan.spec.call_buffers import Buffers, Readable, Serialized
-from titan.user_log import warn
 
 _FIXED: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _HARMLESS: Final = (

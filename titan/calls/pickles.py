@@ -42,16 +42,17 @@ from titan.calls import (
     views,
 )
 from titan.calls.arrival import received
-from titan.calls.by_value import OtherPython, further_globals, other_caller
 from titan.calls.contents import Contents
 from titan.calls.object_copies import Calling
+from titan.calls.python_version import OtherPython, other_caller
 from titan.calls.values import MARK, PICKLED
-from titan.lazy_annotations import cloud_pickler
-from titan.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
-from titan.singletons import of_attempt
+from titan.calls.variables import further_globals
+from titan.common.lazy_annotations import cloud_pickler
+from titan.common.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
+from titan.common.singletons import of_attempt
+from titan.common.user_log import is_silenced
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
-from titan.user_log import is_silenced
 
 _NO_SHARED_MEMORY: Final = " (calls share no memory: pass a copy, and return what they write)"
 _PLACE: Final = struct.Struct("<QQQ?")  # of a buffer: its opcode, start and end; is it read-only
@@ -262,7 +263,7 @@ def _code_pickler() -> type[_Pickler]:
     import cloudpickle
 
     from titan.calls.library_objects import by_name, of_dispatcher
-    from titan.user_log import warn
+    from titan.common.user_log import warn
 
     class CodePickler(_Pickler, cloud_pickler()):  # type: ignore[misc]
         @functools.cached_property

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from types import FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.singletons import OVERLAPPING, of_attempt
+from titan.common.singletons import OVERLAPPING, of_attempt
 
 _imported: Final[dict[str, type]] = {}
 copies: Final[dict[int, bytes]] = {}  # the caller's pickles, by the `id` of the imported class

@@ -21,8 +21,8 @@ import msgspec
 from msgspec.structs import replace
 
 from titan.calls.parameters import hints_of
+from titan.common.lazy_annotations import read_signature
 from titan.errors import InvalidSpec
-from titan.lazy_annotations import read_signature
 from titan.limits import DESCRIPTION_CHARS_MAX
 from titan.spec.call_annotations import Unknown
 from titan.spec.inputs import read_value

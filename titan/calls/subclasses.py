@@ -13,8 +13,8 @@ import sys
 from types import FunctionType, MemberDescriptorType
 from typing import Any, Final
 
-from titan.calls.by_value import SCRIPT_MODULE
 from titan.calls.data_classes import is_named_data
+from titan.calls.variables import SCRIPT_MODULE
 
 BASES: Final[tuple[Any, ...]] = (str, int, float, bytes, dict, list, tuple)
 SCRIPTS: Final = (SCRIPT_MODULE, "__main__")

@@ -9,10 +9,10 @@ from collections.abc import Collection, Iterable, Iterator
 from types import FunctionType
 from typing import Any, Final
 
-from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
 from titan.calls.libraries import is_installed
-from titan.shared_memory import KINDS
+from titan.calls.variables import variables_of
+from titan.common.shared_memory import KINDS
 
 _PAIRS_MAX: Final = 1000  # whose bounds overlap, as those of a table's columns do
 _WORK_MAX: Final = 10_000  # of NumPy's exact test for one pair

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from titan.cli import output
-from titan.moments import MONTHS, timestamp_ms_of, timestamp_of
+from titan.common.moments import MONTHS, timestamp_ms_of, timestamp_of
 
 
 def moment(text: str, *, option: str) -> float | None:

@@ -17,7 +17,7 @@ from click.shell_completion import CompletionItem
 
 from titan.api.names import abbreviates
 from titan.cli import aliases, ask
-from titan.concurrently import together
+from titan.common.concurrently import together
 from titan.errors import NotFound, TitanError, UserError
 from titan.ids import is_run_id
 from titan.sdk.names import Pick, Target, is_settled, like, meant, resolve

@@ -13,7 +13,7 @@ import shutil
 from pathlib import Path
 from typing import Protocol
 
-from titan.system_calls import sync_data, sync_fully
+from titan.common.system_calls import sync_data, sync_fully
 
 
 class File(Protocol):

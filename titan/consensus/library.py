@@ -21,11 +21,11 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from titan import limits
+from titan.common.extras import pip_command
 from titan.consensus.codec import Message
 from titan.consensus.config import RaftConfig
 from titan.consensus.journal import Journal
 from titan.errors import Fatal
-from titan.extras import pip_command
 
 PINNED_SHA256: Final = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
 NO_OP: Final = b"\x01"

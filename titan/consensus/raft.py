@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, Protocol
 
+from titan.common.polling import Poll
 from titan.consensus.api import RaftStatus, ReplicatedMachine
 from titan.consensus.config import RaftConfig
 from titan.consensus.disk import Disk, OsDisk
@@ -25,7 +26,6 @@ from titan.consensus.proposals import Waiter
 from titan.consensus.replica import Link, Replica
 from titan.consensus.transport import Receiver
 from titan.errors import DiskFull, Fatal, ProtocolError, TimedOut, Unavailable
-from titan.polling import Poll
 from titan.wire.promise import Promise
 
 _log = logging.getLogger(__name__)

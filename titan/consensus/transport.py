@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, Protocol
 
 from titan import limits
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.consensus.config import RaftConfig
 from titan.consensus.identity import Bindings
 from titan.consensus.membership import REMOVED_REASON, Roster

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-from titan.atomic_files import replace_file, sync_folder
+from titan.common.atomic_files import replace_file, sync_folder
+from titan.common.system_calls import ST_NOEXEC
 from titan.errors import Fatal
 from titan.exec.host.trees import remove_tree
 from titan.files import data_folders, git_stop
 from titan.ids import WorkerId, new_worker_id
-from titan.system_calls import ST_NOEXEC
 
 log = logging.getLogger(__name__)
 

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.concurrently import each
+from titan.common.concurrently import each
 from titan.errors import TitanError
 from titan.files import data_folders
 from titan.files.fast_digests import SEGMENT_BYTES, fast_digest_of, new_hasher

@@ -20,8 +20,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
+from titan.common.system_calls import HAS_PROC, probe_lease
 from titan.limits import INOTIFY_SHARE_MAX
-from titan.system_calls import HAS_PROC, probe_lease
 
 _MODIFY, _ATTRIB, _CLOSE_WRITE = 0x2, 0x4, 0x8
 _MOVED_IN, _CREATED, _NO_FOLLOW = 0x80, 0x100, 0x0200_0000

@@ -19,31 +19,34 @@ from titan.api.cluster import OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, decode_entry
 from titan.api.files import PublishCheckpoint
 from titan.errors import Fatal
-from titan.fsm import audit, digest, due_timers, effects, epochs
+from titan.fsm.archive import restoring, segments
 from titan.fsm.backups import handlers as backups
-from titan.fsm.blockers import handlers as blockers
 from titan.fsm.budgets import handlers as spending
 from titan.fsm.channels import handlers as channels
-from titan.fsm.coordination import kv, locks, signals
+from titan.fsm.cluster import audit, due_timers, epochs, namespaces, storage
+from titan.fsm.cluster import definition_changes as pipeline_changes
+from titan.fsm.coordination import effects, kv, locks
+from titan.fsm.dates import archived_dates
 from titan.fsm.files import artifacts, blob_parts, blobs, checkpoints, log_packs, objects
 from titan.fsm.gates import handlers as gates
+from titan.fsm.graph import propagation
 from titan.fsm.inputs import cached_results, progress
-from titan.fsm.jobs import attempts, call_records, outputs
+from titan.fsm.jobs import attempts, cancel, waits
+from titan.fsm.jobs import deadlocks as blockers
+from titan.fsm.jobs import retry as reruns
+from titan.fsm.kernel import digest
 from titan.fsm.kernel.events import AnyEvent, TimerSet
 from titan.fsm.kernel.handlers import HANDLERS, UNBOUNDED, Budget, Stamp, Turn
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.kernel.request_dedup import encode_outcome, recall, remember
 from titan.fsm.mutations import apply as mutations
-from titan.fsm.namespaces import handlers as namespaces
 from titan.fsm.namespaces.writing import apply_inside
 from titan.fsm.pauses import handlers as pauses
-from titan.fsm.pipelines import changes as pipeline_changes
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines import starting
-from titan.fsm.propagation import pending
 from titan.fsm.repairs import handlers as repairs
-from titan.fsm.runs import archive, cancel, debugging, notes, open_runs, restoring, staging
-from titan.fsm.runs import retry as reruns
+from titan.fsm.results import outputs
+from titan.fsm.runs import debugging, notes, open_runs, staging
 from titan.fsm.runs import submit as runs
 from titan.fsm.schedules import firing
 from titan.fsm.schedules import handlers as schedules
@@ -56,21 +59,18 @@ from titan.fsm.sharing import teams
 from titan.fsm.snapshot import codec as snapshot
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import State
-from titan.fsm.storage import handlers as storage
+from titan.fsm.tasks import call_records, signals
 from titan.fsm.transient import held
-from titan.fsm.triggers import archived_dates
 from titan.fsm.triggers import dates as trigger_dates
 from titan.fsm.triggers import events as trigger_events
 from titan.fsm.triggers import handlers as triggers
-from titan.fsm.volumes import handlers as volumes
-from titan.fsm.waits import handlers as waits
-from titan.fsm.workers import adoption, pools
+from titan.fsm.workers import adoption, pools, volumes
 from titan.fsm.workers import handlers as workers
 from titan.spec import portable
 from titan.spec.version_gates import Since
 
 HANDLER_FILES: Final = (
-    archive,
+    segments,
     archived_dates,
     cached_results,
     artifacts,
@@ -235,7 +235,7 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
     if command.since > state.version:
         outcome = Rejected("not_yet", f"needs version {command.since} on every master")
     else:
-        fence = pending.why_not_live(state, proposal.attempt) if proposal.attempt else None
+        fence = propagation.why_not_live(state, proposal.attempt) if proposal.attempt else None
         if fence is not None and not fence.is_for_now:
             adoption.fence(state, proposal.attempt)
         if proposal.namespace or (state.namespaces and (proposal.client or proposal.attempt)):

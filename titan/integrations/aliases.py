@@ -15,7 +15,7 @@ from collections.abc import Collection
 from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-from titan.lazy_annotations import cloud_pickler
+from titan.common.lazy_annotations import cloud_pickler
 
 _UNCHANGING: Final = (
     *(str, bytes, int, float, tuple, frozenset, type(None), enum.Enum),

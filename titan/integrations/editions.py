@@ -10,10 +10,10 @@ import functools
 import os
 from typing import Any
 
+from titan.common.singletons import OverlappingCall
 from titan.errors import UserError
 from titan.sdk import current
 from titan.sdk.edition import follows_contract
-from titan.singletons import OverlappingCall
 
 
 def frozen_class(name: str) -> type | None:

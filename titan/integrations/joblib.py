@@ -17,10 +17,10 @@ from typing import Any, Final
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
+from titan.common.shared_memory import expects_shared_maps
+from titan.common.user_log import warn
 from titan.integrations.futures import TitanExecutor, cluster_slots
 from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
-from titan.shared_memory import expects_shared_maps
-from titan.user_log import warn
 
 _PROGRAM: Final = secrets.token_hex(8)
 _OF_DATA: Final = ("numpy", "pandas", "scipy", "pyarrow", "polars", "torch", "xarray")

@@ -20,11 +20,11 @@ from pydantic_ai.messages import ModelMessage, ModelResponse
 from pydantic_ai.tools import ToolDefinition
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
+from titan.common.singletons import per_attempt
 from titan.errors import Conflict, UserError
 from titan.integrations import pydantic_ai as public
 from titan.integrations.editions import is_in_job
 from titan.sdk import current, step
-from titan.singletons import per_attempt
 
 _Body = Callable[[], Awaitable[Any]]
 _StateOf = Callable[[Any], object] | None

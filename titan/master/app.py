@@ -19,16 +19,16 @@ from typing import Any, Final, TypeVar
 
 from titan.config import split_address
 from titan.errors import UserError
-from titan.master.config import MasterConfig
-from titan.master.gc_tuning import LONE_PAUSE_MAX_S, keep_garbage_small
 from titan.master.installer.served import EVERYWHERE
-from titan.master.membership import original
-from titan.master.membership.identity import keep_joining, save_identity
 from titan.master.membership.members import hand_over
+from titan.master.membership.runtime import Runtime
+from titan.master.peers import original
+from titan.master.peers.identity import keep_joining, save_identity
+from titan.master.process.config import MasterConfig
+from titan.master.process.gc_tuning import LONE_PAUSE_MAX_S, keep_garbage_small
+from titan.master.process.public_url import PublicUrl
 from titan.master.providers.local import LocalProvider, end_launched
 from titan.master.providers.strays import Strays
-from titan.master.public_url import PublicUrl
-from titan.master.runtime import Runtime
 from titan.master.state import secure_start
 from titan.master.wiring import Master
 from titan.providers import ProviderContext
@@ -56,7 +56,7 @@ async def run_master(
     config = keep_joining(config)
     make_room()
     if config.join_secret:
-        from titan.master.kubernetes.join_secret import resolve
+        from titan.master.duties.join_secret import resolve
 
         if (resolved := await resolve(config, stop=stop)) is None:
             return

@@ -10,77 +10,88 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from titan.api.authorities import RotateAuthority
+from titan.api.secrets import FinishRotation
+from titan.errors import Conflict, ProtocolError
 from titan.fsm.state.model import State
-from titan.master.admission import Admission
-from titan.master.blobs.access import BlobAccess
+from titan.master.access.admission import Admission
+from titan.master.access.audit_notes import AuditNotes
+from titan.master.access.blobs import BlobAccess
+from titan.master.access.gateway import Caller, Feature, Gateway, Reply, Route
+from titan.master.access.rights import who_am_i
+from titan.master.backups.due_backups import BackupScheduler
 from titan.master.blobs.keeper import BlobKeeper
-from titan.master.blobs.ledger import BlobLedger
 from titan.master.blobs.store import BlobStore
-from titan.master.config import MasterConfig
-from titan.master.connections import Connections
-from titan.master.discovery.publisher import RoutePublisher
+from titan.master.duties.blob_ledger import BlobLedger
+from titan.master.duties.bundle_scans import BundleScanner
+from titan.master.duties.clock_check import ClockCheck
+from titan.master.duties.deadlock_monitor import DeadlockMonitor
+from titan.master.duties.due_schedules import CronScheduler
+from titan.master.duties.event_triggers import DateTriggers, EventTriggers
+from titan.master.duties.file_triggers import FileTriggers
+from titan.master.duties.key_escrow import KeyEscrow
+from titan.master.duties.object_upkeep import BlobMover, DamageChecker, ObjectCollector
+from titan.master.duties.original_watch import OriginalWatch
+from titan.master.duties.replicas import ReplicaController
+from titan.master.duties.storage_budgets import StorageEnforcer
+from titan.master.duties.storage_reclaimer import BlobReclaimer
+from titan.master.duties.version_upgrade import VersionUpgrade
+from titan.master.duties.volume_snapshots import SnapshotScheduler
 from titan.master.history.archiver import Archiver, ArchiveRetention
 from titan.master.history.audit import AuditArchiver
 from titan.master.history.dates import LedgerFeeder
+from titan.master.history.retention import RetentionEnforcer
 from titan.master.history.store import SegmentStore
 from titan.master.history.writing import SegmentWriter
-from titan.master.http.trusted_proxies import TrustedProxies
 from titan.master.installer.served import Installer
-from titan.master.key_escrow import KeyEscrow
-from titan.master.key_exchange import KeyExchange
+from titan.master.keys.exchange import KeyExchange
+from titan.master.keys.secrets import Secrets
 from titan.master.leader.bundle_archives import BundleArchives
-from titan.master.leader.bundle_scans import BundleScanner
 from titan.master.leader.clock import LeaderClock
-from titan.master.leader.clock_check import ClockCheck
-from titan.master.leader.deadlock_monitor import DeadlockMonitor
-from titan.master.leader.due_backups import BackupScheduler
-from titan.master.leader.due_schedules import CronScheduler
 from titan.master.leader.elections import CurrentLeadership
-from titan.master.leader.event_triggers import DateTriggers, EventTriggers
-from titan.master.leader.file_triggers import FileTriggers
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.original_watch import OriginalWatch
 from titan.master.leader.problems import ClusterProblems, ProblemWatch
-from titan.master.leader.proposer import Proposer
-from titan.master.leader.replicas import ReplicaController
+from titan.master.leader.route_publisher import RoutePublisher
 from titan.master.leader.services import LeaderService
 from titan.master.leader.transient import ResultCollector
-from titan.master.leader.version_upgrade import VersionUpgrade
-from titan.master.leader.volumes import SnapshotScheduler
-from titan.master.leader_forwarding import LeaderForwarding
-from titan.master.logs.packs import LogPacker
-from titan.master.membership.audit_notes import AuditNotes
-from titan.master.membership.identity import load_identity
+from titan.master.logs.packs import KeptLogs, LogPacker
+from titan.master.logs.reader import LogReader
 from titan.master.membership.local import LocalMember
-from titan.master.membership.members import Members
+from titan.master.membership.members import Members, recognize
+from titan.master.membership.runtime import Runtime
 from titan.master.membership.status import MasterStatus
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.throughput import Pulse
 from titan.master.notices.alert_monitor import AlertMonitor
 from titan.master.notices.outbox import Notifier, carriers
+from titan.master.objects.probing import probe
 from titan.master.objects.storage import ObjectStorage
-from titan.master.objects.upkeep import BlobMover, DamageChecker, ObjectCollector
+from titan.master.peers.forwarding import LeaderForwarding
+from titan.master.peers.identity import load_identity
+from titan.master.process.config import MasterConfig
+from titan.master.process.public_url import PublicUrl
+from titan.master.process.trusted_proxies import TrustedProxies
 from titan.master.providers.registry import Providers
-from titan.master.public_url import PublicUrl
-from titan.master.reads import Reads
-from titan.master.request_routes import gateway_of
-from titan.master.runtime import Runtime
-from titan.master.secrets import Secrets
+from titan.master.requests.blobs import BlobRequests
+from titan.master.requests.connections import Connections
+from titan.master.requests.environments import ask_workers
+from titan.master.requests.exec_relay import ExecRelay
+from titan.master.requests.reads import Reads
+from titan.master.requests.writes import Writes
+from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
-from titan.master.storage.enforcer import StorageEnforcer
 from titan.master.storage.monitor import StorageMonitor
-from titan.master.storage.reclaimer import BlobReclaimer
-from titan.master.storage.retention import RetentionEnforcer
 from titan.master.traces.exporter import TraceExporter, Traces
+from titan.master.trust.logins import need_sign_ins
 from titan.master.watch.runs import RunWatches
-from titan.master.writes import Writes
 from titan.providers import ProviderContext
 from titan.security.keyring import Keyring
 from titan.spec.version_gates import Since
+from titan.wire import messages as wire
 
 if TYPE_CHECKING:
     from titan.master.http.server import Http
-    from titan.master.security import Security
+    from titan.master.trust.tls import Security
 
 
 class Master:
@@ -95,7 +106,7 @@ class Master:
         self.replica = replica = Replica()
         security = None
         if config.uses_tls:
-            from titan.master.security import Security
+            from titan.master.trust.tls import Security
 
             security = Security(config, member_id=identity.member_id, state=self.state)
         self.security = security
@@ -250,8 +261,8 @@ class Master:
         return self.proposer.leads
 
     def _connect(self, security: Security) -> None:
-        from titan.master.security import Cluster
         from titan.master.sign_in.service import SignIns
+        from titan.master.trust.tls import Cluster
 
         security.cluster = Cluster(
             routes=self.forwarding,
@@ -331,11 +342,11 @@ class Master:
                 BackupScheduler(term, raft, self.secrets, self.blobs, now_ms, config.data_dir)
             )
         if config.join_secret:
-            from titan.master.kubernetes.join_secret import JoinSecretPublisher
+            from titan.master.duties.join_secret import JoinSecretPublisher
 
             services.append(JoinSecretPublisher(term, config.join_secret, now_ms))
         if security := self.security:
-            from titan.master.authorities import CaRotation
+            from titan.master.trust.authorities import CaRotation
 
             ids = self.member.member_ids
             services.append(
@@ -345,9 +356,9 @@ class Master:
 
     def make_http(self) -> Http:
         """The HTTP server, once the state is loaded."""
+        from titan.master.access.identities import Identities
         from titan.master.http.api import Api
         from titan.master.http.health import Operations
-        from titan.master.http.identities import Identities
         from titan.master.http.server import Http
 
         config = self.config
@@ -381,3 +392,98 @@ class Master:
                 traces=self.traces,
             ),
         )
+
+
+Routes = dict[type[wire.Message], Route]
+
+
+def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
+    """Build the table of which part serves each request of a client or of another master.
+
+    The `rules` of a request say who may send it, and whether the leader serves it.
+    """
+    replica, forwarding, leadership = master.replica, master.forwarding, master.leadership
+    reads, members, ledger = master.reads, master.status.members, master.ledger
+    logs = LogReader(replica, leadership, KeptLogs(replica, master.blobs), master.history)
+    execs = ExecRelay(replica, leadership, master.proposer, forwarding, master.writes.archive)
+    blobs = BlobRequests(replica, forwarding, master.blobs, ledger, master.files, master.storage)
+    security = master.security
+    sign_ins = security.sign_ins if security else None
+    order = partial(Route, is_signed=True)  # audited
+    change_secrets = order(master.secrets.serve, commits=FinishRotation(key=""))
+    share_keys = Route(master.keys.serve, takes_caller=True, only_masters="request keys")
+    report_object = Route(ledger.record, only_masters="report objects")
+    calls: Routes = {
+        wire.Write: Route(master.writes.write, takes_caller=True),
+        wire.Read: Route(reads.read, takes_caller=True),
+        wire.ExplainJob: Route(reads.explain),
+        wire.DescribeJob: Route(reads.describe, catches_up=True),
+        wire.AskFleet: Route(reads.tell_fleet),
+        wire.GetStorage: Route(reads.usage, takes_caller=True),
+        wire.AskEnvironments: order(
+            lambda asked: ask_workers(
+                replica.state, leadership.need().sessions, asked, notes=notes
+            ),
+            needs=Feature(Since.ENVIRONMENTS, "can list environments"),
+        ),
+        wire.BlobMissing: Route(blobs.missing, takes_caller=True),
+        wire.BlobOffset: Route(blobs.offset, takes_caller=True),
+        wire.BlobStored: Route(ledger.stored, only_masters="report their blobs"),
+        wire.StartObject: Route(blobs.put_object, takes_caller=True),
+        wire.FinishObject: Route(blobs.put_object, takes_caller=True),
+        wire.ProbeBucket: Route(partial(probe, master.blobs.objects), catches_up=True),
+        wire.ObjectStored: report_object,
+        wire.ObjectDamaged: report_object,
+        wire.GetCluster: Route(master.status.serve, takes_caller=True),
+        wire.AddMaster: order(members.add, completes=recognize),
+        wire.RemoveMaster: order(members.remove),
+        wire.TransferLeadership: order(members.transfer),
+        wire.TakeSnapshot: Route(members.take_snapshot),
+        wire.PutSecret: change_secrets,
+        wire.RotateSecrets: change_secrets,
+        wire.GetRingKeys: share_keys,
+        wire.KeepRingKeys: share_keys,
+        wire.CheckKeyring: Route(master.secrets.check, takes_caller=True, catches_up=True),
+        wire.GetInstaller: Route(master.installer.tell),
+        wire.WhoAmI: Route(who_am_i, takes_caller=True),
+        wire.PutSignIn: order(lambda put: need_sign_ins(sign_ins).put(put)),
+        wire.ReplaceAuthority: Route(_without_authority),
+    }
+    if security is not None:
+        from titan.master.trust.authorities import Authorities
+
+        def enroll(message: wire.Enroll, caller: Caller) -> Reply:
+            if not caller.forwarded:  # a newcomer asks through `JoinerHandler`
+                raise ProtocolError("unexpected call Enroll")
+            return security.enrolled(message)
+
+        authorities = Authorities(
+            security.keyring,
+            master.keys,
+            address=master.config.listen,
+            state=master.state,
+            leadership=leadership,
+            proposer=master.proposer,
+        )
+        rotation = Feature(RotateAuthority.since, "supports CA rotation")
+        calls[wire.ReplaceAuthority] = order(authorities.replace, needs=rotation)
+        calls[wire.Enroll] = Route(enroll, takes_caller=True)
+    channels: Routes = {
+        wire.Read: Route(reads.read_chunked, takes_caller=True),
+        wire.WatchRun: Route(reads.watch_run, takes_caller=True),
+        wire.WatchKeys: Route(reads.watches.keys.serve, catches_up=True),
+        wire.Follow: Route(reads.watches.follows.serve, catches_up=True),
+        wire.GetBlob: Route(blobs.get, takes_caller=True),
+        wire.PutBlob: Route(blobs.put, takes_caller=True),
+        wire.ReadLog: Route(logs.read),
+        wire.GetSnapshot: Route(members.send_snapshot),
+        wire.Exec: Route(execs.exec, takes_caller=True),
+        wire.FetchLeftFiles: Route(execs.fetch_left_files),
+    }
+    return Gateway(replica, forwarding, calls=calls, channels=channels, admission=master.admission)
+
+
+def _without_authority(_message: wire.ReplaceAuthority) -> Reply:
+    raise Conflict(
+        "TLS is not enabled, so this cluster has no certificate authority", reason="not_safe"
+    )

@@ -17,11 +17,11 @@ from titan.api.jobs import GetJobSpec, JobView
 from titan.api.mutations import Rerun
 from titan.api.repairs import Action, Repair, RepairView, repair_words, run_title, stop_words
 from titan.api.runs import RunView
+from titan.common.moments import timestamp_ms_of
 from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.ids import RunId, strip_v1_prefix
 from titan.mcp import answers
 from titan.mcp.service import Service, Tools, tool
-from titan.moments import timestamp_ms_of
 from titan.sdk import RunEdits
 from titan.sdk.names import Pick
 from titan.spec.model import JobSpec

@@ -31,6 +31,7 @@ from typing import IO, TYPE_CHECKING, Final, cast
 
 import msgspec
 
+from titan.common.user_log import warn
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.files import data_folders
 from titan.files.file_metadata import mtime_of
@@ -52,7 +53,6 @@ from titan.project.git_versions import repositories
 from titan.project.ignore import walk
 from titan.project.ignored_data import IgnoredData
 from titan.project.stat_index import StatIndex, Status
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch

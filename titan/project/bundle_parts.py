@@ -23,7 +23,7 @@ from typing import IO, Annotated, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from titan.concurrently import together
+from titan.common.concurrently import together
 from titan.files.file_metadata import decode
 from titan.ids import Digest
 from titan.limits import BUNDLE_FILES_MAX, BUNDLE_LISTING_BYTES_MAX, BUNDLE_UNPACKED_BYTES_MAX, MIB

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan import progress
+from titan.common import progress
 from titan.ids import Digest
 from titan.limits import KIB, MIB, PACKING_THREADS_MAX
 from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable

@@ -8,8 +8,8 @@ from typing import Final, Protocol
 
 import msgspec
 
-from titan import progress
-from titan.concurrently import each
+from titan.common import progress
+from titan.common.concurrently import each
 from titan.errors import Conflict, Unavailable
 from titan.ids import Digest
 from titan.limits import (

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.common.user_log import warn
 from titan.errors import InvalidSpec
 from titan.project.outer_rules import work_tree_of
 from titan.spec.file_names import readable
-from titan.user_log import warn
 
 _TIMEOUT_S: Final = 60.0
 _SUBMODULE_MODE: Final = "160000"

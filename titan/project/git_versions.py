@@ -17,12 +17,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from titan.common.user_log import warn
 from titan.files.fileset import GIT_MARKER
 from titan.limits import GIT_COMMITS_MAX, MIB
 from titan.project.bundle_entry import Entry
 from titan.project.git_history import objects_in, packed
 from titan.project.outer_rules import work_tree_of
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch

@@ -15,6 +15,7 @@ from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from titan.common.user_log import warn
 from titan.files import data_folders
 from titan.project.git_index import read_index, refuse_missing_submodules
 from titan.project.ignore_rules import (
@@ -26,7 +27,6 @@ from titan.project.ignore_rules import (
     rules_of,
 )
 from titan.project.outer_rules import outer_files, outer_rules, outer_titan_rules
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch

@@ -14,10 +14,10 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from titan.common.user_log import is_silenced, warn
 from titan.project.ignore_rules import IGNORE_FILES, Rules, is_ignored, rules_of
 from titan.project.outer_rules import outer_titan_rules
 from titan.spec.file_names import readable
-from titan.user_log import is_silenced, warn
 
 _NAMES_SHOWN: Final = 8
 _WARNINGS_MAX: Final = 3  # for a program that keeps writing ignored files between its calls

@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.ids import Digest
 from titan.limits import STAT_INDEXES_MAX
 

@@ -11,11 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from titan.common.polling import Poll
+from titan.common.system_calls import memory_file
 from titan.limits import PROVIDER_OUTPUT_BYTES_MAX
-from titan.polling import Poll
 from titan.providers.base import ProviderFailed, WorkerOrder
 from titan.providers.options import worker_arguments
-from titan.system_calls import memory_file
 
 _POLL_S: Final = 0.02
 

@@ -6,9 +6,9 @@ import enum
 
 import msgspec
 
-from titan.fsm.jobs.ranks import scaled
+from titan.fsm.rules.ranks import scaled
+from titan.fsm.rules.shared_slots import Overlap
 from titan.fsm.state.model import Demand
-from titan.fsm.workers.overlap import Overlap
 from titan.spec.worker_policy import JobTraits
 
 # Requirement, names of resources besides slots, and traits (None until a worker is selective).

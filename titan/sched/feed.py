@@ -23,13 +23,13 @@ from titan.fsm.kernel.events import (
     RunSettled,
     TeamChanged,
 )
-from titan.fsm.services import exits
+from titan.fsm.replicas import exits
+from titan.fsm.replicas.routes import is_new_since_restore
+from titan.fsm.rules.shared_slots import overlap_of
+from titan.fsm.rules.worker_policies import is_selective, traits_of
 from titan.fsm.services.rollouts import prepared_on, where_to_prepare
-from titan.fsm.services.routes import is_new_since_restore
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
-from titan.fsm.workers.overlap import overlap_of
-from titan.fsm.workers.policies import is_selective, traits_of
 from titan.ids import JobId, RunId, WorkerId
 from titan.limits import INTAKE_PER_PLAN_MAX, TURNS_KEPT_MS
 from titan.sched.hold import JobKey

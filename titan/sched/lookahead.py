@@ -16,10 +16,10 @@ from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.states import JobState
 from titan.fsm.blockers.find import blockers
-from titan.fsm.jobs.retry_policy import asks_first, may_be_timed
-from titan.fsm.jobs.triggers import TriggerVerdict, verdict_at_end
-from titan.fsm.pauses.standing import may_be_paused
-from titan.fsm.runs.admission import demand_of
+from titan.fsm.rules.admission import demand_of
+from titan.fsm.rules.pauses import may_be_paused
+from titan.fsm.rules.retry_policy import asks_first, may_be_timed
+from titan.fsm.rules.trigger_rules import TriggerVerdict, verdict_at_end
 from titan.fsm.sharing.quotas import has_quota
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.transient.consumers import consumes

@@ -17,10 +17,10 @@ from titan.fsm.kernel.events import (
     WorkerExpired,
     WorkerJoined,
 )
+from titan.fsm.rules.shared_slots import Overlap, calls_max
+from titan.fsm.rules.worker_policies import is_selective
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, State
-from titan.fsm.workers.overlap import Overlap, calls_max
-from titan.fsm.workers.policies import is_selective
 from titan.ids import AttemptId, RunId, WorkerId
 from titan.sched.demand import need_of
 from titan.sched.feed import Feed

@@ -16,7 +16,8 @@ from titan import limits
 from titan.api.jobs import AssignAttempt
 from titan.api.waits import ResumeJob, ReturnSlot
 from titan.fsm.blockers.find import run_blocker
-from titan.fsm.jobs import ranks
+from titan.fsm.graph import propagation
+from titan.fsm.jobs.service_restarts import gives_up_on_port
 from titan.fsm.kernel.events import (
     AnyEvent,
     AttemptAssigned,
@@ -41,10 +42,9 @@ from titan.fsm.kernel.events import (
     WorkerExpired,
     WorkerJoined,
 )
-from titan.fsm.pauses.standing import pause_over
-from titan.fsm.propagation import pending
-from titan.fsm.services import exits
-from titan.fsm.services.lifecycle import gives_up_on_port
+from titan.fsm.replicas import exits
+from titan.fsm.rules import ranks
+from titan.fsm.rules.pauses import pause_over
 from titan.fsm.sharing import rates
 from titan.fsm.sharing.quotas import has_quota, is_new_service
 from titan.fsm.state.features import Feature
@@ -458,7 +458,7 @@ class Planner:
         if may_be_held and run_blocker(self._state, run) is not None:
             self._feed.drop(head)  # the end of the pause, or its keys, bring it back
             return None
-        if self._state.unsettled and pending.is_closed(self._state, head.run):
+        if self._state.unsettled and propagation.is_closed(self._state, head.run):
             self._feed.set_aside(head)
             return None
         if (run.services and exits.why_waits(self._state, run, job)) or (
@@ -495,7 +495,7 @@ class Planner:
     def _may_start(self, lane: Lane, run: Run, job: Job) -> bool:
         if job.nodes > 1 or not is_ready(job) or self._is_limited(run, job):
             return False
-        if self._state.unsettled and pending.is_closed(self._state, run.id):
+        if self._state.unsettled and propagation.is_closed(self._state, run.id):
             return False
         has_volume = job.features & Feature.VOLUME
         return not has_volume or self._feed.volumes.demand_of(run, job) == lane.need.demand

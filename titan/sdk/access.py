@@ -27,6 +27,7 @@ from titan.api.security import (
     TrustView,
     UserView,
 )
+from titan.common.user_log import warn_caller
 from titan.errors import AccessDenied, Conflict, NotFound, UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.sdk.caller import several
@@ -37,7 +38,6 @@ from titan.spec.namespaces import ALL, read_roles
 from titan.spec.scopes import Scope, read_scopes
 from titan.spec.version_gates import Since
 from titan.spec.worker_policy import worker_policy
-from titan.user_log import warn_caller
 from titan.wire.messages import Ok, ReplaceAuthority
 
 if TYPE_CHECKING:

@@ -11,7 +11,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from titan import progress
 from titan.api.files import (
     ArtifactView,
     DeleteArtifact,
@@ -23,7 +22,9 @@ from titan.api.files import (
     PublishCheckpoint,
 )
 from titan.api.transient import unreadable
-from titan.atomic_files import replacing
+from titan.common import progress
+from titan.common.atomic_files import replacing
+from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound, TransientResult, UserError
 from titan.files.fast_digests import is_fast_digest
 from titan.files.file_metadata import (
@@ -51,7 +52,6 @@ from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.globs import clean, matches
 from titan.spec.manifest import FileEntry
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 UPLOADS: Final = "uploads/"  # keys of files that were uploaded by their own names
 

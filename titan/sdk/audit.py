@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.filters import audit_action, audit_kind, check_audit_filters
+from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import UserError
 from titan.limits import LIST_PAGE_MAX
-from titan.moments import Moment, timestamp_ms_of
+from titan.sdk.session import ClientCore
 from titan.sdk.transport import omissions
-from titan.sdk.transport.session import ClientCore
 from titan.spec.spellings import also_set
 
 

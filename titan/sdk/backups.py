@@ -14,13 +14,13 @@ from titan.api.backups import (
     PlanBackups,
     SetRecoveryKey,
 )
-from titan.atomic_files import sync_file, sync_folder
+from titan.common.atomic_files import sync_file, sync_folder
+from titan.common.polling import Poll
+from titan.common.user_log import warn
 from titan.errors import AccessDenied, Conflict, TimedOut, UserError
-from titan.polling import Poll
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.backups import why_not, why_not_times
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
 
 _POLL_S = 0.1

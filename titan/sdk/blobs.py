@@ -16,10 +16,10 @@ from typing import IO, TypeVar, cast
 
 import msgspec
 
-from titan import progress
 from titan.api.files import LinkBlobs
-from titan.atomic_files import replacing
-from titan.concurrently import together
+from titan.common import progress
+from titan.common.atomic_files import replacing
+from titan.common.concurrently import together
 from titan.errors import Conflict, Unavailable, UserError
 from titan.ids import Digest
 from titan.limits import (
@@ -33,7 +33,7 @@ from titan.project.bundle_parts import read_groups, write_tar
 from titan.project.bundle_upload import store_parts
 from titan.sdk.jobs.packing import digest_of
 from titan.sdk.replaced_files import mode_for
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.blob_index import INDEX_BYTES_MAX, BlobIndex, is_index
 from titan.spec.model import BlobRef
 from titan.spec.version_gates import Since

@@ -16,7 +16,7 @@ from titan.api.budgets import (
 )
 from titan.errors import InvalidSpec
 from titan.limits import DURATION_MS_MAX, LIST_PAGE_MAX
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.budgets import BudgetSpec, given
 
 Budget = BudgetSpec | Mapping[str, Any]

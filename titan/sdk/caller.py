@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from titan.common.singletons import attempt_variables
 from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
-from titan.singletons import attempt_variables
 from titan.spec import dates, labels, traceparent
 from titan.spec.call_marks import EACH_RUN, PROGRAM_VARIABLE
 from titan.spec.dates import Day, Parameter

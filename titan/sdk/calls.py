@@ -22,6 +22,8 @@ from titan.api.submission import addition
 from titan.api.transient import unreadable
 from titan.api.waits import Wait
 from titan.calls.exceptions import read_error
+from titan.common.progress import QUIET_S, CallProgress, has_terminal
+from titan.common.user_log import warn
 from titan.errors import Conflict, ConnectionLost, InvalidSpec, TimedOut, TitanError, UserError
 from titan.ids import Digest, JobId, RunId, is_digest, new_run_id
 from titan.limits import (
@@ -32,7 +34,6 @@ from titan.limits import (
     RESULTS_WATCHED_MAX,
     WAIT_JOBS_MAX,
 )
-from titan.progress import QUIET_S, CallProgress, has_terminal
 from titan.project.bundle import Bundle
 from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - released programs import it here
@@ -59,7 +60,6 @@ from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 from titan.wire.attempt_details import (
     CALL_FILES_DROPPED,
     CALL_FILES_UNKNOWN,

@@ -16,10 +16,10 @@ from titan.api.channels import (
     SetChannel,
     TryChannel,
 )
+from titan.common.polling import Poll
 from titan.errors import NotFound, TimedOut, UserError
-from titan.polling import Poll
 from titan.sdk.caller import several
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.channels import why_not_address
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.pace import why_not_timezone

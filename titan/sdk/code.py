@@ -14,6 +14,7 @@ import msgspec
 from titan.api.code import CodeView, GetCode
 from titan.api.mutations import UseCode
 from titan.api.pipeline_commands import run_command
+from titan.common.user_log import warn
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.ids import Digest, RunId, new_run_id
 from titan.pipeline_file.source_file import SourceFile
@@ -27,7 +28,6 @@ from titan.spec import partial
 from titan.spec.dates import Parameter
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 
 class CodeApi(RunsApi):

@@ -13,8 +13,8 @@ import types
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
+from titan.calls.variables import variables_of
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, float, complex)

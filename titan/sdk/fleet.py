@@ -32,7 +32,7 @@ from titan.limits import DURATION_MS_MAX, WORKER_SHUTDOWN_TIMEOUT_S
 from titan.sched.explain_types import Why
 from titan.sdk.caller import several
 from titan.sdk.listing import one_named
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.values import resources as resources_of
 from titan.spec.worker_policy import worker_policy
 from titan.wire.messages import (

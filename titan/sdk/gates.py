@@ -7,14 +7,14 @@ from typing import NamedTuple
 
 from titan.api.gates import DecideGate, GateView, GetGate, ListGates
 from titan.api.runs import GetRun, RunView
+from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound
 from titan.ids import JobId, RunId
 from titan.sdk.caller import owner, values
 from titan.sdk.names import runs_with_job
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.gates import gate_id
 from titan.spec.model import Scalar
-from titan.user_log import warn
 
 
 class Decided(NamedTuple):

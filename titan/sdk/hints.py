@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from titan.api.runs import RunView
-from titan.user_log import warn
+from titan.common.user_log import warn
 
 
 def log_hint(run: RunView) -> None:

@@ -16,12 +16,12 @@ import msgspec
 
 from titan.api.pipelines import SubmitSaved
 from titan.api.runs import GetRun, RunView, SubmitRun
+from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import RunId, run_id_of
 from titan.limits import IDEMPOTENCY_KEY_CHARS_MAX
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.model import SCHEDULED_TIME, JobSpec
-from titan.user_log import warn
 
 C = TypeVar("C", SubmitRun, SubmitSaved)
 LABEL: Final = "titan/submission"

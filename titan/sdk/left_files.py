@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from titan.api.jobs import JobView
-from titan.atomic_files import replacing
+from titan.common.atomic_files import replacing
 from titan.errors import Conflict, LimitExceeded
 from titan.limits import METADATA_BYTES_MAX
 from titan.sdk.replaced_files import announce, mode_for

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar
 
+from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import NotFound, UserError
-from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.names import like, meant
 
 T = TypeVar("T")

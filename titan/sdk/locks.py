@@ -26,8 +26,8 @@ from titan.api.waits import Wait
 from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import new_claim_id
 from titan.limits import LIST_PAGE_MAX, LOCK_WAIT_MS
+from titan.sdk.session import ClientCore
 from titan.sdk.store import ttl_ms_of
-from titan.sdk.transport.session import ClientCore
 from titan.spec.durations import Duration, seconds_of
 
 _PARTS: Final = 3  # a hold and a place in a queue are renewed when a third of their time is over

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 
 from titan.api.jobs import JobView
 from titan.api.runs import RunView
+from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import NotFound, UserError
 from titan.ids import AttemptId
-from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.names import Target, resolve
 from titan.sdk.views import RunChange, ViewsApi
 from titan.wire.log_streams import Splitter

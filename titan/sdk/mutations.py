@@ -28,6 +28,7 @@ from titan.api.mutations import (
     VertexView,
 )
 from titan.api.states import JobState
+from titan.common.user_log import warn, warn_caller
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX
@@ -37,7 +38,6 @@ from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.repairs import RepairsApi
 from titan.spec.model import JobSpec
-from titan.user_log import warn, warn_caller
 
 _REPLAYED_AT_ONCE: Final = 1000  # so many names fit into one entry of the log
 

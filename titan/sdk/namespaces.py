@@ -6,7 +6,7 @@ import math
 
 from titan.api.namespaces import ListNamespaces, NamespaceView, RemoveNamespace
 from titan.api.retention import SetNamespaceRetention, size_limit
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 
 
 class NamespacesApi(ClientCore):

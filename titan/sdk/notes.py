@@ -5,7 +5,7 @@ from __future__ import annotations
 from titan.api.notes import AddNote, ListNotes, NoteView, RemoveNote
 from titan.ids import RunId
 from titan.sdk.caller import owner
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 
 
 class NotesApi(ClientCore):

@@ -8,8 +8,8 @@ from titan.api.runs import ListRuns, RunView
 from titan.errors import UserError
 from titan.ids import RunId
 from titan.sdk.caller import owner
+from titan.sdk.session import ClientCore
 from titan.sdk.transport import omissions
-from titan.sdk.transport.session import ClientCore
 
 
 class PausesApi(ClientCore):

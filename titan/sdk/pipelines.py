@@ -20,6 +20,7 @@ from titan.api.pipelines import (
     SavePipeline,
     SubmitSaved,
 )
+from titan.common.user_log import warn, warn_caller
 from titan.errors import InvalidSpec, UserError
 from titan.ids import Digest, new_run_id
 from titan.limits import LIST_PAGE_MAX
@@ -47,7 +48,6 @@ from titan.spec.durations import Duration, seconds_of
 from titan.spec.inputs import declared, read_value, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn, warn_caller
 
 
 class PipelinesApi(CallsApi):

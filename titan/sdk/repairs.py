@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 
 from titan.api.repairs import ACTIONS, PlanRepair, Repair, RepairView, carry_out
+from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import UserError
 from titan.ids import RunId
-from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.caller import dates_of, owner, several
 from titan.sdk.names import Pick
 from titan.sdk.views import ViewsApi, label_filters

@@ -15,12 +15,12 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import NamedTuple
 
+from titan.common.user_log import warn
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of
 from titan.limits import REPLACED_BYTES_MAX, REPLACED_FOLDERS_MAX
 from titan.project.stat_index import Status
 from titan.spec.file_names import named
-from titan.user_log import warn
 
 
 class Contents(NamedTuple):

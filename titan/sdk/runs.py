@@ -25,7 +25,8 @@ from titan.api.pipeline_commands import run_command
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, StageJobs, SubmitRun
 from titan.api.submission import addition, split
 from titan.api.transient import unreadable
-from titan.concurrently import together
+from titan.common.concurrently import together
+from titan.common.user_log import is_silenced, warn_caller
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, is_run_id, new_run_id
 from titan.limits import CALL_WAIT_S, CALL_WAITS_MAX, STAGES_IN_FLIGHT_MAX
@@ -42,9 +43,9 @@ from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import Packed, Project, pack
 from titan.sdk.logs import LogsApi
 from titan.sdk.payloads import blob_of, plain_value
+from titan.sdk.session import _expect
 from titan.sdk.signals import SignalsApi
 from titan.sdk.task.context import identity
-from titan.sdk.transport.session import _expect
 from titan.spec import ancestry, conditions, graph, job_texts
 from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import PICKLED
@@ -56,7 +57,6 @@ from titan.spec.globs import needs_of
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.problems import Problems
 from titan.spec.version_gates import Since
-from titan.user_log import is_silenced, warn_caller
 from titan.wire.messages import Read, ReadDone, WhoAmI, YouAre
 
 if TYPE_CHECKING:

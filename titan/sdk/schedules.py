@@ -19,9 +19,9 @@ from titan.api.schedules import (
     SetSchedule,
     TriggerSchedule,
 )
+from titan.common.moments import Moment, timestamp_of
 from titan.errors import InvalidSpec, NotFound, UserError
 from titan.limits import LIST_PAGE_MAX
-from titan.moments import Moment, timestamp_of
 from titan.sdk.caller import date_of, dates_of, owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.pipelines import PipelinesApi

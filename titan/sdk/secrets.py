@@ -8,7 +8,7 @@ from typing import Any
 from titan.api.secrets import ListSecrets, RemoveSecret, SecretView
 from titan.errors import Unavailable, UserError
 from titan.sdk.caller import several
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.secrets import why_not_name, why_not_value
 from titan.spec.version_gates import Since
 from titan.wire.messages import ClusterInfo, GetCluster, PutSecret, RotateSecrets, WriteDone

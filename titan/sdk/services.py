@@ -34,10 +34,11 @@ from titan.api.services import (
     StopServices,
 )
 from titan.api.volumes import ListVolumes, VolumeView
+from titan.common.polling import Poll
+from titan.common.user_log import warn
 from titan.errors import Conflict, DeployFailed, NotFound, Unavailable, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id, strip_v1_prefix
 from titan.limits import SERVICE_STABLE_MS, STOP_UNCONFIRMED_MS
-from titan.polling import Poll
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.runs import RunsApi
@@ -47,7 +48,6 @@ from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline

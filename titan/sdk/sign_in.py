@@ -8,7 +8,7 @@ import msgspec
 
 from titan.api.sign_in import GetSignIn, Grant, Me, Provider, SignInView, me
 from titan.sdk.caller import several
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.wire.messages import PutSignIn, WhoAmI, WriteDone, YouAre
 from titan.wire.refusals import refusal
 

@@ -8,7 +8,7 @@ from typing import Any
 from titan.api.coordination import SendSignal
 from titan.ids import RunId
 from titan.sdk.payloads import json_bytes
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 
 
 @dataclass(frozen=True, slots=True)

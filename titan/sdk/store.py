@@ -28,10 +28,10 @@ from titan.limits import (
     SAVER_BATCH_BYTES_MAX,
     SAVER_REQUESTS_AT_ONCE,
 )
+from titan.sdk.session import ClientCore
 from titan.sdk.store_arguments import ANY, AnyValue, Fence, fence
 from titan.sdk.task.waiting import Waiting
 from titan.sdk.transport.key_watch import KeyChange, KeysTold
-from titan.sdk.transport.session import ClientCore
 from titan.spec.durations import Duration, seconds_of
 from titan.wire.messages import decode
 

@@ -1,4 +1,4 @@
-"""Reading the items of a generator task while it runs. See `titan/fsm/jobs/call_records.py`."""
+"""Reading the items of a generator task while it runs. See `titan/fsm/tasks/call_records.py`."""
 
 from __future__ import annotations
 

@@ -13,11 +13,11 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
+from titan.common.singletons import fork_safe_lock
 from titan.sdk.graph.node import as_argument
 from titan.sdk.nouns.attributes import Nouns
 from titan.sdk.task.context import Identity, TaskFacts
 from titan.sdk.task.step_keys import split_key
-from titan.singletons import fork_safe_lock
 
 if TYPE_CHECKING:
     from typing import Self
@@ -61,8 +61,8 @@ class ClientBase(Nouns):
         namespace: str | None = None,
         deadline_s: float | None = None,
     ) -> None:
+        from titan.sdk.session import deadline_of
         from titan.sdk.transport.discovery import first_masters
-        from titan.sdk.transport.session import deadline_of
 
         self._masters = first_masters(masters)
         self._deadline_s = deadline_of(deadline, deadline_s)

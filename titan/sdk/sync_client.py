@@ -56,7 +56,7 @@ if TYPE_CHECKING:
     from titan.api.usage import UsageReport
     from titan.api.volumes import VolumeSnapshot, VolumeView
     from titan.api.workers import PoolView, WorkerView
-    from titan.moments import Moment
+    from titan.common.moments import Moment
     from titan.sched.explain_types import Why
     from titan.sdk.artifacts import JobFile
     from titan.sdk.budgets import Budget

@@ -8,9 +8,9 @@ import msgspec
 
 from titan.api.fleet import FleetStatus
 from titan.api.teams import LimitsView, ListLimits, RemoveTeam, TeamView, team_command
-from titan.sdk.transport.session import ClientCore
+from titan.common.user_log import warn_caller
+from titan.sdk.session import ClientCore
 from titan.spec.foreign_words import own_resource
-from titan.user_log import warn_caller
 from titan.wire.messages import AskFleet, FleetSeen
 
 

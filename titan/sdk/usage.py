@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from titan.api.usage import GetUsage, UsageReport
-from titan.moments import Moment, timestamp_ms_of
+from titan.common.moments import Moment, timestamp_ms_of
 from titan.sdk.caller import several
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.version_gates import Since
 
 

@@ -11,7 +11,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from titan.concurrently import each
+from titan.common.concurrently import each
+from titan.common.user_log import warn
 from titan.errors import NotFound, ProtocolError, UserError
 from titan.ids import Digest
 from titan.limits import (
@@ -28,7 +29,6 @@ from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.spec.call_buffers import Buffers
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 from titan.wire.blob_transfer import in_groups
 from titan.wire.messages import BlobList, BlobMissing
 

@@ -15,16 +15,16 @@ from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.states import JobState
 from titan.api.steps import ListSteps, StepView
 from titan.api.waits import Wait
+from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import TimedOut, Unavailable, UserError
 from titan.ids import JobId, RunId, is_run_id
 from titan.limits import LIST_PAGE_MAX
-from titan.moments import Moment, timestamp_ms_of
 from titan.sdk.caller import dates_of
 from titan.sdk.hints import log_hint
 from titan.sdk.listing import is_within
 from titan.sdk.names import Pick, resolve_run
+from titan.sdk.session import ClientCore
 from titan.sdk.transport import omissions
-from titan.sdk.transport.session import ClientCore
 from titan.spec.dates import Day
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.labels import has_labels, read_filters

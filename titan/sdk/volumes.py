@@ -17,12 +17,12 @@ from titan.api.volumes import (
     VolumeSnapshot,
     VolumeView,
 )
+from titan.common.polling import Poll
+from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound, TimedOut, UserError
-from titan.polling import Poll
-from titan.sdk.transport.session import ClientCore
+from titan.sdk.session import ClientCore
 from titan.spec.backups import why_not_times
 from titan.spec.durations import Duration, seconds_of
-from titan.user_log import warn
 
 _POLL_S: Final = 0.2
 

@@ -19,11 +19,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
+from titan.common.system_calls import HAS_PROC, memory_file
 from titan.errors import Fatal, TitanError
 from titan.security import certificates
 from titan.security.own_files import OwnFiles, read_note, write_note
-from titan.system_calls import HAS_PROC, memory_file
 from titan.wire.contexts import LatestContext
 from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots

@@ -1,4 +1,4 @@
-"""Terminal login by password or single sign-on: the client side of `titan/master/logins.py`.
+"""Terminal login by password or single sign-on: the client side of `titan/master/trust/logins.py`.
 
 The cluster's authority has to be known before anything is asked: who approves a code that a stranger's
 machine has shown signs that stranger in.

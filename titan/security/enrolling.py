@@ -1,4 +1,4 @@
-"""Getting a certificate with a token: the side that joins. The cluster's side: `titan/master/security.py`.
+"""Getting a certificate with a token: the side that joins. The cluster's side: `titan/master/trust/tls.py`.
 
 Two connections. The first proves nothing, so the token is not shown on it: it only asks for the cluster's
 authorities, and the one whose digest the token carries is believed. The second is checked by that one.

@@ -1,7 +1,7 @@
 """The key ring of a master: keys that encrypt secrets, and the key of the cluster's authority.
 
 It lies in a file beside the data and enters snapshots only encrypted (`recovery.py`). The state
-names keys by their ids only; masters give them to one another: `titan/master/key_exchange.py`.
+names keys by their ids only; masters give them to one another: `titan/master/keys/exchange.py`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from titan.atomic_files import make_folder_durably, replace_file
+from titan.common.atomic_files import make_folder_durably, replace_file
 from titan.errors import Conflict, Fatal, UserError
 from titan.files.data_folders import KEYRING
 from titan.limits import DROPPED_KEYS_MAX

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.errors import UserError
 
 if TYPE_CHECKING:

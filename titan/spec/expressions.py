@@ -40,7 +40,7 @@ OF_FIRST: Final = (  # those that every cluster knows
 )
 FAILURES: Final = "failures"  # the failed items of the foreach jobs above, by job id
 # What comes later is for jobs that say `expressions`. A new one: a line here, and its value in
-# `titan/fsm/jobs/filling.py`.
+# `titan/fsm/expressions/filling.py`.
 OF_JOBS: Final = (*OF_FIRST, "run", "job", FAILURES)
 OF_RUNS: Final = ("params", "run")  # in labels, which are known when the run begins
 OF_EVENTS: Final = (

@@ -1,4 +1,4 @@
-"""Multi-node jobs: which declarations are valid. Behavior is in `titan/fsm/jobs/ranks.py`."""
+"""Multi-node jobs: which declarations are valid. Behavior is in `titan/fsm/rules/ranks.py`."""
 
 from __future__ import annotations
 

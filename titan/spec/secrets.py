@@ -2,7 +2,7 @@
 
 A declaration holds names only. `secrets: [PG]` sets the variable `PG`; within a value of `env`,
 `${{ secrets.PG }}` stands for the value. Both become `JobSpec.secrets`, which the leader fills in when it
-gives the job to a worker (`titan/master/secrets.py`).
+gives the job to a worker (`titan/master/keys/secrets.py`).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`allow_failure` and `fail_fast` as people declare them. `titan/fsm/jobs/tolerance.py` acts on them.
+"""`allow_failure` and `fail_fast` as people declare them. `titan/fsm/results/tolerance.py` acts on them.
 
 `JobSpec.allow_failure` is text: "" for none, "true" for any, a number of items such as "4", a share of
 them such as "2.5%", or an expression that comes to one of these.

@@ -202,5 +202,5 @@ class Since:
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.
-# Their gates compare with `rules_of` (`titan/fsm/pipelines/rules.py`) instead of `state.version`.
+# Their gates compare with `rules_of` (`titan/fsm/rules/declared_versions.py`) instead of `state.version`.
 RULES_VERSIONS: Final = (1, 2, 3, 4, 5, 6, 7)

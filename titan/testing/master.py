@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from titan.api.commands import decode_client_command, encode_command
 from titan.ids import DEFAULT_NAMESPACE
-from titan.master.gateway import Caller
-from titan.master.writes import Writes
+from titan.master.access.gateway import Caller
+from titan.master.requests.writes import Writes
 from titan.testing.cluster import STUBS_VARIABLE
 from titan.testing.stubs import Stubs
 from titan.wire.messages import Message, Write

@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.errors import UserError
 from titan.spec.model import Approvers, JobSpec
 

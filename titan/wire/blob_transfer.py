@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from titan.concurrently import together
+from titan.common.concurrently import together
 from titan.errors import Conflict, ConnectionLost, ProtocolError, TimedOut, TitanError, Unavailable
 from titan.files.fast_digests import new_hasher
 from titan.ids import Digest

@@ -5,7 +5,7 @@ decides what a message means: that is the `Handler`'s. `endpoint.py` makes conne
 Frames of one loop turn leave in one write; a peer that does not read is cut off at a bound; a silent
 one is pinged and then given up. A side that only receives sends pongs unasked, because on a slow link
 the sender's pings wait behind its data. For the same reason, a client's deadlines stand still while its
-data fills the link. A closed connection is in no reference cycle: see `master/gc_tuning.py`.
+data fills the link. A closed connection is in no reference cycle: see `master/process/gc_tuning.py`.
 """
 
 from __future__ import annotations

@@ -12,13 +12,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from titan.common.system_calls import O_REFER
 from titan.limits import (
     BLOB_BATCH_BYTES,
     BLOB_GROUP_BYTES_MAX,
     BLOB_GROUPS_AT_ONCE,
     LARGE_FILE_BYTES,
 )
-from titan.system_calls import O_REFER
 
 T = TypeVar("T")
 _BATCH_PIECES_MAX: Final = 64  # a sender may use tiny pieces

@@ -5,8 +5,8 @@ from __future__ import annotations
 import resource
 from typing import Final, NamedTuple
 
+from titan.common.system_calls import raise_file_limit
 from titan.limits import CONNECTIONS_MAX, DESCRIPTORS_RESERVED, HTTP_CONNECTIONS_MAX
-from titan.system_calls import raise_file_limit
 
 WANTED: Final = CONNECTIONS_MAX + HTTP_CONNECTIONS_MAX + DESCRIPTORS_RESERVED
 

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from typing import get_args
 
 from titan import limits as bounds
+from titan.common.warning_codes import WARNING_CODES
 from titan.fsm.state.model import State
 from titan.master.metrics.figures import backup_figures
 from titan.spec.edition_rules import EditionRule, Rule, Topic
-from titan.warning_codes import WARNING_CODES
 from tools.docs.common import code, descriptions, literals, table
 
 _SIZES = ((1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "B"))

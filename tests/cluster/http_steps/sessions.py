@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 import pytest
 
-from titan.master.http.identities import COOKIE, SESSION_MS
+from titan.master.access.identities import COOKIE, SESSION_MS
 from titan.security.credentials import trusting
 from titan.security.seals import PREFIX
 

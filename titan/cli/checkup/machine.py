@@ -22,12 +22,12 @@ import psutil
 from titan import __version__
 from titan.cli.checkup.findings import NOTE, OK, WRONG, Finding, judged
 from titan.cli.checkup.processes import MASTER, WORKER, Process
+from titan.common.system_calls import HAS_PROC, sync_fully
 from titan.files.data_folders import CREDENTIALS
 from titan.limits import DESCRIPTORS_RESERVED, DISK_RESERVE_BYTES, MIB
 from titan.security.certificates import validity
 from titan.security.credentials import Credentials
 from titan.spec.byte_sizes import format_size
-from titan.system_calls import HAS_PROC, sync_fully
 from titan.wire.own_troubles import disk_name, ends_soon, least_bytes, low_bytes
 from titan.wire.room import WANTED
 

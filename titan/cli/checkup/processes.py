@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from titan.common.system_calls import HAS_PROC
 from titan.config import DEFAULT_LISTEN
-from titan.system_calls import HAS_PROC
 
 MASTER: Final = "master"
 WORKER: Final = "worker"

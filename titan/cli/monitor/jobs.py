@@ -35,7 +35,7 @@ from titan.cli.targets import (
     run_named,
     target_named,
 )
-from titan.concurrently import together
+from titan.common.concurrently import together
 from titan.errors import UserError
 from titan.ids import RunId
 from titan.sdk.names import Pick, Target, active_runs_named

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
 
-from titan.atomic_files import replacing
 from titan.cli import ask, output
 from titan.cli.operate import recovery_key, takeover
 from titan.cli.operate.scheduled_backups import volumes_lacking
 from titan.cli.options import client_options, json_option
+from titan.common.atomic_files import replacing
 from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import Conflict, ConnectionLost, NotFound, Unavailable, UserError
 from titan.files import text_files
@@ -25,8 +25,8 @@ from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
 
 if TYPE_CHECKING:
     from titan.ids import Digest
-    from titan.master.state.backup_place import BackupPlace
-    from titan.master.state.restoring import Restored
+    from titan.master.backups.place import BackupPlace
+    from titan.master.backups.restoring import Restored
     from titan.sdk import AsyncClient
 
 SNAPSHOT_TIMEOUT_S: Final = 150.0
@@ -67,7 +67,7 @@ def snapshot(*, target: Path | None, place: str, keep: int | None, adopt: bool, 
 @json_option()
 def snapshots(*, place: str) -> None:
     """List the backups in a folder or at a URL."""
-    from titan.master.state.backup_place import BackupPlace
+    from titan.master.backups.place import BackupPlace
 
     found = BackupPlace(place).backups()
     if output.wants_json():
@@ -133,11 +133,11 @@ def restore(
       titan cluster restore /mnt/backups --data DIR --recovery-key FILE
       titan master --data DIR
     """
-    from titan.master.membership import original
-    from titan.master.runtime import wall_clock_ms
-    from titan.master.state.backup_place import BackupPlace, is_place
-    from titan.master.state.restored_keys import KeySources
-    from titan.master.state.restoring import restore as restore_into
+    from titan.master.backups.place import BackupPlace, is_place
+    from titan.master.backups.restored_keys import KeySources
+    from titan.master.backups.restoring import restore as restore_into
+    from titan.master.membership.runtime import wall_clock_ms
+    from titan.master.peers import original
 
     split_address(listen)
     key = text_files.decode(key_file.read(), name="the recovery key") if key_file else None
@@ -245,8 +245,8 @@ def _report_keys(made: Restored, data: Path) -> None:
 
 async def _back_up(where: str, *, keep: int | None, adopt: bool, yes: bool) -> None:
     """The state first, then what it names and the place lacks; the backup counts when all is there."""
-    from titan.master.state.backup_place import BackupPlace, name_of
-    from titan.master.state.restoring import read
+    from titan.master.backups.place import BackupPlace, name_of
+    from titan.master.backups.restoring import read
 
     place = BackupPlace(where)
     with tempfile.TemporaryDirectory(prefix="titan-backup-") as folder:

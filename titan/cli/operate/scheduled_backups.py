@@ -112,7 +112,7 @@ def set_backups(
 
 def _refuse_anothers(place: str, *, age: int) -> None:
     """Says at once what the first backup would, if this machine sees the folder."""
-    from titan.master.state.backup_place import BackupPlace, not_adopted
+    from titan.master.backups.place import BackupPlace, not_adopted
 
     if os.access(f"{place}/states", os.R_OK | os.X_OK) and BackupPlace(place).is_anothers(age):
         raise not_adopted(place)

@@ -29,8 +29,8 @@ from titan.cli.saved.orphans import orphans
 from titan.cli.submit.run import read_pairs
 from titan.cli.targets import among
 from titan.cli.units import Duration
+from titan.common.moments import timestamp_of
 from titan.errors import Conflict, NotFound, TitanError, UserError
-from titan.moments import timestamp_of
 from titan.spec.cron import Calendar
 from titan.spec.model import CATCHUPS, OVERLAPS, ScheduleSpec
 from titan.spec.timetable import date_at

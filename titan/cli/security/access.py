@@ -265,7 +265,7 @@ def recover(*, name: str, data: Path, revokes: bool) -> None:
 
 def _use_master_certificate(data: Path) -> str:
     """Authenticate this process as the master that owns `data`. Returns its address."""
-    from titan.master.membership.identity import IDENTITY_FILE, Identity
+    from titan.master.peers.identity import IDENTITY_FILE, Identity
 
     try:
         identity = msgspec.json.decode((data / IDENTITY_FILE).read_bytes(), type=Identity)

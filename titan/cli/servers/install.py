@@ -17,15 +17,15 @@ import click
 from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
-from titan.atomic_files import replace_file
 from titan.cli import ask, output
 from titan.cli.aliases import add_option_aliases
 from titan.cli.servers import layout, service_users
 from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
 from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, unit
+from titan.common.atomic_files import replace_file
+from titan.common.polling import Poll
 from titan.errors import TitanError, UserError
 from titan.files.data_folders import CREDENTIALS
-from titan.polling import Poll
 from titan.security.install_line import first_lines
 
 if TYPE_CHECKING:

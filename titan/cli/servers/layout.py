@@ -22,8 +22,8 @@ from importlib import metadata
 from pathlib import Path
 from typing import Final
 
-from titan.atomic_files import replace_file
 from titan.cli import output
+from titan.common.atomic_files import replace_file
 
 HOME: Final = Path("/opt/titan")
 PROGRAM: Final = HOME / "bin/titan"

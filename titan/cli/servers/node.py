@@ -108,8 +108,8 @@ def node(
       titan master --listen 10.0.0.2:9090 --data /var/lib/titan-node \\
           --join 10.0.0.1:9090 --token TOKEN
     """
-    from titan.master.config import MasterConfig
-    from titan.master.membership.identity import keep_joining
+    from titan.master.peers.identity import keep_joining
+    from titan.master.process.config import MasterConfig
     from titan.security.own_files import given
 
     config = MasterConfig(

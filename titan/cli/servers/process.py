@@ -18,7 +18,7 @@ from types import FrameType
 from typing import Final
 
 from titan.cli.servers import systemd_notify
-from titan.system_calls import HAS_PROC, OPEN_MAX, raise_file_limit
+from titan.common.system_calls import HAS_PROC, OPEN_MAX, raise_file_limit
 from titan.wire.in_threads import keep_transfer_buffers
 
 PR_SET_PDEATHSIG: Final = 1  # from <linux/prctl.h>

@@ -18,7 +18,6 @@ import click
 from dotenv.parser import Binding, parse_stream
 from dotenv.variables import Variable, parse_variables
 
-from titan.backoff import Backoff
 from titan.cli import ask, output
 from titan.cli.local import (
     HTTP_PORT,
@@ -33,11 +32,12 @@ from titan.cli.options import json_option, log_format_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import process
 from titan.cli.units import Duration
+from titan.common.backoff import Backoff
+from titan.common.polling import Poll
 from titan.config import PORT_MAX, split_address
 from titan.errors import Fatal, UserError
 from titan.files import data_folders
 from titan.files.text_files import read_text
-from titan.polling import Poll
 from titan.spec.secrets import why_not_name
 
 READY_TIMEOUT_S: Final = 120.0  # for a busy machine; a member that dies ends the wait at once

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from titan.cli import ask, output
+from titan.common.system_calls import HAS_PROC
 from titan.errors import TitanError
-from titan.system_calls import HAS_PROC
 
 if TYPE_CHECKING:
     from titan.cli.local import LocalCluster

@@ -12,7 +12,7 @@ from titan.cli import ask, output
 from titan.cli.display.ranks import failed_rank
 from titan.cli.submit.interrupts import Gate, watched
 from titan.cli.text import Styled, log_line
-from titan.concurrently import together
+from titan.common.concurrently import together
 from titan.errors import TitanError
 from titan.ids import RunId
 from titan.spec.environments import missing_module_hint

@@ -15,12 +15,12 @@ from typing import Final
 
 from titan.cli import output
 from titan.cli.text import Styled
+from titan.common.user_log import is_silenced
 from titan.errors import UserError
 from titan.limits import BUNDLE_FILES_MAX
 from titan.project.layout import is_no_project
 from titan.spec import globs
 from titan.spec.file_names import named
-from titan.user_log import is_silenced
 
 _SYSTEM_FOLDERS: Final = ("/bin/", "/dev/", "/etc/", "/proc/", "/sys/", "/usr/")
 _NOTES_MAX: Final = 5

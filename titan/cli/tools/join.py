@@ -22,17 +22,17 @@ from pathlib import Path
 from typing import Final
 
 from titan import __version__
-from titan.atomic_files import replace_file
 from titan.cli import ask, output
 from titan.cli.main import report, run
 from titan.cli.servers import layout
 from titan.cli.servers.install import keep_site_variables
+from titan.common.atomic_files import replace_file
+from titan.common.polling import Poll
 from titan.config import join_address, split_address
 from titan.errors import TimedOut, TitanError, UserError
 from titan.exec.host import site
 from titan.files.data_folders import CREDENTIALS
 from titan.limits import INSTALL_JOIN_TIMEOUT_S
-from titan.polling import Poll
 from titan.security.credentials import Credentials
 from titan.security.enrolling import masters_of
 from titan.security.install_line import MACHINES

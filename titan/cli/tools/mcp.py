@@ -11,9 +11,9 @@ import click
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.units import Duration
+from titan.common.extras import install_hint
 from titan.config import split_address
 from titan.errors import UserError
-from titan.extras import install_hint
 from titan.sdk import caller
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import textwrap
 from types import FunctionType
 from typing import Any, Final
 
-from titan import syntax_trees
+from titan.common import syntax_trees
 from titan.compat.agents.object_changes import variables_of
 
 _READS: Final = re.compile(  # built-in functions, and methods of texts

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from pydantic_ai import RunContext, _output, tool_manager
 from pydantic_core import PydanticCustomError, ValidationError
 
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.agent_hooks import only_reads
 from titan.compat.agents.agent_work import AgentRun, Work, run_of
@@ -24,7 +25,6 @@ from titan.compat.agents.object_changes import View
 from titan.compat.agents.outside_state import view_of_code
 from titan.compat.steps import adapters
 from titan.sdk import current
-from titan.user_log import warn
 
 keep_released_name(globals())
 

@@ -29,6 +29,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.toolsets import FunctionToolset
 from pydantic_ai.usage import RunUsage
 
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.agent_keys import conversation_digest, has_new_ids, path_of
 from titan.compat.agents.attempt_notes import AttemptNotes
@@ -45,7 +46,6 @@ from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.limits import REPLAYED_ORDER_WAIT_S, TOOL_EVENTS_BYTES_MAX, TOOL_EVENTS_MAX
 from titan.sdk import current, step
-from titan.user_log import warn
 
 keep_released_name(globals())
 

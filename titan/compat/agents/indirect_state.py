@@ -19,9 +19,9 @@ from contextvars import ContextVar
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
+from titan.common.lazy_annotations import read_annotations, read_signature
 from titan.compat.agents.hidden_state import Digest
 from titan.compat.agents.object_changes import States, is_library
-from titan.lazy_annotations import read_annotations, read_signature
 from titan.limits import OUTSIDE_OBJECTS_MAX
 
 _CACHED: Final[type] = type(functools.cache(id))

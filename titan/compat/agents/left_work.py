@@ -26,6 +26,7 @@ from multiprocessing.process import BaseProcess
 from types import FrameType, FunctionType
 from typing import Any, Final, NamedTuple
 
+from titan.common.singletons import singleton
 from titan.compat.agents import keep_released_name, left_programs
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.object_changes import View, is_library
@@ -33,7 +34,6 @@ from titan.compat.steps import adapters
 from titan.errors import UserError
 from titan.limits import LEFT_WORK_MAX
 from titan.sdk import current
-from titan.singletons import singleton
 
 keep_released_name(globals())
 

@@ -15,13 +15,13 @@ from typing import Any
 from pydantic_ai.messages import ModelResponse, ModelResponseStreamEvent
 from pydantic_ai.models import CompletedStreamedResponse, ModelRequestParameters, StreamedResponse
 
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.outside_state import is_strict
 from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.limits import REPLAYED_ORDER_WAIT_S
-from titan.user_log import warn
 
 keep_released_name(globals())
 

@@ -20,6 +20,8 @@ from itertools import islice
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.call_journal import Call, Journal, Outcome
 from titan.compat.agents.embedded_stores import stored_in_module
@@ -42,8 +44,6 @@ from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.limits import OUTSIDE_CHANGE_BYTES_MAX, OUTSIDE_ITEMS_MAX, OUTSIDE_OBJECTS_MAX
 from titan.sdk import current
-from titan.singletons import singleton
-from titan.user_log import warn
 
 keep_released_name(globals())
 

@@ -31,6 +31,8 @@ from pydantic_ai.models import Model, ModelRequestContext
 from pydantic_ai.output import OutputContext
 from pydantic_ai.tools import ToolDefinition
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.agent_clock import with_recorded_times
 from titan.compat.agents.agent_decisions import record_decisions
@@ -49,8 +51,6 @@ from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.integrations import pydantic_ai as public
 from titan.sdk import current, step
-from titan.singletons import singleton
-from titan.user_log import warn
 
 keep_released_name(globals())
 

@@ -22,8 +22,8 @@ from typing import Any, Final
 
 from pydantic_ai.usage import RequestUsage, RunUsage
 
+from titan.common.singletons import singleton
 from titan.compat.agents import keep_released_name
-from titan.singletons import singleton
 
 keep_released_name(globals())
 

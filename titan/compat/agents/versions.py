@@ -11,11 +11,11 @@ import importlib.metadata
 import re
 from typing import Final, NoReturn
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.sdk import current, step
-from titan.singletons import singleton
-from titan.user_log import warn
 
 # LangGraph changes its private loop even in patch releases.
 TESTED: Final[dict[str, dict[str, tuple[int, ...]]]] = {

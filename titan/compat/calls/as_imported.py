@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import globals_named_by
+from titan.calls.variables import globals_named_by
 from titan.compat.calls import changed_globals, sources
 from titan.compat.calls.imports import MISSING
 from titan.sdk.fingerprint import is_importable

@@ -21,6 +21,7 @@ from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from titan.calls.contents import Contents
+from titan.common.user_log import warn
 from titan.compat.calls import imports, sources
 from titan.compat.calls.import_chance import DRAWN
 from titan.compat.calls.import_reads import ImportReads, Read
@@ -30,7 +31,6 @@ from titan.compat.calls.summaries import summarized
 from titan.limits import GLOBAL_COMPARISON_QUICK_S, GLOBAL_COMPARISON_S_MAX
 from titan.sdk.graph.loaded_code import SCRIPTS, Place, places_in
 from titan.sdk.graph.projects import is_users_module
-from titan.user_log import warn
 
 _FUNCTIONS_MAX: Final = 256
 _DRAWN_ITEMS_MAX: Final = 100_000  # they are serialized for each call

@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final
 
-from titan import syntax_trees
 from titan.calls.signature import _about, _parameters
+from titan.common import syntax_trees
 from titan.errors import InvalidSpec
 from titan.spec.inputs import date_parameter
 from titan.spec.model import Input

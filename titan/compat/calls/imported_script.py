@@ -18,10 +18,12 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from titan.calls import libraries, script_classes
-from titan.calls.by_value import SCRIPT_MODULE, globals_named_by
 from titan.calls.class_ids import id_of
 from titan.calls.library_objects import is_graph_with_memory
 from titan.calls.pickles import serialize
+from titan.calls.variables import SCRIPT_MODULE, globals_named_by
+from titan.common.shared_memory import is_local_handle
+from titan.common.user_log import warn
 from titan.compat.calls import sources
 from titan.compat.calls.as_imported import is_main_guard, source_of
 from titan.compat.calls.module_state import Values
@@ -30,9 +32,7 @@ from titan.sdk.fingerprint import of_content
 from titan.sdk.futures import imported_script as released
 from titan.sdk.graph.projects import home_of, main_name
 from titan.sdk.graph.task import by_its_name
-from titan.shared_memory import is_local_handle
 from titan.spec.call_values import CannotTravel
-from titan.user_log import warn
 
 _SCALARS: Final = (type(None), bool, int, float, str, bytes)
 _DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)

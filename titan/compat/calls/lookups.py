@@ -13,8 +13,8 @@ from pathlib import Path
 from types import CodeType
 from typing import Any, Final, NamedTuple
 
-from titan import syntax_trees
 from titan.calls.by_value import _read_by_class
+from titan.common import syntax_trees
 
 _WRITES: Final = ("STORE_GLOBAL", "DELETE_GLOBAL", "STORE_DEREF", "DELETE_DEREF")
 _REFLECTION: Final = frozenset(("globals", "eval", "exec", "__globals__"))

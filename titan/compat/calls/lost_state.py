@@ -18,8 +18,8 @@ from types import CodeType, FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Final, TypeGuard
 from weakref import WeakKeyDictionary
 
-from titan import hash_seed
 from titan.calls import inherited
+from titan.common import hash_seed
 from titan.compat.calls import changed_globals, library_settings, sources
 from titan.compat.calls.read_variables import OF_EVERY_JOB, variables_read
 from titan.compat.calls.sources import cells_so_far, functions_in, is_in_script, programs, reach

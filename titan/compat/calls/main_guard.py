@@ -15,7 +15,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Final
 
-from titan import syntax_trees
+from titan.common import syntax_trees
 from titan.errors import UserError
 from titan.sdk.graph.main_guard import _HINT
 

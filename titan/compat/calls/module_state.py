@@ -22,8 +22,9 @@ from types import AsyncGeneratorType, CoroutineType, FunctionType, GeneratorType
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from titan.calls.by_value import SCRIPT_MODULE, globals_named_by, variables_of
 from titan.calls.pickles import serialize
+from titan.calls.variables import SCRIPT_MODULE, globals_named_by, variables_of
+from titan.common.user_log import warn
 from titan.compat.calls import changed_globals, sources
 from titan.compat.calls.changed_globals import Global
 from titan.compat.calls.imports import MISSING, value_at
@@ -33,7 +34,6 @@ from titan.sdk.futures import module_state as released
 from titan.sdk.graph.callables import Nameless
 from titan.sdk.graph.loaded_code import SCRIPTS, Place
 from titan.spec.call_values import CannotTravel
-from titan.user_log import warn
 
 Values = Mapping[tuple[str, Place], Any]  # by module and place
 _checked: WeakKeyDictionary[FunctionType, int] = WeakKeyDictionary()  # at which cell of a notebook

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, NamedTuple
 
-from titan import syntax_trees
+from titan.common import syntax_trees
 from titan.compat.calls import imports
 from titan.compat.calls.summaries import SourceTree, summarized
 from titan.sdk.graph.loaded_code import SCRIPTS, _is_users

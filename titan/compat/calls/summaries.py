@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any, Concatenate, Final, ParamSpec, TypeVar
 
 import titan
-from titan import syntax_trees
-from titan.atomic_files import replace_file
+from titan.common import syntax_trees
+from titan.common.atomic_files import replace_file
 from titan.project.layout import is_no_project
 
 P = ParamSpec("P")

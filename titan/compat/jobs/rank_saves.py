@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.compat.jobs.rank_peers import is_state, shape_of
 from titan.exec.files.checkpoints import hidden_files
 from titan.files.fileset import Found

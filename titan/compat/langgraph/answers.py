@@ -10,8 +10,8 @@ from typing import Any
 from langgraph.pregel import _algo
 from langgraph.pregel._utils import is_xxh3_128_hexdigest
 
+from titan.common.singletons import singleton
 from titan.compat.agents import keep_released_name
-from titan.singletons import singleton
 
 keep_released_name(globals())
 

@@ -27,6 +27,8 @@ from langgraph.errors import GraphDrained
 from langgraph.pregel import Pregel
 from langgraph.types import Command, StateSnapshot, StateUpdate
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.object_changes import View
@@ -52,8 +54,6 @@ from titan.integrations.langgraph.durable_graph import _is_recorded
 from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK
 from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk import current, step
-from titan.singletons import singleton
-from titan.user_log import warn
 
 keep_released_name(globals())
 

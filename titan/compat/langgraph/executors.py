@@ -27,10 +27,10 @@ from langgraph.pregel import _loop, _runner
 from langgraph.pregel._executor import AsyncBackgroundExecutor, BackgroundExecutor
 from langgraph.types import PregelExecutableTask
 
+from titan.common.singletons import singleton
 from titan.errors import TimedOut
 from titan.integrations.langgraph.saver import CALL_MARK
 from titan.limits import RECORDS_AT_ONCE, SAVER_WRITES_WAIT_S
-from titan.singletons import singleton
 
 
 @singleton

@@ -39,6 +39,7 @@ from langgraph.pregel._loop import AsyncPregelLoop, PregelLoop, SyncPregelLoop
 from langgraph.pregel.protocol import StreamProtocol
 from langgraph.types import Send
 
+from titan.common.singletons import singleton
 from titan.compat.agents import keep_released_name
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.langgraph import graph_objects, last_output, node_tries, random_ids
@@ -60,7 +61,6 @@ from titan.compat.langgraph.task_calls import (
 from titan.compat.steps import adapters
 from titan.integrations.langgraph.saver import CALL_MARK
 from titan.sdk import current
-from titan.singletons import singleton
 
 keep_released_name(globals())
 

@@ -13,9 +13,9 @@ from typing import Any, Final
 
 from langgraph.runtime import Runtime
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.agents.attempt_notes import AttemptNotes
-from titan.singletons import singleton
-from titan.user_log import warn
 
 _NUMBER_OF: Final = ContextVar[Callable[[int], int]]("a try that begins", default=int)
 

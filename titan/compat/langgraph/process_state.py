@@ -23,6 +23,8 @@ from typing import Any, Final, NamedTuple, NoReturn
 from langgraph.cache.memory import InMemoryCache
 from langgraph.pregel import Pregel
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name, left_work
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.harmless import drop_clients, is_cache
@@ -41,8 +43,6 @@ from titan.compat.langgraph.shared_objects import (
 from titan.compat.steps import adapters
 from titan.limits import GRAPH_CHANGE_AUTHORS_MAX, GRAPH_CHANGE_STEPS_MAX
 from titan.sdk import current
-from titan.singletons import singleton
-from titan.user_log import warn
 
 keep_released_name(globals())
 

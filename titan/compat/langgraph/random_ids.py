@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from langchain_core.utils import uuid as langchain_uuid
 
+from titan.common.singletons import singleton
 from titan.compat.agents.attempt_notes import AttemptNotes
 from titan.compat.agents.object_changes import is_library
 from titan.compat.langgraph.input_digests import text_of
 from titan.compat.steps import adapters
 from titan.errors import TitanError
-from titan.singletons import singleton
 
 _BEGINNING: Final = re.compile(r"[0-9a-f]{8}")  # programs often shorten an ID
 _UNUSED_MAX: Final = 10_000

@@ -16,6 +16,7 @@ from langgraph.checkpoint.base import (
     CheckpointTuple,
 )
 
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.langgraph import unrecorded
 from titan.compat.langgraph.exact_values import allows_pickle, exact_copy, pickled
@@ -27,7 +28,6 @@ from titan.integrations.langgraph.chunks import Chunks
 from titan.integrations.langgraph.saver import _EXACT, CALL_MARK, _Links, _place, _Row, _Write
 from titan.limits import SAVER_LISTING_BYTES_MAX
 from titan.sdk import current, step
-from titan.user_log import warn
 
 keep_released_name(globals())
 

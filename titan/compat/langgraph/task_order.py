@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.limits import REPLAYED_ORDER_WAIT_S
-from titan.user_log import warn
 
 keep_released_name(globals())
 

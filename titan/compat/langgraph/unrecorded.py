@@ -7,12 +7,12 @@ import hashlib
 import os
 import uuid
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.agents import keep_released_name
 from titan.compat.steps import adapters
 from titan.errors import Conflict, UserError
 from titan.sdk import current, step
-from titan.singletons import singleton
-from titan.user_log import warn
 
 keep_released_name(globals())
 

@@ -14,6 +14,8 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from titan.common.singletons import singleton
+from titan.common.user_log import warn
 from titan.compat.steps import checkpoint, job_output, standard_input, threads
 from titan.compat.steps.generators import Generators
 from titan.compat.steps.history import OlderHistory
@@ -24,9 +26,7 @@ from titan.files.fileset import Look
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.files.places import FOLDER, TEMPORARY, places
-from titan.singletons import singleton
 from titan.spec.file_names import readable
-from titan.user_log import warn
 
 _CHDIR, _RANDOM, _PLOT, _STDIN = "<chdir>", "<random>", "<plot>", "<stdin>"  # in place of a label
 _CURRENT: Final[dict[int, _Attempt]] = {}  # by process; one entry

@@ -17,7 +17,8 @@ from contextvars import ContextVar
 from itertools import islice, pairwise
 from typing import Any, Final, Protocol
 
-from titan.calls.by_value import variables_of
+from titan.calls.variables import variables_of
+from titan.common.user_log import warn
 from titan.compat.steps.attempt import WrittenFiles, has_open_files
 from titan.compat.steps.journal import refuse
 from titan.compat.steps.open_objects import open_state
@@ -26,7 +27,6 @@ from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.step_effects import Effects
 from titan.sdk.task.step_inputs import is_library
 from titan.sdk.task.turns import is_main_coroutine
-from titan.user_log import warn
 
 _GLANCE_ITEMS_MAX: Final = 32
 _GLANCE_DEPTH: Final = 2

@@ -17,8 +17,8 @@ from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any, Final
 
+from titan.common.system_calls import HAS_PROC, path_of_open_file
 from titan.compat.steps.changes import File
-from titan.system_calls import HAS_PROC, path_of_open_file
 
 _OBJECTS: Final = (io.TextIOWrapper, io.BufferedIOBase.__bases__[0])  # no ABC, for speed
 _PLAIN: Final = (io.BufferedWriter, io.BufferedRandom)

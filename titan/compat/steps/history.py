@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from titan.api.calls import EarlierCalls
 from titan.api.jobs import GetJobSpec
 from titan.api.steps import HISTORY_FULL, SIGNAL_ENTRY, STEP_ENTRY
+from titan.common.user_log import warn
 from titan.ids import JobId, RunId
 from titan.sdk.task.context import current_step, identity
 from titan.sdk.task.history import (
@@ -31,7 +32,6 @@ from titan.sdk.task.history import (
 from titan.sdk.task.turns import CANCELLED
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
+from titan.common.user_log import warn
 from titan.compat.steps import threads
 from titan.compat.steps.handles import Handles
 from titan.compat.steps.recorder import OUTSIDE, TOO_LARGE, Call, Folder, Recorder, makers
@@ -25,7 +26,6 @@ from titan.sdk.task.files.places import Move
 from titan.sdk.task.history import History
 from titan.spec.file_names import readable
 from titan.spec.globs import matches
-from titan.user_log import warn
 
 _WRITES: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _SOUGHT_KEPT_MAX: Final = 16  # of one command

@@ -21,6 +21,8 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+from titan.common.system_calls import HAS_PROC
+from titan.common.user_log import warn
 from titan.compat.steps.handles import Handles
 from titan.compat.steps.patches import Patches
 from titan.compat.steps.random_names import RandomNames
@@ -32,8 +34,6 @@ from titan.limits import JOB_STEP_FILES_BYTES_MAX, LOST_FILES_MAX, STEP_FILES_BY
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.files.places import TEMPORARY
 from titan.spec.file_names import readable
-from titan.system_calls import HAS_PROC
-from titan.user_log import warn
 
 TOO_MANY: Final = "<too many>"  # in place of a label: lost files that are not even named
 TOO_LARGE: Final = "it is too large to record"

@@ -11,6 +11,7 @@ import stat
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from titan.common.user_log import warn
 from titan.compat.steps.changes import ABSENT
 from titan.compat.steps.handles import Handles
 from titan.compat.steps.patches import Patch
@@ -18,7 +19,6 @@ from titan.compat.steps.recorder import Recorder, database_of
 from titan.compat.steps.versions import RELEASED
 from titan.sdk.task.files.changes import FileChange
 from titan.spec.file_names import readable
-from titan.user_log import warn
 
 _SHARED: Final = "concurrent code that has not been replayed may have written it too"
 

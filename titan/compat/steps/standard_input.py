@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
-from titan.user_log import warn
+from titan.common.user_log import warn
 
 _UNKNOWN: Final = 2**48  # in place of a count: reads of the stream's `buffer` cannot be counted
 

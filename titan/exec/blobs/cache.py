@@ -19,6 +19,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from titan.common.system_calls import HAS_PROC, copy_range, probe_lease
 from titan.errors import Unavailable
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.download import BlobSource, download
@@ -28,7 +29,6 @@ from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of
 from titan.ids import Digest, is_digest
 from titan.limits import LARGE_FILE_BYTES, LOANS_MAX, METADATA_BYTES_MAX
-from titan.system_calls import HAS_PROC, copy_range, probe_lease
 from titan.wire.in_threads import close_file, remove_file, undisturbed
 
 log = logging.getLogger(__name__)

@@ -19,7 +19,7 @@ from typing import Final, NamedTuple, TypeVar
 
 from titan.api.base import Command
 from titan.api.commands import encode_command
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.errors import (
     Conflict,
     DiskFull,

@@ -21,6 +21,7 @@ import msgspec
 
 from titan.api.files import PublishCheckpoint
 from titan.api.states import RESUMED_EARLY
+from titan.common.system_calls import FILE_CLOCK
 from titan.errors import DiskFull
 from titan.exec.attempt_errors import about, reason_of
 from titan.exec.blobs.cache import FileCache
@@ -60,7 +61,6 @@ from titan.spec.globs import first_match
 from titan.spec.manifest import Manifest, is_listable
 from titan.spec.model import optional_artifacts
 from titan.spec.version_gates import Since
-from titan.system_calls import FILE_CLOCK
 from titan.wire.attempt_details import (
     CALL_FILES,
     CALL_FILES_LOST,

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from titan.api.files import PublishCheckpoint
+from titan.common.system_calls import path_of_open_file
 from titan.errors import Conflict, TitanError
 from titan.exec.attempt_errors import about, reason_of
 from titan.exec.host.job_user import JobUser
@@ -30,7 +31,6 @@ from titan.files.given_files import RECORD, own_checkpoint
 from titan.ids import AttemptId, Digest
 from titan.limits import MANIFEST_FILES_MAX
 from titan.spec.manifest import FileEntry, Manifest
-from titan.system_calls import path_of_open_file
 
 log = logging.getLogger(__name__)
 

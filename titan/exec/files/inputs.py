@@ -10,7 +10,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from titan import concurrently
+from titan.common import concurrently
+from titan.common.system_calls import copy_range
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.cache import FileCache
 from titan.exec.host.folded_names import FoldedNames
@@ -41,7 +42,6 @@ from titan.limits import (
 from titan.spec.file_names import to_name
 from titan.spec.globs import Input, fixed_folder, matches, placed, read_input
 from titan.spec.manifest import FileEntry, Manifest, is_inside
-from titan.system_calls import copy_range
 from titan.wire.in_threads import undisturbed
 
 _NEW: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC  # follows no link

@@ -10,7 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from titan.calls.by_value import SCRIPT_MODULE
+from titan.calls.variables import SCRIPT_MODULE
 from titan.exec.functions.import_path import UNDECLARED_FILE_NAME
 from titan.exec.functions.protocol import (
     COMPILES_FILE_NAME,

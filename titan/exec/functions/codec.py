@@ -26,20 +26,15 @@ import msgspec
 
 from titan.calls import notes, script_classes
 from titan.calls.arrival import Arrival
-from titan.calls.by_value import (
-    IMPORTING,
-    SCRIPT_MODULE,
-    OtherPython,
-    caller_of,
-    load_function,
-    note_caller,
-    other_caller,
-)
+from titan.calls.by_value import load_function
 from titan.calls.conversion import check_arrival, is_plain, keeps_plain
 from titan.calls.parameters import Parameters, as_received, hints_of
 from titan.calls.portable import plain_form
+from titan.calls.python_version import OtherPython, caller_of, note_caller, other_caller
 from titan.calls.setup import run_once
 from titan.calls.values import PICKLED, Noted, decode_call, decode_result, noted_result, notes_in
+from titan.calls.variables import IMPORTING, SCRIPT_MODULE
+from titan.common.singletons import OVERLAPPING, attempt_variables
 from titan.exec.functions.caller_console import CONSOLE
 from titan.exec.functions.protocol import COMPILES_FILE_NAME, CallOrder
 from titan.limits import (
@@ -50,7 +45,6 @@ from titan.limits import (
     OUTPUT_BYTES_MAX,
 )
 from titan.project.edition import current_edition
-from titan.singletons import OVERLAPPING, attempt_variables
 from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import BY_VALUE, EMPTY_NOTES, FOLDER_VARIABLE, INVOKE_PREFIX
 from titan.spec.call_values import CannotTravel

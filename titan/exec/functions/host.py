@@ -19,9 +19,10 @@ import time
 import traceback
 from typing import Any, Final, NoReturn
 
-from titan import hash_seed
-from titan.calls.by_value import other_caller
 from titan.calls.exceptions import dump_error, make_printable
+from titan.calls.python_version import other_caller
+from titan.common import hash_seed
+from titan.common.system_calls import FILE_CLOCK
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
 from titan.exec.functions.import_path import keep_from_job
@@ -53,7 +54,6 @@ from titan.limits import CALL_GROWTH_BYTES_MAX, CALLS_PER_PROCESS_MAX, ERROR_TEX
 from titan.project import import_roots
 from titan.spec.call_buffers import Serialized
 from titan.spec.call_marks import BY_VALUE, LOADED_VARIABLE, STARTED_VARIABLE
-from titan.system_calls import FILE_CLOCK
 from titan.wire.attempt_details import LEFT_FINALIZERS, LEFT_RUNNING
 
 _READ_BYTES: Final = 1 << 16

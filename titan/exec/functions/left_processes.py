@@ -11,8 +11,8 @@ import time
 from resource import RUSAGE_CHILDREN, getrusage
 from typing import Final
 
+from titan.common.system_calls import HAS_PROC, has_children
 from titan.exec.warden import procfs
-from titan.system_calls import HAS_PROC, has_children
 
 _GRACE_S: Final = 0.5  # as a job's processes get from the warden
 _PAUSE_S: Final = 0.02

@@ -9,7 +9,7 @@ import os
 from resource import RUSAGE_CHILDREN, RUSAGE_SELF, getrusage
 from typing import Final
 
-from titan.system_calls import MAXRSS_PER_KB
+from titan.common.system_calls import MAXRSS_PER_KB
 
 SHORT_US: Final = 1_000
 _FORGET_PEAK: Final = b"5"  # what the kernel takes as the order to begin the peak anew

@@ -13,7 +13,8 @@ import time
 
 def run(path: str) -> int:
     """Make the call; the exit code."""
-    from titan import hash_seed
+    from titan.common import hash_seed
+    from titan.common.system_calls import FILE_CLOCK
     from titan.exec.functions.codec import CallFailed, Functions
     from titan.exec.functions.host import _report
     from titan.exec.functions.output import forget, notes_of, put_out
@@ -26,7 +27,6 @@ def run(path: str) -> int:
     )
     from titan.project import import_roots
     from titan.spec.call_marks import FOLDER_VARIABLE, LOADED_VARIABLE
-    from titan.system_calls import FILE_CLOCK
 
     with open(path, "rb") as file:
         order = order_decoder.decode(file.read())

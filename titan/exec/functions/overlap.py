@@ -28,6 +28,8 @@ from typing import Any, Final
 
 from titan.calls import console, inherited
 from titan.calls.values import Noted
+from titan.common.singletons import OVERLAPPING, OverlappingCall, for_thread
+from titan.common.system_calls import FILE_CLOCK
 from titan.exec.functions.codec import BoundCall, CallFailed
 from titan.exec.functions.host import _NO_SIGNAL, Host, _end, _report
 from titan.exec.functions.output import forget, notes_of
@@ -48,10 +50,8 @@ from titan.exec.functions.protocol import (
 )
 from titan.exec.warden.masking import Masker
 from titan.limits import CALLS_AT_ONCE_MAX
-from titan.singletons import OVERLAPPING, OverlappingCall, for_thread
 from titan.spec import traceparent
 from titan.spec.call_marks import STARTED_VARIABLE
-from titan.system_calls import FILE_CLOCK
 from titan.wire.log_streams import MARKS
 from titan.wire.room import make_room
 

@@ -18,13 +18,13 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.common.system_calls import HAS_PROC
 from titan.exec.core_events import INTERRUPTED, AttemptStatus
 from titan.exec.handover import records
 from titan.exec.handover.records import Record
 from titan.exec.warden.custody import FORMAT, Ending, now_ms
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.ids import AttemptId
-from titan.system_calls import HAS_PROC
 
 log = logging.getLogger(__name__)
 

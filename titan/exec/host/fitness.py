@@ -11,7 +11,7 @@ import os
 from pathlib import Path
 from typing import Final
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.errors import Unavailable
 from titan.limits import (
     DISK_FREE_MIN_BYTES,

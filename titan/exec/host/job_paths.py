@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO, Final
 
-from titan.system_calls import HAS_PROC, O_REFER, copy_range
+from titan.common.system_calls import HAS_PROC, O_REFER, copy_range
 
 _PATH_MAX: Final = 4096
 _PIN: Final = O_REFER | os.O_NOFOLLOW | os.O_CLOEXEC

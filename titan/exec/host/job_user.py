@@ -19,9 +19,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
+from titan.common.system_calls import HAS_PROC, NEEDS_LINUX
 from titan.errors import UserError
 from titan.exec.host import private_view
-from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 T = TypeVar("T")
 

@@ -23,7 +23,7 @@ from typing import Final
 import msgspec
 
 import titan
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.exec.host import private_view
 from titan.exec.host.job_user import JobUser, group_of_namespace
 from titan.exec.host.site import loader_variables

@@ -8,11 +8,11 @@ from pathlib import Path
 
 import psutil
 
+from titan.common.system_calls import HAS_PROC
 from titan.exec.host.gpus import Cards, find_gpus
 from titan.ids import AttemptId
 from titan.limits import MIB
 from titan.spec.gpu_shares import with_parts
-from titan.system_calls import HAS_PROC
 from titan.wire import cgroup_limits
 from titan.wire.messages import CardUse, Heartbeat, OwnTrouble
 from titan.wire.messages.worker import WorkerCounts

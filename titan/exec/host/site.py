@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from titan.common.system_calls import HAS_PROC, ST_NOEXEC
 from titan.exec.host.fitness import lack_of_room
 from titan.exec.host.job_user import JobUser
 from titan.limits import MIB
-from titan.system_calls import HAS_PROC, ST_NOEXEC
 
 LIBRARY_PATH: Final = "LD_LIBRARY_PATH"
 # As environment modules and GPU images set them.

@@ -14,9 +14,9 @@ from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.common.system_calls import HAS_PROC, NEEDS_LINUX
 from titan.exec.isolation.limits import Limits
 from titan.limits import MIB
-from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 CONTROLLERS: Final = ("cpu", "memory", "pids")
 _PERIOD_US: Final = 100_000

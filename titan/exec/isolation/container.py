@@ -23,6 +23,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from titan.common.system_calls import HAS_PROC, NEEDS_LINUX
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.gpus import Card
 from titan.exec.isolation.limits import Limits
@@ -31,7 +32,6 @@ from titan.exec.volumes.mounts import Mount
 from titan.exec.warden.helpers import HelperPrograms, last_of, reason_in
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
 from titan.limits import ENGINE_OUTPUT_BYTES_MAX, IMAGES_REMEMBERED_MAX, TOOL_OUTPUT_BYTES_MAX
-from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 log = logging.getLogger(__name__)
 

@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from titan.common.system_calls import memory_file
 from titan.exec.attempt_errors import CannotStart, NotPrepared, about
 from titan.exec.functions.protocol import SOCKET_VARIABLE
 from titan.exec.host import gpus
@@ -39,7 +40,6 @@ from titan.exec.workspaces.workspace import GIVEN_FOLDER, seen_at
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
-from titan.system_calls import memory_file
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)

@@ -21,11 +21,11 @@ from pathlib import Path
 from typing import Final
 
 import titan
+from titan.common.system_calls import HAS_PROC, NEEDS_LINUX
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.job_user import JobUser
 from titan.exec.volumes.mounts import Mount
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace, seen_at
-from titan.system_calls import HAS_PROC, NEEDS_LINUX
 
 log = logging.getLogger(__name__)
 

@@ -21,6 +21,7 @@ from typing import Any, Final
 import msgspec
 
 import titan
+from titan.common.system_calls import HAS_PROC
 from titan.exec.attempt_errors import CannotStart, NoProgram, NotPrepared
 from titan.exec.launch import old_bash
 from titan.exec.launch.main_process import with_exec
@@ -28,7 +29,6 @@ from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
 from titan.spec import editions, fast_paths
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
-from titan.system_calls import HAS_PROC
 
 CALL_FILE_NAME: Final = (
     "call"  # in the attempt's private folder: what an isolated function is given

@@ -16,7 +16,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
-from titan import hash_seed
+from titan.common import hash_seed
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.functions.import_path import ONLY_DECLARED, UNDECLARED, UNDECLARED_FILE_NAME
 from titan.exec.functions.orders import has_only_declared

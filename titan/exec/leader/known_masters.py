@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 
 log = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from typing import Final
 
 import msgspec
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.ids import AttemptId
 from titan.limits import FRAME_BYTES_MAX, MIB
 from titan.wire.messages import AttemptEnded, Confirmed, Message, decode, encode

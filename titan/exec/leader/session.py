@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 import msgspec
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.config import is_loopback, split_address
 from titan.errors import (
     AccessDenied,

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from titan.common.polling import Poll
 from titan.exec.files.call_folder import CallFolder
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import is_warm, process_env
@@ -41,7 +42,6 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
 from titan.limits import WAITING_KINDS_MAX
-from titan.polling import Poll
 from titan.spec.call_marks import GIVEN_VARIABLE
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt

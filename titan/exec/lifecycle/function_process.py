@@ -22,6 +22,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from titan.common.polling import Poll
 from titan.exec.files.attempts import NOT_STORED
 from titan.exec.files.call_folder import CallFolder, Written
 from titan.exec.functions.libraries import LIBRARIES_MAX, Libraries
@@ -64,7 +65,6 @@ from titan.limits import (
     OUTPUT_NOTES_BYTES_MAX,
     PROJECTS_LOADED_MAX,
 )
-from titan.polling import Poll
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 

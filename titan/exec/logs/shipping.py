@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from titan.api.files import KeepLogs
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.errors import Conflict, TitanError
 from titan.exec.blobs.master_links import MasterLinks
 from titan.files.fileset import sha256_of

@@ -20,6 +20,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from titan.common.system_calls import probe_lease
 from titan.errors import NotFound
 from titan.exec.attempt_errors import about
 from titan.exec.lru import Lru
@@ -32,7 +33,6 @@ from titan.limits import (
     LOGS_KEPT,
     LOGS_UNEVICTED_BYTES,
 )
-from titan.system_calls import probe_lease
 from titan.wire.in_threads import remove_file
 from titan.wire.log_text import Sample, read_samples
 from titan.wire.log_times import inline_index, packed, times_from

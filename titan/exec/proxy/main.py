@@ -19,13 +19,13 @@ from typing import Final
 import uvloop
 from msgspec.structs import replace
 
+from titan.common.system_calls import raise_file_limit
 from titan.exec.proxy import control
 from titan.exec.proxy.balancer import Balancer
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
 from titan.exec.proxy.poller import new_poller
 from titan.exec.proxy.relay import configure
 from titan.limits import PROXY_CONNECTIONS_MAX, PROXY_CONTROL_BYTES_MAX
-from titan.system_calls import raise_file_limit
 
 _STATUS_PERIOD_S: Final = 0.25
 _ACCEPT_RETRY_S: Final = 0.1

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from titan.calls.by_value import caller_of
+from titan.calls.python_version import caller_of
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.python import installers
 from titan.exec.python.builds import Recipe

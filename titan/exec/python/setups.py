@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from titan.common.system_calls import HAS_PROC
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.site import loader_variables
 from titan.exec.host.trees import below, copy_paths, remove_tree
@@ -45,7 +46,6 @@ from titan.limits import SETUPS_UNTRACEABLE_MAX
 from titan.spec import globs
 from titan.spec.edition_rules import Rule
 from titan.spec.environments import SetupSpec
-from titan.system_calls import HAS_PROC
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 

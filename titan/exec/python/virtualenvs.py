@@ -25,7 +25,7 @@ from typing import Final
 import msgspec
 
 from titan.api.environments import EnvironmentList, EnvironmentView
-from titan.atomic_files import replace_file, replacing
+from titan.common.atomic_files import replace_file, replacing
 from titan.exec.attempt_errors import NotPrepared
 from titan.exec.functions import import_path
 from titan.exec.host.job_user import JobUser

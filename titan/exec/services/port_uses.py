@@ -1,5 +1,5 @@
 """Which replica has last had each port of this worker. A restored cluster lacks those since its backup, and
-workers that are cut off may still route to them: see `titan/fsm/services/routes.py`.
+workers that are cut off may still route to them: see `titan/fsm/replicas/routes.py`.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import msgspec
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 from titan.spec.service import PortUse
 
 log = logging.getLogger(__name__)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.spec.service import HealthSpec, RestartSpec
 
 STARTING: Final = "starting"

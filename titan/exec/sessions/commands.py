@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from titan.common.system_calls import memory_file
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.host.site import loader_variables
 from titan.exec.isolation.context import ProcessContext
@@ -23,7 +24,6 @@ from titan.exec.launch.command_line import COMMAND_VARIABLE, Launch
 from titan.exec.sessions.session import Session
 from titan.exec.warden import procfs
 from titan.exec.workspaces.workspace import seen_at
-from titan.system_calls import memory_file
 from titan.wire.messages import RunAttempt
 from titan.wire.messages.exec import Exec
 

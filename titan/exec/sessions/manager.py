@@ -16,6 +16,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from titan.common.polling import Poll
 from titan.errors import Conflict, LimitExceeded, NotFound, TitanError, UserError
 from titan.exec.attempt_errors import CannotStart, reason_of
 from titan.exec.isolation.context import ProcessContext
@@ -28,7 +29,6 @@ from titan.exec.sessions.session import Session
 from titan.exec.warden.helpers import HelperPrograms
 from titan.ids import AttemptId
 from titan.limits import EXEC_DETACHED_S, EXEC_SESSIONS_MAX
-from titan.polling import Poll
 from titan.wire.channel import Stream
 from titan.wire.exec_stream import Exit, Kind
 from titan.wire.messages import Ok

@@ -11,8 +11,8 @@ import termios
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from titan.common.system_calls import HAS_PROC
 from titan.limits import MIB
-from titan.system_calls import HAS_PROC
 from titan.wire.exec_stream import PIECE_BYTES, Kind
 from titan.wire.messages.exec import Terminal
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import IO, Final
 
-from titan.atomic_files import sync_file, sync_folder
+from titan.common.atomic_files import sync_file, sync_folder
 from titan.exec.host.trees import below
 from titan.ids import Digest
 from titan.spec.manifest import is_inside

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Final, TypeVar
 
 from titan.api.volumes import FinishSnapshot, ForgetFolders, ReportIdleFolder, ReportVolumes
-from titan.atomic_files import replace_file, sync_folder
+from titan.common.atomic_files import replace_file, sync_folder
 from titan.errors import TitanError, Unavailable
 from titan.exec.blobs.download import download
 from titan.exec.blobs.master_links import MasterLinks

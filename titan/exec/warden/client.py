@@ -23,6 +23,7 @@ from typing import Any, Final, Protocol
 import psutil
 
 import titan
+from titan.common.system_calls import HAS_PROC
 from titan.errors import Fatal
 from titan.exec.host.site import loader_variables
 from titan.exec.warden import procfs
@@ -30,7 +31,6 @@ from titan.exec.warden.custody import Exit
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
 from titan.exec.warden.signals import become_subreaper, kill
 from titan.ids import AttemptId
-from titan.system_calls import HAS_PROC
 
 log = logging.getLogger(__name__)
 

@@ -25,6 +25,7 @@ from collections.abc import Callable
 from resource import struct_rusage
 from typing import Any
 
+from titan.common.system_calls import HAS_PROC, MAXRSS_PER_KB, spawn_session
 from titan.exec.warden import keepers, procfs
 from titan.exec.warden.custody import FORMAT, Custody, now_ms
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
@@ -35,7 +36,6 @@ from titan.exec.warden.signals import become_subreaper, kill, kill_group, signal
 from titan.exec.warden.spawn import SpawnOrder, give, spawn
 from titan.exec.warden.standby_queue import StandbyQueue
 from titan.exec.warden.warm_pool import Server, WarmPool, WarmProcess
-from titan.system_calls import HAS_PROC, MAXRSS_PER_KB, spawn_session
 
 _SHUTDOWN_PATIENCE_S = 10.0  # a process in an uninterruptible wait cannot be killed by anyone
 _FAREWELL_PATIENCE_S = 8.0

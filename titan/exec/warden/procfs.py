@@ -11,7 +11,7 @@ import time
 from functools import lru_cache
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
-from titan.system_calls import HAS_PROC
+from titan.common.system_calls import HAS_PROC
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 
-from titan.system_calls import HAS_PROC
+from titan.common.system_calls import HAS_PROC
 
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36

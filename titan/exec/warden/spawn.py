@@ -12,8 +12,8 @@ import stat
 from collections.abc import Callable
 from typing import Any
 
+from titan.common.system_calls import HAS_PROC, spawn_session
 from titan.exec.warden.warm_pool import ORDER_BYTES_MAX, WarmProcess
-from titan.system_calls import HAS_PROC, spawn_session
 
 _PR_SET_DUMPABLE = 4
 _MARSHAL_VERSION = 2  # understood by every Python that a job may have

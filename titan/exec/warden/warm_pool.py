@@ -17,9 +17,9 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
-from titan import hash_seed
-from titan.backoff import Backoff
-from titan.system_calls import spawn_session
+from titan.common import hash_seed
+from titan.common.backoff import Backoff
+from titan.common.system_calls import spawn_session
 
 SERVERS_MAX = 3  # about 10 MB each, or 40 for functions; the one that was idle longest goes
 BLANKS = 6  # kept ready: forks are cheaper by the half dozen

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from titan.system_calls import FILE_CLOCK
+from titan.common.system_calls import FILE_CLOCK
 
 CLOCK_STEP_NS: Final = 50_000_000  # time stamps come from a clock that moves every 1 to 10 ms
 

@@ -20,7 +20,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from titan.concurrently import each, together
+from titan.common.concurrently import each, together
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.cache import FileCache
 from titan.exec.blobs.single_flight import SingleFlight

@@ -24,21 +24,21 @@ from titan.fsm.backups.views import is_overdue, plan_view
 from titan.fsm.budgets import debits
 from titan.fsm.budgets.views import budget_view
 from titan.fsm.channels import views as channels
+from titan.fsm.dates import calendars
+from titan.fsm.dates.passed_over import not_replayed, overtaken
+from titan.fsm.dates.superseded import newer_successes
+from titan.fsm.dates.timeline import calendar_of
 from titan.fsm.gates.views import gate_view
-from titan.fsm.jobs.items import counts_of
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.jobs.tolerance import failed_by_itself
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.repairs.passed_over import not_replayed, overtaken
-from titan.fsm.repairs.superseded import newer_successes
-from titan.fsm.services.replicas import name_of, wanted
+from titan.fsm.replicas.counts import name_of, wanted
+from titan.fsm.results.tolerance import failed_by_itself
+from titan.fsm.rules.fan_outs import counts_of
 from titan.fsm.state.channels import Notice
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, OPEN, Schedule, Service
 from titan.fsm.state.triggers import Trigger
-from titan.fsm.triggers import calendars
 from titan.fsm.triggers import views as triggers
-from titan.fsm.triggers.timeline import calendar_of
 from titan.fsm.volumes import views as volumes
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.limits import (

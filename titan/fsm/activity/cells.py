@@ -10,8 +10,8 @@ from titan.api.activity import PastJob
 from titan.api.fanouts import FAILED, fan_out_state, is_folded
 from titan.api.states import JobState
 from titan.fsm.activity.history import past_job
-from titan.fsm.jobs.callers import is_left_behind
-from titan.fsm.jobs.items import group_of, has_key
+from titan.fsm.results.callers import is_left_behind
+from titan.fsm.rules.fan_outs import group_of, has_key
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
 from titan.limits import FOLDED_JOBS_PER_TURN, GRID_JOBS_MAX

@@ -20,7 +20,7 @@ from titan.fsm.activity.summaries import live_jobs, only_serves, summary
 from titan.fsm.budgets.views import budget_view
 from titan.fsm.gates.views import gate_view
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.runs.durations import expected_end_ms, good_runs
+from titan.fsm.rules.durations import expected_end_ms, good_runs
 from titan.fsm.state.model import Run, State
 from titan.limits import ACTIVITY_ROWS_MAX
 

@@ -18,7 +18,7 @@ from titan.api.activity import (
 from titan.api.states import JobState
 from titan.fsm.activity.scan import Scan
 from titan.fsm.activity.summaries import failed_jobs, newest_first
-from titan.fsm.runs.durations import is_good, median_ms, took_ms, usual_ms
+from titan.fsm.rules.durations import is_good, median_ms, took_ms, usual_ms
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId
 from titan.limits import GRID_JOBS_MAX, GRID_RUNS_MAX, LIST_PAGE_MAX, USUAL_RUNS

@@ -9,12 +9,13 @@ from typing import Final
 
 from titan.api.activity import RunSummary
 from titan.api.states import JobState, RunState
-from titan.fsm.jobs import items, tolerance
-from titan.fsm.jobs.callers import tolerated_count
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.pauses.standing import pause_over
-from titan.fsm.runs.durations import took_ms
-from titan.fsm.runs.origin import origin_of
+from titan.fsm.results import tolerance
+from titan.fsm.results.callers import tolerated_count
+from titan.fsm.rules import fan_outs
+from titan.fsm.rules.durations import took_ms
+from titan.fsm.rules.origin import origin_of
+from titan.fsm.rules.pauses import pause_over
 from titan.fsm.state.model import Job, Run, State
 from titan.limits import SUMMARY_JOBS_NAMED_MAX, SUMMARY_JOBS_READ_MAX
 from titan.spec.shown_values import shown_parameters
@@ -62,12 +63,12 @@ def summary(run: Run, *, reasons: Reasons, at: list[Job] | None = None) -> RunSu
         jobs={state.value: run.counts[state] for state in JobState if state in run.counts},
         at=tuple(job.id for job in at),
         reason=reason,
-        item=items.group_and_item(at[0])[1] if at else "",
+        item=fan_outs.group_and_item(at[0])[1] if at else "",
         parameters=shown_parameters(run.parameters)[0],
         origin=origin,
         origin_name=origin_name,
         pipeline_version=run.pipeline_version,
-        counts=items.counts_of(run),
+        counts=fan_outs.counts_of(run),
         date=run.date,
         marked=len(run.marks),
         tolerated=tolerated_count(run),

@@ -11,7 +11,7 @@ from titan.api.activity import GetTimeline, Timeline, TimelineBar, TimelineRow
 from titan.api.states import RunState
 from titan.fsm.activity.scan import Scan
 from titan.fsm.activity.summaries import only_serves
-from titan.fsm.runs.durations import began_ms, is_good, usual_ms
+from titan.fsm.rules.durations import began_ms, is_good, usual_ms
 from titan.fsm.state.model import Run, State
 from titan.limits import TIMELINE_ROWS_MAX, TIMELINE_STEPS
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from titan.api.states import JobState
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import Attempt, Run, State
-from titan.fsm.waits.awaited import suspension_of
+from titan.fsm.tasks.awaited import suspension_of
 
 
 class Totals:

@@ -25,7 +25,7 @@ from titan.fsm.blockers.graph import (
     suspects,
 )
 from titan.fsm.budgets import debits
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Run, State
 from titan.ids import JobId, RunId
 from titan.spec.model import DEFAULT_TIMEOUT_MS

@@ -12,19 +12,19 @@ from typing import Final, NamedTuple
 
 from titan.api.blockers import Blocker, BlockerKind, Wake
 from titan.api.states import JobState
-from titan.fsm.jobs.ranks import total_demand
-from titan.fsm.jobs.triggers import as_parent
-from titan.fsm.pauses.standing import pause_over
-from titan.fsm.propagation import pending
-from titan.fsm.runs.subrun_links import subrun_of
-from titan.fsm.services import exits
+from titan.fsm.graph import propagation
+from titan.fsm.graph.subrun_links import subrun_of
+from titan.fsm.replicas import exits
+from titan.fsm.rules.pauses import pause_over
+from titan.fsm.rules.ranks import total_demand
+from titan.fsm.rules.trigger_rules import as_parent
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import BLOCKED_MS
 from titan.fsm.state.model import Attempt, Job, Run, State, is_ready
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, WindowId
+from titan.fsm.tasks.awaited import suspension_of
 from titan.fsm.volumes.placement import obstacle
-from titan.fsm.waits.awaited import suspension_of
 from titan.ids import JobId
 from titan.spec.namespaces import plain
 
@@ -129,7 +129,7 @@ def _of_pending(state: State, run: Run, job: Job, *, now_ms: int) -> Iterator[Bl
     if suspension is not None:
         until_ms = suspension.until_ms if suspension.has_deadline else 0
         yield Blocker(BlockerKind.SUSPENDED, Wake.WAIT_ENDS, at_ms=until_ms)
-    if state.unsettled and pending.why_waits(state, run, job):
+    if state.unsettled and propagation.why_waits(state, run, job):
         yield Blocker(BlockerKind.SETTLING, Wake.RUN_SETTLED)
     if job.waiting_for:
         yield Blocker(BlockerKind.PARENTS, Wake.JOB_ENDS, next(unfinished_parents(run, job), ""))

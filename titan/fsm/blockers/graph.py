@@ -16,15 +16,15 @@ from titan.api.blockers import Blocker, BlockerKind
 from titan.api.states import JobState
 from titan.fsm.blockers.find import awaited_locks, first_blocker, key_blocker, unfinished_parents
 from titan.fsm.blockers.room import holders_of_room, is_permanent
-from titan.fsm.jobs.ranks import total_demand
-from titan.fsm.services.capacity import ends_with_run
+from titan.fsm.replicas.capacity import ends_with_run
+from titan.fsm.rules.ranks import total_demand
+from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.sharing import quotas
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.sharing import WHOLE_RUN
-from titan.fsm.waits.awaited import has_happened, waits_of
-from titan.fsm.waits.loans import QUOTA, why_not_back
-from titan.fsm.workers.policies import traits_of
+from titan.fsm.tasks.awaited import has_happened, waits_of
+from titan.fsm.tasks.loans import QUOTA, why_not_back
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import qualified
 from titan.spec.sharing import counted

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from titan.fsm.services.capacity import ends_with_run
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import name_of, wanted
+from titan.fsm.replicas.capacity import ends_with_run
+from titan.fsm.replicas.counts import name_of, wanted
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.rules.shared_slots import counted_once
+from titan.fsm.rules.worker_policies import accepts
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State, Worker
-from titan.fsm.workers.overlap import counted_once
-from titan.fsm.workers.policies import accepts
 from titan.limits import DEADLOCK_ABSENCE_MS
 from titan.spec.gpu_shares import taken
 from titan.spec.model import DEFAULT_CAPABILITY

@@ -8,10 +8,10 @@ import msgspec
 
 from titan.api.budgets import SetBudget, Spend
 from titan.fsm.budgets import debits
-from titan.fsm.effects import Draft, batchable
-from titan.fsm.jobs.outputs import asking
+from titan.fsm.coordination.effects import Draft, batchable
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.results.outputs import asking
 from titan.fsm.sharing import rates
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget

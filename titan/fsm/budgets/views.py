@@ -21,7 +21,7 @@ from titan.api.states import JobState, RunState
 from titan.api.steps import WAIT_WORK
 from titan.errors import NotFound
 from titan.fsm.budgets import debits as budgets
-from titan.fsm.jobs.items import counts_of
+from titan.fsm.rules.fan_outs import counts_of
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget, Spent
 from titan.ids import RunId

@@ -13,10 +13,10 @@ from typing import Final
 import msgspec
 
 from titan.api.states import RunState
-from titan.fsm.jobs.tolerance import has_failed
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import NoticeChanged
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.results.tolerance import has_failed
 from titan.fsm.state.channels import Notice, Subject, Trouble
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import APPROVE, REJECT, Schedule

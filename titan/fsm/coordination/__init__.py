@@ -1,1 +1,1 @@
-"""What tasks share: the key-value store, locks and signals."""
+"""The key-value store, locks, and batches of effects that commit together."""

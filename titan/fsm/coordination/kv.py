@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import Any, Final
 
 from titan.api.coordination import KvCas, KvDelete, KvIncr, KvPut, KvSetAdd, KvSetRemove, KvWrite
+from titan.fsm.coordination.effects import Draft, batchable
 from titan.fsm.coordination.kv_writes import Change, PendingWrites, decide, perform
 from titan.fsm.coordination.locks import why_not_held
-from titan.fsm.effects import Draft, batchable
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.state.model import State

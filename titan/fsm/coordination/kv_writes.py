@@ -13,12 +13,11 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from titan.api.coordination import KvCas, KvDelete, KvIncr, KvPut, KvSetAdd, KvSetRemove, KvWrite
-from titan.fsm.kernel import timers
+from titan.fsm.kernel import timers, trigger_outbox
 from titan.fsm.kernel.events import KeyChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import KvItem
-from titan.fsm.triggers import outbox
 from titan.limits import (
     DURATION_MS_MAX,
     KV_KEY_BYTES_MAX,
@@ -170,7 +169,7 @@ def perform(turn: Turn, change: Change) -> Any:
     if change.act:
         _change(turn, change)
         turn.events.append(KeyChanged(change.key))
-        outbox.key_changed(turn, change.key)
+        trigger_outbox.key_changed(turn, change.key)
     return turn.at.index if change.answer is None else change.answer
 
 

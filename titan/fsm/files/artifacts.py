@@ -9,7 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from titan.api.files import DeleteArtifact, PublishArtifact
-from titan.fsm.effects import Draft, batchable
+from titan.fsm.coordination.effects import Draft, batchable
 from titan.fsm.files import blob_refs
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected

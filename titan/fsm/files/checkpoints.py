@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from titan.api.files import PublishCheckpoint
 from titan.fsm.files import blob_refs
+from titan.fsm.graph import propagation
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.propagation import pending
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import Checkpoint, RankCheckpoint
 from titan.ids import AttemptId, JobId, RunId
@@ -20,7 +20,7 @@ from titan.spec.version_gates import Since
 @handles(PublishCheckpoint)
 def publish_checkpoint(state: State, cmd: PublishCheckpoint, at: Stamp) -> Outcome:
     """Replace a job's checkpoint as a whole. Answers whether it was newer than what is there."""
-    refusal = pending.why_not_live(state, cmd.attempt)
+    refusal = propagation.why_not_live(state, cmd.attempt)
     if refusal is not None:
         return refusal
     attempt = state.attempts[cmd.attempt]

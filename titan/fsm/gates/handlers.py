@@ -14,18 +14,17 @@ import msgspec
 
 from titan.api.gates import DecideGate
 from titan.api.states import JobState
-from titan.fsm.budgets import payments
 from titan.fsm.channels import telling
+from titan.fsm.expressions.filling import known_spec
 from titan.fsm.gates import answers as form_answers
-from titan.fsm.jobs import lifecycle
-from titan.fsm.jobs.filling import known_spec
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.graph import propagation
+from titan.fsm.jobs import lifecycle, payments
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.propagation import pending
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import APPROVE, REJECT, Decision, Gate
 from titan.ids import JobId, RunId, strip_v1_prefix
@@ -126,7 +125,7 @@ def decide_gate(state: State, cmd: DecideGate, at: Stamp) -> Outcome:
     refusal = _why_not(cmd, known_as)
     if refusal is not None:
         return refusal
-    refusal = pending.why_not_job(state, run, job)
+    refusal = propagation.why_not_job(state, run, job)
     if refusal is not None:
         return refusal
     spec, gate = decode_spec(job), run.gates.get(job.id)

@@ -8,9 +8,9 @@ from itertools import dropwhile, islice
 from titan.api.gates import DecisionView, GateView, GetGate, ListGates
 from titan.api.states import JobState
 from titan.errors import NotFound
+from titan.fsm.expressions.filling import known_spec
 from titan.fsm.gates import answers
 from titan.fsm.gates.handlers import find_gate
-from titan.fsm.jobs.filling import known_spec
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Decision

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from titan.api.history import ExpireResults
 from titan.api.states import JobState
 from titan.fsm.files import blob_refs
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import State
 from titan.fsm.state.records import ArchivedResult, CachedResult, KnownResult
 from titan.fsm.state.watched import read_only

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from itertools import islice
 
+from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.inputs.code import bundle_of
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state import lookups
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State

@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from titan.api.states import JobState
+from titan.fsm.expressions.filling import data_for, source_of
 from titan.fsm.inputs import dated, results, scans
 from titan.fsm.inputs.code import bundle_of
 from titan.fsm.inputs.results import digest
-from titan.fsm.jobs.filling import data_for, source_of
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.inputs import Identity
 from titan.fsm.state.model import Job, Run, State, declared_parents
 from titan.fsm.state.watched import read_only

@@ -33,13 +33,19 @@ from titan.api.steps import (
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
 from titan.fsm.inputs.identity import input_identity
-from titan.fsm.jobs import steps
-from titan.fsm.jobs.callers import has_futures, is_below_submit, starts_over, steps_of, tasks_above
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.results.callers import (
+    has_futures,
+    is_below_submit,
+    starts_over,
+    steps_of,
+    tasks_above,
+)
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import Identity, Progress
 from titan.fsm.state.model import Attempt, Job, Run, State, inputs_of
 from titan.fsm.state.watched import read_only
+from titan.fsm.tasks import steps
 from titan.ids import AttemptId, JobId
 from titan.limits import HISTORY_BYTES_MAX
 from titan.spec.tolerance import CALLER

@@ -9,14 +9,14 @@ from typing import Any, Final
 import msgspec
 
 from titan.api.states import JobState
-from titan.fsm.jobs.triggers import as_parent
+from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.kernel.handlers import Turn
-from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.rules.trigger_rules import as_parent
+from titan.fsm.rules.worker_policies import has_notes
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, inputs_of
 from titan.fsm.state.records import instance_id
 from titan.fsm.state.watched import read_only
-from titan.fsm.workers.policies import has_notes
 from titan.ids import JobId
 from titan.spec.conditions import ITEM_INDEX
 from titan.spec.globs import first_match

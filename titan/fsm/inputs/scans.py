@@ -1,7 +1,7 @@
 """Which project files and parameters count for a job with `cache`, and which files a `glob` matches.
 
 The state machine cannot read a bundle. For `cache.files`, and to learn whether a scheduled job reads its
-scheduled time, it blocks the job until the leader has (`titan/master/leader/bundle_scans.py`).
+scheduled time, it blocks the job until the leader has (`titan/master/duties/bundle_scans.py`).
 
 Only editions 1 and 2 search code for its use of the date, the index or the parameters. Those rules are
 frozen, because old logs replay with them. From edition 3 on, `JobSpec.cache_ignores` decides.
@@ -18,13 +18,13 @@ import msgspec
 
 from titan.api.cache import BundleScan, RecordScan, ScanRequest
 from titan.api.states import JobState
+from titan.fsm.expressions.filling import data_for
 from titan.fsm.inputs import results, sources
 from titan.fsm.inputs.code import bundle_of
-from titan.fsm.jobs.filling import data_for
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.inputs import BLOCKED_MS, PendingScan
 from titan.fsm.state.model import Job, Run, State, declared_parents, inputs_of
 from titan.fsm.state.records import instance_id

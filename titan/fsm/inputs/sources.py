@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from titan.fsm.jobs.filling import source_of
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.jobs.triggers import as_parent
+from titan.fsm.expressions.filling import source_of
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.trigger_rules import as_parent
 from titan.fsm.sharing import claims
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import BLOCKED_MS

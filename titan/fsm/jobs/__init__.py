@@ -1,1 +1,1 @@
-"""Jobs and their attempts: life cycle, triggers, conditions, retries, outputs, dead letters."""
+"""The core of the state machine: every state change of a job or attempt, and its effect on the run."""

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import msgspec
+
 from titan.api.blockers import BlockerKind
 from titan.api.files import KeepRankFiles
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
@@ -20,36 +22,37 @@ from titan.api.states import (
     RankRecord,
 )
 from titan.fsm.blockers.find import blockers, may_be_limited
-from titan.fsm.budgets import payments
 from titan.fsm.coordination import locks
 from titan.fsm.files import artifacts, blob_refs
 from titan.fsm.files import log_packs as logs
-from titan.fsm.inputs import cache, code, progress
-from titan.fsm.jobs import call_records, ranks, tolerance
+from titan.fsm.graph import propagation as settling
+from titan.fsm.graph import submitted
+from titan.fsm.inputs import added_jobs, code, progress
+from titan.fsm.jobs import cache, payments, usage
 from titan.fsm.jobs import lifecycle as jobs
-from titan.fsm.jobs.more_memory import ask_for_more
-from titan.fsm.jobs.retry_policy import decode_spec, policy_of
+from titan.fsm.jobs import service_restarts as service_life
+from titan.fsm.jobs.worker_resources import occupy, vacate
 from titan.fsm.kernel.events import AttemptAssigned, AttemptFinished, AttemptRevoked, JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.propagation import pending as settling
-from titan.fsm.runs import added, usage
+from titan.fsm.replicas import deployments, exits, ports, routes, unconfirmed
+from titan.fsm.results import tolerance
+from titan.fsm.rules import ranks
+from titan.fsm.rules.retry_policy import decode_spec, encode_spec, policy_of
+from titan.fsm.rules.shared_slots import overlap_of
+from titan.fsm.rules.worker_policies import accepts
 from titan.fsm.secrets import earlier
 from titan.fsm.secrets import uses as secrets
-from titan.fsm.services import deployments, exits, ports, routes, unconfirmed
-from titan.fsm.services import lifecycle as service_life
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.propagation import CancellingRun
+from titan.fsm.tasks import call_records
+from titan.fsm.tasks.loans import needs_lent_cards
 from titan.fsm.transient import consistency, held
 from titan.fsm.transient.consumers import is_intermediate
 from titan.fsm.volumes import claims as volume_claims
 from titan.fsm.volumes import placement as volumes
-from titan.fsm.waits.loans import needs_lent_cards
-from titan.fsm.workers.overlap import overlap_of
-from titan.fsm.workers.policies import accepts
-from titan.fsm.workers.resources import occupy, vacate
 from titan.ids import AttemptId, WorkerId
 from titan.limits import (
     ATTEMPT_HISTORY_MAX,
@@ -66,6 +69,7 @@ from titan.limits import (
 from titan.spec.gpu_shares import MILLI, taken
 from titan.spec.manifest import Manifest
 from titan.spec.messages import msg
+from titan.spec.more_memory import MEMORY
 from titan.spec.version_gates import Since
 
 OUT_OF_MEMORY = "out_of_memory"
@@ -271,7 +275,7 @@ def _open(
         code.note_attempt(run, job, attempt.id)
     if not rank and (job.attempts or job.features & Feature.CACHED):
         if progress.check(turn, run, job, attempt=attempt):
-            added.abandon(turn, run, job)
+            added_jobs.abandon(turn, run, job)
             tolerance.tolerate_calls(turn, run, job)
         elif run.is_grown and job.id in run.reopened:
             tolerance.caller_reruns(turn, run, job)
@@ -533,7 +537,7 @@ def _fail(
     if left is not None:
         artifacts.keep_after_failure(turn, run, job, manifest=left)
     if cause == "timeout":
-        added.abandon(turn, run, job)
+        added_jobs.abandon(turn, run, job)
     jobs.settle(turn, run, [job])
 
 
@@ -724,3 +728,27 @@ def _clip(text: str) -> str:
     if len(text) * 4 <= ERROR_TEXT_BYTES_MAX:
         return text
     return text.encode()[:ERROR_TEXT_BYTES_MAX].decode(errors="ignore")
+
+
+def ask_for_more(state: State, run: Run, job: Job) -> int:
+    """Change what the job asks of its next worker; how many MiB, 0 when that is what it had."""
+    spec = decode_spec(job)
+    amounts = dict(job.demand.resources)
+    if spec.on_oom is None or MEMORY not in amounts:
+        return 0
+    more_mb = spec.on_oom.after(amounts[MEMORY])
+    team = state.teams.get(run.namespace)
+    if team is not None and MEMORY in team.quota and state.version >= Since.MEMORY_WITHIN_QUOTA:
+        more_mb = min(more_mb, team.quota[MEMORY] // job.nodes)
+    if more_mb <= amounts[MEMORY]:
+        return 0
+    replaced = [f"resources.{MEMORY}"]
+    if state.version >= Since.SIZES and "memory" not in amounts:
+        replaced.append("resources.memory")
+    numbers = {name: text for name, text in spec.numbers.items() if name not in replaced}
+    resources = {**spec.resources, MEMORY: more_mb}
+    submitted.preserve(run, job)
+    job.spec = encode_spec(msgspec.structs.replace(spec, resources=resources, numbers=numbers))
+    amounts[MEMORY] = more_mb
+    job.demand = job.demand._replace(resources=tuple(sorted(amounts.items())))
+    return more_mb

@@ -11,15 +11,17 @@ from typing import Final
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
+from titan.fsm.expressions.filling import carry_failures
 from titan.fsm.files import artifacts, checkpoints
 from titan.fsm.inputs import progress
-from titan.fsm.jobs import dead_letters, steps, tolerance
-from titan.fsm.jobs.filling import carry_failures
-from titan.fsm.jobs.retry_policy import new_service
+from titan.fsm.jobs import dead_letters
 from titan.fsm.kernel.events import JobChanged, JobReady, JobsChanged, JobsReady, JobWithdrawn
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.results import tolerance
+from titan.fsm.rules.retry_policy import new_service
 from titan.fsm.sharing import claims
 from titan.fsm.state.model import Job, Run, is_ready
+from titan.fsm.tasks import steps
 from titan.ids import JobId
 from titan.spec.version_gates import Since
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 from titan import limits
 from titan.api.states import JobState
-from titan.fsm.jobs import foreach, lifecycle, tolerance
+from titan.fsm.jobs import foreach, lifecycle
+from titan.fsm.jobs.cancel import end_together
 from titan.fsm.kernel.handlers import Turn
-from titan.fsm.runs.cancel import end_together
+from titan.fsm.results import tolerance
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 

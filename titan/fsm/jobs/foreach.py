@@ -1,7 +1,7 @@
 """A foreach job: one instance per element of a list, and the job itself is where they join.
 
 Nothing runs for the job itself. Once its trigger holds and `when` lets it, the list is decided; only a
-rerun changes it (`titan/fsm/inputs/lists.py`).
+rerun changes it (`titan/fsm/mutations/foreach_lists.py`).
 Instances named `<id>.0`, `<id>.1`, … join the run in pieces that one entry can afford, with the
 parents of the job; they start as they come. With the last of them the job waits for all of them
 (`all_done`) instead, and then ends as they did. Each step is an answer of `conditions.py`, to a question
@@ -19,22 +19,23 @@ from titan import limits
 from titan.api.states import JobState
 from titan.calls.plain_outputs import collected_json
 from titan.fsm.budgets import debits
-from titan.fsm.jobs import lifecycle, tolerance
-from titan.fsm.jobs.filling import failed_instances
-from titan.fsm.jobs.retry_policy import decode_spec, encode_spec, has_expressions
-from titan.fsm.jobs.triggers import assess, is_upstream_failed, why_never
+from titan.fsm.expressions.filling import failed_instances
+from titan.fsm.jobs import lifecycle
+from titan.fsm.jobs.attach import grow
+from titan.fsm.jobs.edges import relink
+from titan.fsm.kernel import allowances
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.mutations.edges import relink
-from titan.fsm.pipelines.rules import rules_of
-from titan.fsm.runs.admission import make_jobs
-from titan.fsm.runs.attach import grow
-from titan.fsm.security import authors
+from titan.fsm.results import tolerance
+from titan.fsm.rules import authors
+from titan.fsm.rules.admission import make_jobs
+from titan.fsm.rules.declared_versions import rules_of
+from titan.fsm.rules.retry_policy import decode_spec, encode_spec, has_expressions
+from titan.fsm.rules.trigger_rules import assess, is_upstream_failed, why_never
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, declared_parents
 from titan.fsm.state.records import Expansion, instance_id
-from titan.fsm.storage import allowances
 from titan.ids import JobId, is_job_id
 from titan.limits import (
     FOREACH_EDGES_MAX,

@@ -11,23 +11,31 @@ import zlib
 from collections.abc import Iterable, Sequence
 
 from titan.api.states import JobState
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
+from titan.fsm.dates import ledger, superseded
+from titan.fsm.expressions.filling import renew_demand
 from titan.fsm.files import checkpoints
+from titan.fsm.graph import propagation, subrun_links
 from titan.fsm.inputs import dated, sources
-from titan.fsm.jobs import dead_letters, steps, tolerance
+from titan.fsm.jobs import dead_letters, retention, usage
 from titan.fsm.jobs.bulk import tell_changed, tell_ready
-from titan.fsm.jobs.filling import renew_demand
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import (
+from titan.fsm.kernel import timers, trigger_outbox
+from titan.fsm.kernel.events import JobChanged, JobReady, JobWithdrawn, RunChanged
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.replicas import deployments
+from titan.fsm.results import tolerance
+from titan.fsm.results.run_state import is_over, run_state
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import (
     Policy,
     asks_first,
     decode_spec,
     may_be_timed,
     policy_of,
 )
-from titan.fsm.jobs.triggers import (
+from titan.fsm.rules.trigger_rules import (
     TriggerVerdict,
     as_parent,
     assess,
@@ -37,19 +45,11 @@ from titan.fsm.jobs.triggers import (
     verdict_at_end,
     why_never,
 )
-from titan.fsm.kernel import timers
-from titan.fsm.kernel.events import JobChanged, JobReady, JobWithdrawn, RunChanged
-from titan.fsm.kernel.handlers import Turn
-from titan.fsm.propagation import pending
-from titan.fsm.repairs import superseded
-from titan.fsm.runs import retention, subrun_links, usage
-from titan.fsm.runs.run_state import is_over, run_state
-from titan.fsm.services import deployments
 from titan.fsm.sharing import claims
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, is_ready
 from titan.fsm.state.propagation import PendingNotice
-from titan.fsm.triggers import ledger, outbox
+from titan.fsm.tasks import steps
 from titan.ids import JobId
 from titan.limits import DURATION_MS_MAX
 from titan.spec.version_gates import Since
@@ -306,11 +306,11 @@ def _settle(turn: Turn, run: Run, parents: list[JobId]) -> None:
     notice = PendingNotice(turn.at.now_ms, parents)
     unsettled = turn.state.unsettled.get(run.id)
     if unsettled is not None:
-        pending.join(turn, unsettled, notice)
+        propagation.join(turn, unsettled, notice)
     elif notice.parents:
         tell_children(turn, run, notice, steps=turn.at.budget.allowance)
         if notice.parents:
-            pending.keep_notice(turn, run, notice)
+            propagation.keep_notice(turn, run, notice)
 
 
 def tell_children(turn: Turn, run: Run, notice: PendingNotice, *, steps: int) -> None:
@@ -447,7 +447,7 @@ def refresh_run(turn: Turn, run: Run) -> None:
             ledger.run_ended(turn, run, state)
         if over and is_news and not run.skipped:
             superseded.run_ended(turn.state, run)
-            outbox.run_ended(turn, run)
+            trigger_outbox.run_ended(turn, run)
 
 
 def _last_ms(turn: Turn, run: Run) -> int:

@@ -10,26 +10,26 @@ from titan.api.blockers import Blocker, BlockerKind
 from titan.api.pauses import pause_words
 from titan.fsm.blockers.find import EXIT, blockers, unfinished_parents
 from titan.fsm.budgets import debits
+from titan.fsm.dates.needs import held_words
+from titan.fsm.expressions.filling import known_spec
+from titan.fsm.graph import propagation
 from titan.fsm.inputs.sources import why_blocked
-from titan.fsm.jobs.filling import known_spec
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.ranks import too_few_words
-from titan.fsm.jobs.retry_policy import asks_first, policy_of
-from titan.fsm.pauses.standing import view_of
-from titan.fsm.propagation import pending
-from titan.fsm.services import exits, unconfirmed
-from titan.fsm.services.deployments import is_held
-from titan.fsm.services.lifecycle import current_health, shown_health
-from titan.fsm.services.ports import refusal_everywhere, wait_everywhere
+from titan.fsm.jobs.service_restarts import current_health, shown_health
+from titan.fsm.replicas import exits, unconfirmed
+from titan.fsm.replicas.deployments import is_held
+from titan.fsm.replicas.ports import refusal_everywhere, wait_everywhere
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.pauses import view_of
+from titan.fsm.rules.ranks import too_few_words
+from titan.fsm.rules.retry_policy import asks_first, policy_of
+from titan.fsm.rules.worker_policies import allows, traits_of
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.sharing.waiting import key_wait
 from titan.fsm.state.model import Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.records import APPROVE
+from titan.fsm.tasks.awaited import listed, waits_of
 from titan.fsm.transient.held import is_transient
-from titan.fsm.triggers.needs import held_words
 from titan.fsm.volumes import placement as volumes
-from titan.fsm.waits.awaited import listed, waits_of
-from titan.fsm.workers.policies import allows, traits_of
 from titan.spec.gpu_shares import taken
 from titan.spec.messages import amount_of, msg
 from titan.spec.namespaces import qualified
@@ -112,7 +112,7 @@ class Reasons:
                 until = f", until {clock(blocker.at_ms)}" if blocker.at_ms else ""
                 return msg("suspended: waiting for {}{}", listed(waits_of(state, run, job)), until)
             case BlockerKind.SETTLING:
-                return msg("waiting for {} to be processed", pending.why_waits(state, run, job))
+                return msg("waiting for {} to be processed", propagation.why_waits(state, run, job))
             case BlockerKind.BUDGET:
                 return debits.why_unpaid(state, run)
             case BlockerKind.PAUSED:

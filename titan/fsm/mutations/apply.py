@@ -12,22 +12,20 @@ from typing import Final
 from titan import limits
 from titan.api.mutations import MutateRun
 from titan.api.states import JobState, Mark
-from titan.fsm.gates import ways_around
+from titan.fsm.graph import marks, propagation, revisions, submitted
 from titan.fsm.inputs import progress
-from titan.fsm.jobs import attempts, lifecycle, marks
+from titan.fsm.jobs import attempts, edges, lifecycle
+from titan.fsm.jobs.attach import grow
 from titan.fsm.jobs.bulk import BulkEnd
-from titan.fsm.jobs.retry_policy import has_expressions, policy_of
-from titan.fsm.jobs.triggers import TriggerVerdict, assess, has_settled
 from titan.fsm.kernel.events import JobChanged, JobReady
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.mutations import edges, edits, new_code, revisions
+from titan.fsm.mutations import edits, gate_bypasses, new_code
 from titan.fsm.mutations.edits import Draft
 from titan.fsm.mutations.followup import go_on
-from titan.fsm.propagation import pending
-from titan.fsm.runs import submitted
-from titan.fsm.runs.attach import grow
-from titan.fsm.security import authors
+from titan.fsm.rules import authors
+from titan.fsm.rules.retry_policy import has_expressions, policy_of
+from titan.fsm.rules.trigger_rules import TriggerVerdict, assess, has_settled
 from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.propagation import Mutating, PendingNotice
 from titan.fsm.state.records import Authors, Revision
@@ -46,7 +44,7 @@ def mutate_run(state: State, cmd: MutateRun, at: Stamp) -> Outcome:
     run = state.runs.get(cmd.run)
     if run is None:
         return Rejected("unknown_run", msg("run {} not found", cmd.run))
-    refusal = _why_not(state, cmd, at) or pending.why_not_now(state, run)
+    refusal = _why_not(state, cmd, at) or propagation.why_not_now(state, run)
     if refusal := refusal or why_changed(run, cmd.if_revision):
         return refusal
     draft = edits.draft(state, run, cmd.edits, budget=at.budget, is_by_task=bool(at.attempt))
@@ -54,7 +52,7 @@ def mutate_run(state: State, cmd: MutateRun, at: Stamp) -> Outcome:
         return draft
     if draft.is_empty:
         return Applied(run.revision)
-    refusal = ways_around.why_not_around(state, draft, at, by=cmd.by)
+    refusal = gate_bypasses.why_not_around(state, draft, at, by=cmd.by)
     if refusal is not None:
         return refusal
     turn = Turn(state, at)
@@ -187,9 +185,9 @@ def _carry_out(turn: Turn, draft: Draft, revision: Revision) -> None:
     if go_on(turn, run, work, steps=turn.at.budget.allowance):
         return
     if work.todo or work.failed:
-        pending.keep_operation(turn, run, work)
+        propagation.keep_operation(turn, run, work)
     else:
-        pending.keep_notice(turn, run, PendingNotice(work.now_ms, work.told, work.child))
+        propagation.keep_notice(turn, run, PendingNotice(work.now_ms, work.told, work.child))
 
 
 def _redeclare(turn: Turn, run: Run, job: Job, made: Job, *, is_back: bool) -> None:

@@ -25,17 +25,19 @@ from titan.api.mutations import (
 )
 from titan.api.states import JobState, RunState
 from titan.fsm.budgets import debits
+from titan.fsm.dates.superseded import why_closed
 from titan.fsm.gates import handlers as gates
-from titan.fsm.jobs import callers, foreach, marks, tolerance
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.jobs.triggers import assess, why_never
+from titan.fsm.graph import marks, revisions
+from titan.fsm.graph.validation import why_not_asked, why_not_graph
+from titan.fsm.jobs import edges, foreach
 from titan.fsm.kernel.handlers import Budget
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.mutations import edges, marking, new_code, revisions
-from titan.fsm.repairs.superseded import why_closed
-from titan.fsm.runs.admission import make_job, make_jobs
-from titan.fsm.runs.graph import why_not_asked, why_not_graph
-from titan.fsm.runs.run_state import is_over, run_state
+from titan.fsm.mutations import marking, new_code
+from titan.fsm.results import callers, tolerance
+from titan.fsm.results.run_state import is_over, run_state
+from titan.fsm.rules.admission import make_job, make_jobs
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.trigger_rules import assess, why_never
 from titan.fsm.secrets.uses import why_not_jobs
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Authors, ChangedJob, Revision

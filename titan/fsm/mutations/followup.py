@@ -10,13 +10,14 @@ from collections.abc import Container, Sequence
 from msgspec.structs import replace
 
 from titan.api.states import JobState, Mark
-from titan.fsm.jobs import callers, lifecycle, marks, tolerance
-from titan.fsm.jobs.triggers import TriggerVerdict, assess
+from titan.fsm.graph import marks, propagation
+from titan.fsm.inputs import added_jobs
+from titan.fsm.jobs import cancel, lifecycle
+from titan.fsm.jobs import retry as reruns
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.mutations.marking import MARKABLE
-from titan.fsm.propagation import pending
-from titan.fsm.runs import added, cancel
-from titan.fsm.runs import retry as reruns
+from titan.fsm.results import callers, tolerance
+from titan.fsm.rules.trigger_rules import TriggerVerdict, assess
 from titan.fsm.state.model import Job, Run
 from titan.fsm.state.propagation import CancellingJob, Mutating, PendingNotice, Retrying
 from titan.ids import JobId, RunId
@@ -80,16 +81,16 @@ def run_again(
         work.child = rest.notices[0].child
     run.cancelled = False
     if not go_on(turn, run, work, steps=turn.at.budget.allowance):
-        pending.keep_operation(turn, run, work)
+        propagation.keep_operation(turn, run, work)
 
 
 def cancel_orphans(turn: Turn, key: tuple[str, ...]) -> None:
     """Cancel what tasks have added that were cancelled themselves; the run is settled."""
     run = turn.state.runs[RunId(key[0])]
-    work = Mutating(turn.at.now_ms, todo=[("cancel", name) for name in added.orphans(run)])
+    work = Mutating(turn.at.now_ms, todo=[("cancel", name) for name in added_jobs.orphans(run)])
     run.orphaned, run.orphans_due_ms = {}, 0
     if not go_on(turn, run, work, steps=turn.at.budget.allowance):
-        pending.keep_operation(turn, run, work)
+        propagation.keep_operation(turn, run, work)
     lifecycle.refresh_run(turn, run)
 
 

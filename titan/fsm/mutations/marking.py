@@ -11,17 +11,17 @@ from typing import Final
 
 from titan.api.states import JobState
 from titan.fsm.gates.handlers import is_gate
-from titan.fsm.jobs.callers import how_to_rerun, top_task
-from titan.fsm.jobs.marks import SKIP, SUCCEED, files_of, is_left_out, place_of
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.jobs.triggers import TriggerVerdict, assess, is_ruled_out, why_never
+from titan.fsm.graph.marks import SKIP, SUCCEED, files_of, is_left_out, place_of
+from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.kernel.trigger_outbox import followers
+from titan.fsm.mutations.output_readers import needs_output
+from titan.fsm.results.callers import how_to_rerun, top_task
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.trigger_rules import TriggerVerdict, assess, is_ruled_out, why_never
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.watched import read_only
-from titan.fsm.triggers.outbox import followers
-from titan.fsm.triggers.readers import needs_output
 from titan.ids import JobId
 from titan.spec import globs, job_texts, templates
 from titan.spec.expressions import Expression, parse

@@ -19,15 +19,15 @@ from titan.api.code import CodeView, GetCode
 from titan.api.mutations import UseCode
 from titan.api.states import JobState
 from titan.fsm.files import blob_refs
+from titan.fsm.graph import submitted
+from titan.fsm.graph.validation import why_not_asked
 from titan.fsm.inputs import code
 from titan.fsm.jobs import foreach
-from titan.fsm.jobs.callers import how_to_rerun, top_task
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.runs import submitted
-from titan.fsm.runs.admission import make_job
-from titan.fsm.runs.graph import why_not_asked
+from titan.fsm.results.callers import how_to_rerun, top_task
+from titan.fsm.rules.admission import make_job
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.secrets.uses import why_not_jobs
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import ReplacedCode

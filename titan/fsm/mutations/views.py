@@ -25,11 +25,11 @@ from titan.api.mutations import (
     VertexView,
 )
 from titan.errors import NotFound
+from titan.fsm.dates.passed_over import not_replayed, overtaken
+from titan.fsm.graph import revisions
 from titan.fsm.jobs import dead_letters as dead
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.mutations import revisions
-from titan.fsm.repairs.passed_over import not_replayed, overtaken
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import ChangedJob, Revision
 from titan.ids import JobId, RunId

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from titan.fsm.pauses.standing import holds_in
+from titan.fsm.rules.pauses import holds_in
 from titan.fsm.state.model import TABLES, Run, State
 from titan.fsm.state.tables import BY_NAME, BY_ROW, BY_RUN, HIDDEN, SHARED
 from titan.ids import DEFAULT_NAMESPACE, RunId

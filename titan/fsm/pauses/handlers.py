@@ -7,7 +7,7 @@ from titan.fsm.kernel.events import PausesChanged, RunChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.pauses import held_timers
-from titan.fsm.pauses.standing import key_of, view_of
+from titan.fsm.rules.pauses import key_of, view_of
 from titan.fsm.sharing import claims
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Pause

@@ -6,11 +6,11 @@ import heapq
 
 import msgspec
 
-from titan.fsm.jobs.retry_policy import decode_spec, has_keys, policy_of
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Turn
-from titan.fsm.pauses.standing import pause_over
+from titan.fsm.rules.pauses import pause_over
+from titan.fsm.rules.retry_policy import decode_spec, has_keys, policy_of
 from titan.fsm.state.model import Job, Run, State, Timer
 from titan.fsm.state.records import Pause
 from titan.ids import JobId, RunId

@@ -12,24 +12,23 @@ import msgspec
 
 from titan.api.pipelines import DeletePipeline, SavePipeline
 from titan.fsm.channels.handlers import why_not_notify
+from titan.fsm.dates.ledger import follow_parameters
+from titan.fsm.dates.needs import may_get_interval
 from titan.fsm.files import blob_refs
+from titan.fsm.graph.validation import why_not_graph
+from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.pipelines import capacity
-from titan.fsm.pipelines.rules import rules_to_save
 from titan.fsm.pipelines.starters import why_not_startable
+from titan.fsm.rules import authors, namespace_capacity
+from titan.fsm.rules.admission import make_jobs
+from titan.fsm.rules.declared_versions import rules_to_save
 from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
-from titan.fsm.runs.admission import make_jobs
-from titan.fsm.runs.graph import why_not_graph
 from titan.fsm.secrets.uses import why_not_jobs
-from titan.fsm.security import authors
 from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, StagedRun, State
 from titan.fsm.state.records import ParameterSources, PipelineVersion, SavedPipeline
-from titan.fsm.storage import allowances
-from titan.fsm.triggers.ledger import follow_parameters
-from titan.fsm.triggers.needs import may_get_interval
 from titan.ids import RunId, is_digest
 from titan.limits import (
     INPUTS_MAX,
@@ -63,13 +62,13 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
 def after_saving(state: State, names: list[str], at: Stamp, done: Applied) -> Applied:
     """Finish a change of these pipelines. In a crowded namespace, they lose their oldest versions."""
     done = follow_parameters(state, names, at, done)
-    if not any(capacity.is_crowded(state, name) for name in names):
+    if not any(namespace_capacity.is_crowded(state, name) for name in names):
         return done
     turn = Turn(state, at, list(done.events))
     for saved in filter(None, map(state.pipelines.get, names)):
         pinned = [row.version for row in lookups.schedules(state).of(saved.name).values()]
         for number in list(saved.versions)[:-PIPELINE_VERSIONS_MIN]:
-            if not capacity.is_crowded(state, saved.name):
+            if not namespace_capacity.is_crowded(state, saved.name):
                 break
             if number not in pinned:
                 _drop(turn, saved, [number])
@@ -94,7 +93,7 @@ def why_not_save(state: State, cmd: SavePipeline, at: Stamp) -> Rejected | None:
     saved, version = state.pipelines.get(cmd.name), next_version(state, cmd, at)
     if saved is not None and saved.latest.is_like(version):
         return None
-    return capacity.why_full(state, cmd.name, size=version.size)
+    return namespace_capacity.why_full(state, cmd.name, size=version.size)
 
 
 def apply_save(state: State, cmd: SavePipeline, at: Stamp) -> Applied:
@@ -106,9 +105,11 @@ def apply_save(state: State, cmd: SavePipeline, at: Stamp) -> Applied:
         _update_origin(turn, saved, version)
         return turn.done(saved.latest.number)
     state.pipelines[cmd.name] = saved
-    if (jobs := capacity.shared_jobs(saved, version)) is not None:
+    if (jobs := namespace_capacity.shared_jobs(saved, version)) is not None:
         version = msgspec.structs.replace(version, jobs=jobs)
-    capacity.charge(state, cmd.name, size=capacity.size_beside(state, saved, version))
+    namespace_capacity.charge(
+        state, cmd.name, size=namespace_capacity.size_beside(state, saved, version)
+    )
     saved.versions[version.number] = version
     saved.next_version = version.number + 1
     blob_refs.hold(state, version.digests)
@@ -207,7 +208,9 @@ def _drop(turn: Turn, saved: SavedPipeline, numbers: Iterable[int]) -> None:
     state = turn.state
     for number in numbers:
         version = saved.versions.pop(number)
-        capacity.charge(state, saved.name, size=-capacity.size_beside(state, saved, version))
+        namespace_capacity.charge(
+            state, saved.name, size=-namespace_capacity.size_beside(state, saved, version)
+        )
         blob_refs.release(turn, version.digests)
     if not saved.versions:
         del state.pipelines[saved.name]

@@ -11,22 +11,22 @@ import msgspec
 
 from titan.api.pipelines import SubmitSaved
 from titan.fsm.budgets import debits
-from titan.fsm.kernel.handlers import Stamp, Turn, handles
-from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.pipelines import handlers as pipelines
-from titan.fsm.pipelines.parameters import (
+from titan.fsm.dates.parameters import (
     Chosen,
     chosen_parameters,
     own_version,
     renewed,
     with_given,
 )
-from titan.fsm.pipelines.rules import rules_of
+from titan.fsm.dates.schedules import manual_parameters
+from titan.fsm.graph.submitted import submitted_jobs
+from titan.fsm.kernel.handlers import Stamp, Turn, handles
+from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.rules import authors
+from titan.fsm.rules.declared_versions import rules_of
 from titan.fsm.runs import staging
 from titan.fsm.runs import submit as runs
-from titan.fsm.runs.submitted import submitted_jobs
-from titan.fsm.schedules.dates import manual_parameters
-from titan.fsm.security import authors
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Authors, ParameterSources, PipelineVersion
 from titan.ids import RunId

@@ -11,11 +11,11 @@ from itertools import islice
 from msgspec.structs import replace
 
 from titan.api.repairs import BackfillStop, Repair
+from titan.fsm.dates import needs
+from titan.fsm.dates.calendars import backfill_times
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Backfill, Schedule
 from titan.fsm.state.triggers import Ledger
-from titan.fsm.triggers import needs
-from titan.fsm.triggers.calendars import backfill_times
 from titan.limits import BACKFILL_TIMES_MAX
 from titan.spec.cron import Calendar
 from titan.spec.dates import midnight_ms, ranges_of

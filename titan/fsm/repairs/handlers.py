@@ -14,25 +14,29 @@ from titan.api.mutations import Cancel, Rerun, RerunFailed, Skip
 from titan.api.repairs import Repaired, RepairRun
 from titan.api.states import JobState
 from titan.api.steps import CLEANUP_AFTER_STEPS
-from titan.fsm.gates import ways_around
+from titan.fsm.dates.superseded import why_closed
+from titan.fsm.graph import marks, propagation
+from titan.fsm.graph.subrun_links import subrun_id
 from titan.fsm.inputs import progress
-from titan.fsm.jobs import foreach, marks
-from titan.fsm.jobs.callers import has_futures, is_future, is_left_behind, is_made_again, steps_of
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.jobs.tolerance import has_failed
-from titan.fsm.jobs.triggers import assess
+from titan.fsm.jobs import cancel, foreach
 from titan.fsm.kernel.handlers import Budget, Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.mutations import apply, marking
+from titan.fsm.mutations import apply, gate_bypasses, marking
 from titan.fsm.mutations.edits import Draft
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines.starting import start_saved
-from titan.fsm.propagation import pending
 from titan.fsm.repairs import versions
-from titan.fsm.repairs.superseded import why_closed
 from titan.fsm.repairs.versions import InPlace, Replacement
-from titan.fsm.runs import cancel
-from titan.fsm.runs.subrun_links import subrun_id
+from titan.fsm.results.callers import (
+    has_futures,
+    is_future,
+    is_left_behind,
+    is_made_again,
+    steps_of,
+)
+from titan.fsm.results.tolerance import has_failed
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.trigger_rules import assess
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
@@ -58,7 +62,7 @@ def repair_run(state: State, cmd: RepairRun, at: Stamp) -> Outcome:
         return Rejected("not_own_run", "a task can only repair its own run, in the same version")
     found = (
         apply.why_not_signed(by=cmd.by, note=cmd.note)
-        or pending.why_not_now(state, run)
+        or propagation.why_not_now(state, run)
         or apply.why_changed(run, cmd.if_revision)
         or check(state, run, cmd, budget=at.budget)
     )
@@ -71,7 +75,7 @@ def repair_run(state: State, cmd: RepairRun, at: Stamp) -> Outcome:
     elif cmd.action == "cancel" and not cmd.jobs:
         cancel.cancel_all(turn, run)
     else:
-        if refusal := ways_around.why_not_around(state, found.draft, at, by=cmd.by):
+        if refusal := gate_bypasses.why_not_around(state, found.draft, at, by=cmd.by):
             return refusal
         if upgrade is not None:
             versions.take(run, upgrade)

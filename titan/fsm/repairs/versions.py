@@ -12,16 +12,16 @@ from typing import Final, NamedTuple
 
 from titan.api.mutations import UseCode
 from titan.api.states import JobState, RunState
+from titan.fsm.dates.parameters import changed_trigger, chosen_parameters, renewed
+from titan.fsm.graph.submitted import submitted_jobs
+from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.inputs import code, progress
-from titan.fsm.jobs.callers import is_future
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.mutations import new_code
 from titan.fsm.pipelines import handlers as pipelines
-from titan.fsm.pipelines.parameters import changed_trigger, chosen_parameters, renewed
-from titan.fsm.runs.submitted import submitted_jobs
-from titan.fsm.runs.subrun_links import subrun_of
+from titan.fsm.results.callers import is_future
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State, inputs_of
 from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.watched import read_only

@@ -1,1 +1,1 @@
-"""Runs: submission, growth, cancelling, retries, sub-runs, retention, and the state of a run."""
+"""Submits runs, and evaluates the conditions under which their jobs start."""

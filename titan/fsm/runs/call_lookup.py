@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from titan.api.calls import GetCall
 from titan.errors import Expired, NotFound, UserError
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.security import authors
+from titan.fsm.rules import authors
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 
 

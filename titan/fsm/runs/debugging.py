@@ -10,11 +10,11 @@ from typing import Final
 
 from titan.api.exec import NoteExec, Reconstruct
 from titan.api.runs import SubmitRun
-from titan.fsm.jobs.filling import filled_spec
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.expressions.filling import filled_spec
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.runs.submit import submit_run
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.transient import consumers

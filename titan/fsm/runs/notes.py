@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from titan.api.notes import AddNote, NoteView, RemoveNote
+from titan.fsm.graph.revisions import who
 from titan.fsm.kernel.events import NotesChanged
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.mutations.revisions import who
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunNote
 from titan.limits import NAME_CHARS_MAX, RUN_NOTE_CHARS_MAX, RUN_NOTES_MAX

@@ -7,12 +7,13 @@ once. Being open is a lease: the run of a client that died finishes by itself.
 from __future__ import annotations
 
 from titan.api.calls import KeepRunOpen
-from titan.fsm.jobs import lifecycle, tolerance
+from titan.fsm.graph import propagation
+from titan.fsm.jobs import lifecycle
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import RunChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome
-from titan.fsm.propagation import pending
+from titan.fsm.results import tolerance
 from titan.fsm.state.model import Run, State
 from titan.ids import RunId
 from titan.limits import OPEN_RUN_MS_MAX
@@ -24,7 +25,7 @@ def keep_run_open(state: State, cmd: KeepRunOpen, at: Stamp) -> Outcome:
     run = state.runs.get(cmd.run)
     if run is None or not run.open_until_ms:
         return Applied(False)
-    refusal = pending.why_not_now(state, run)
+    refusal = propagation.why_not_now(state, run)
     if refusal is not None:
         return refusal
     turn = Turn(state, at)

@@ -11,14 +11,14 @@ from typing import Final
 
 from titan.api.runs import StageJobs
 from titan.fsm.files import blob_refs
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.retry_policy import asks_first, may_be_timed, policy_of
+from titan.fsm.graph.validation import why_not_graph
+from titan.fsm.jobs.attach import grow
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.runs.admission import make_jobs
-from titan.fsm.runs.attach import grow
-from titan.fsm.runs.graph import why_not_graph
+from titan.fsm.rules.admission import make_jobs
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import asks_first, may_be_timed, policy_of
 from titan.fsm.state.model import Job, Run, StagedRun, State, TimedRoot
 from titan.ids import RunId
 from titan.limits import JOBS_PER_RUN_MAX, STAGE_PARTS_AHEAD_MAX, STAGE_TTL_MS, STAGED_BYTES_MAX

@@ -13,42 +13,42 @@ from titan.api.states import RunState
 from titan.fsm.budgets import debits as budgets
 from titan.fsm.channels import telling
 from titan.fsm.channels.handlers import why_not_notify
-from titan.fsm.effects import Draft, batchable
+from titan.fsm.coordination.effects import Draft, batchable
+from titan.fsm.dates import ledger
+from titan.fsm.dates.superseded import why_closed
+from titan.fsm.expressions.filling import filled_labels
 from titan.fsm.files import blob_refs
 from titan.fsm.files import blob_refs as references
 from titan.fsm.gates import handlers as gates
-from titan.fsm.inputs import cache, dated
-from titan.fsm.jobs import lifecycle
+from titan.fsm.graph import propagation as settling
+from titan.fsm.graph import revisions
+from titan.fsm.graph.validation import why_not_asked, why_not_graph
+from titan.fsm.inputs import added_jobs as added
+from titan.fsm.inputs import dated
+from titan.fsm.jobs import cache, cancel, edges, lifecycle
 from titan.fsm.jobs import lifecycle as jobs
+from titan.fsm.jobs.attach import grow
 from titan.fsm.jobs.bulk import tell_ready
-from titan.fsm.jobs.filling import filled_labels
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.jobs.outputs import asking
-from titan.fsm.jobs.retry_policy import asks_first
-from titan.fsm.kernel import timers
+from titan.fsm.kernel import allowances, timers
 from titan.fsm.kernel.events import JobChanged, RunSubmitted
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.mutations import edges, revisions
 from titan.fsm.mutations.followup import run_again
-from titan.fsm.pipelines.rules import rules_of
-from titan.fsm.propagation import pending as settling
-from titan.fsm.repairs.superseded import why_closed
-from titan.fsm.runs import added, cancel, open_runs
+from titan.fsm.results.outputs import asking
+from titan.fsm.results.run_state import is_over
+from titan.fsm.rules import authors
+from titan.fsm.rules.admission import make_jobs
+from titan.fsm.rules.declared_versions import rules_of
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import asks_first
+from titan.fsm.runs import open_runs
 from titan.fsm.runs import staging as stages
-from titan.fsm.runs.admission import make_jobs
-from titan.fsm.runs.attach import grow
-from titan.fsm.runs.graph import why_not_asked, why_not_graph
-from titan.fsm.runs.run_state import is_over
 from titan.fsm.secrets.uses import why_not_jobs
-from titan.fsm.security import authors
 from titan.fsm.sharing import claims
 from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, StagedRun, State
 from titan.fsm.state.propagation import Starting
 from titan.fsm.state.records import Revision
-from titan.fsm.storage import allowances
-from titan.fsm.triggers import ledger
 from titan.ids import Digest, JobId, RunId, is_digest
 from titan.limits import (
     DESCRIPTION_CHARS_MAX,

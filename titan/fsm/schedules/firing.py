@@ -13,14 +13,14 @@ import msgspec
 
 from titan.api.schedules import FireSchedule
 from titan.fsm.channels import telling
+from titan.fsm.dates.schedules import scheduled_parameters
+from titan.fsm.graph import propagation
+from titan.fsm.jobs import cancel
 from titan.fsm.kernel.events import ScheduleChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.pipelines.starting import start_saved
-from titan.fsm.propagation import pending
-from titan.fsm.runs import cancel
-from titan.fsm.schedules.dates import scheduled_parameters
-from titan.fsm.security import authors
+from titan.fsm.rules import authors
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Firing, ParameterSources, Schedule
 from titan.ids import RunId, run_id_of
@@ -74,7 +74,7 @@ def _why_not_now(state: State, schedule: Schedule) -> Rejected | None:
     if schedule.spec.overlap != "cancel_running":
         return None
     live = [state.runs[run] for run in schedule.live if is_live(state, run)]
-    return next(filter(None, (pending.why_not_now(state, run) for run in live)), None)
+    return next(filter(None, (propagation.why_not_now(state, run) for run in live)), None)
 
 
 # --- is it new, and is it time? -------------------------------------------------------------------

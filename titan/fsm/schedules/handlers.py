@@ -1,7 +1,7 @@
 """Schedules as people set them: declaring, pausing, deleting, asking for a range again.
 
 What fires, and what then happens, is in `firing.py`. When something is due is the leader's to compute
-(`titan/master/leader/due_schedules.py`), from what is here.
+(`titan/master/duties/due_schedules.py`), from what is here.
 """
 
 from __future__ import annotations
@@ -19,18 +19,17 @@ from titan.api.schedules import (
     TriggerSchedule,
 )
 from titan.fsm.channels import telling
+from titan.fsm.dates import ledger
+from titan.fsm.dates.needs import starting_trigger
 from titan.fsm.kernel.events import ScheduleChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.rules import authors, namespace_capacity
 from titan.fsm.schedules.firing import fired_until_ms, is_live, start
-from titan.fsm.security import authors
 from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Backfill, Schedule
-from titan.fsm.triggers import ledger
-from titan.fsm.triggers.needs import starting_trigger
 from titan.limits import (
     BACKFILL_SPAN_MS_MAX,
     BACKFILL_TIMES_MAX,
@@ -61,9 +60,9 @@ def why_not_set(state: State, cmd: SetSchedule) -> Rejected | None:
     if refusal is not None:
         return refusal
     known = state.schedules.get(cmd.name)
-    limit = capacity.limit_in(state, SCHEDULES_MAX, formerly=5000)
+    limit = namespace_capacity.limit_in(state, SCHEDULES_MAX, formerly=5000)
     if known is None and len(state.schedules) >= limit:
-        most = capacity.largest_holder(state, state.schedules)
+        most = namespace_capacity.largest_holder(state, state.schedules)
         return Rejected("too_large", f"there are {limit} schedules{most}; delete some")
     is_stale = cmd.if_revision not in (None, known.revision if known else 0)
     if is_stale and state.version >= Since.PIPELINE_CHANGES:

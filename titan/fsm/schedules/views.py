@@ -7,7 +7,7 @@ import msgspec
 from titan.api.paging import page_of_names
 from titan.api.schedules import FiringView, GetSchedule, ListSchedules, ScheduleView
 from titan.errors import NotFound
-from titan.fsm.schedules.dates import state_of
+from titan.fsm.dates.schedules import state_of
 from titan.fsm.schedules.firing import is_live
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Firing, Schedule

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from titan.api.secrets import FinishRotation, KeepSecret, RemoveSecret, ResealSecret
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.pipelines.capacity import limit_in
+from titan.fsm.rules.namespace_capacity import limit_in
 from titan.fsm.secrets import earlier, reserved
 from titan.fsm.state.model import State
 from titan.fsm.state.secrets import Secret

@@ -1,7 +1,7 @@
 """Rotating the cluster's authority: who signs, and who still has a certificate of the one before.
 
 The state knows each certificate by its holder, its authority and its end. That decides when an old
-authority may go: `titan/master/authorities.py` asks.
+authority may go: `titan/master/trust/authorities.py` asks.
 """
 
 from __future__ import annotations

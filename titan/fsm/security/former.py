@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from titan.fsm.security import authors
+from titan.fsm.rules import authors
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Author
 from titan.fsm.state.watched import read_only

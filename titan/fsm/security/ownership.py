@@ -13,7 +13,8 @@ from titan.api.security import HandOver, ListOwned, OwnedView, RemoveUser
 from titan.fsm.kernel.events import ScheduleChanged, TriggerChanged, TrustChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.security import authors, former
+from titan.fsm.rules import authors
+from titan.fsm.security import former
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Author, Authors, Schedule
 from titan.fsm.state.security import User

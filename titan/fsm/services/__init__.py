@@ -1,1 +1,1 @@
-"""Services: deployments, their life cycle, ports and health."""
+"""Deploys services: rollouts, scaling, restarts and rollbacks."""

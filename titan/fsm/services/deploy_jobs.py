@@ -7,17 +7,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from titan.api.states import JobState
-from titan.fsm.jobs import ranks
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.jobs.retry_policy import decode_spec, policy_of, service_policy_of
-from titan.fsm.services import unconfirmed
-from titan.fsm.services.deployments import (
+from titan.fsm.replicas import unconfirmed
+from titan.fsm.replicas.deployments import (
     before_services,
     current_run,
     is_held,
     reached,
     scale_jobs,
 )
+from titan.fsm.rules import ranks
+from titan.fsm.rules.retry_policy import decode_spec, policy_of, service_policy_of
 from titan.fsm.services.steps import Action, Facts, Step
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, Worker

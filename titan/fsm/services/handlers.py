@@ -11,22 +11,23 @@ from __future__ import annotations
 from titan.api.runs import SubmitRun
 from titan.api.services import DeployServices, SetServiceHealth, StopService, StopServices
 from titan.api.states import JobState
+from titan.fsm.graph import propagation as settling
 from titan.fsm.jobs import attempts
 from titan.fsm.jobs import lifecycle as jobs
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.jobs.retry_policy import decode_spec, service_policy_of
+from titan.fsm.jobs.service_restarts import note_outage
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.propagation import pending as settling
+from titan.fsm.replicas import deployments, ports
+from titan.fsm.replicas.counts import Replica, live_replicas, name_of, wanted
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.replicas.endpoints import resolve
+from titan.fsm.rules.retry_policy import decode_spec, service_policy_of
 from titan.fsm.runs import submit as runs
-from titan.fsm.services import deployments, ports, rollouts, scaling
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.endpoints import resolve
-from titan.fsm.services.lifecycle import note_outage
+from titan.fsm.services import rollouts, scaling
 from titan.fsm.services.reconcile import remove, rescale
-from titan.fsm.services.replicas import Replica, live_replicas, name_of, wanted
 from titan.fsm.services.steps import stops_first
 from titan.fsm.services.stopping import end_replaced, end_service, hold
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker

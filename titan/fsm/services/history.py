@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from titan.api.services import DeployView, GetDeploy, ListServiceRevisions, ServiceRevision
 from titan.errors import NotFound
-from titan.fsm.jobs import tolerance
-from titan.fsm.services import deploy_jobs, unconfirmed
-from titan.fsm.services.deployments import after_services, declared_job, is_open, key_of
-from titan.fsm.services.replicas import rolling_names, was_replaced
+from titan.fsm.replicas import unconfirmed
+from titan.fsm.replicas.counts import rolling_names, was_replaced
+from titan.fsm.replicas.deployments import after_services, declared_job, is_open, key_of
+from titan.fsm.results import tolerance
+from titan.fsm.services import deploy_jobs
 from titan.fsm.services.rolling import unserved
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only

@@ -6,9 +6,9 @@ They belong to other runs, and count by name: a restart or a snapshot meanwhile 
 from __future__ import annotations
 
 from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.replicas.counts import Replica, live_replicas
+from titan.fsm.replicas.deployments import key_of
 from titan.fsm.services import deploy_jobs
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import Replica, live_replicas
 from titan.fsm.services.steps import Action, Facts, Step, is_steady, why_unheard
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Rollout

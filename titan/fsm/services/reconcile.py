@@ -9,20 +9,20 @@ from msgspec.structs import replace
 
 from titan.api.services import ReconcileServices, ScaleService
 from titan.api.states import JobState
-from titan.fsm.jobs import attempts
+from titan.fsm.graph import propagation
+from titan.fsm.jobs import attempts, cancel
 from titan.fsm.jobs import lifecycle as jobs
+from titan.fsm.jobs.attach import grow
 from titan.fsm.jobs.bulk import BulkReopen
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.propagation import pending
-from titan.fsm.runs import cancel
-from titan.fsm.runs.admission import make_job
-from titan.fsm.runs.attach import grow
-from titan.fsm.services import deploy_jobs, deployments
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import all_replicas, is_running, live_replicas, rolling_names
+from titan.fsm.replicas import deployments
+from titan.fsm.replicas.counts import all_replicas, is_running, live_replicas, rolling_names
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.rules.admission import make_job
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.services import deploy_jobs
 from titan.fsm.services.rolling import rolling_steps
 from titan.fsm.services.steps import Action, Facts, Step, can_add, steady_steps
 from titan.fsm.services.stopping import end_replaced, end_service, hold
@@ -69,7 +69,7 @@ def reconcile_services(state: State, cmd: ReconcileServices, at: Stamp) -> Outco
     if run is None:
         return Rejected("unknown_run", f"run {cmd.run} not found")
     for involved in involved_runs(state, run):
-        if (refusal := pending.why_not_now(state, involved)) is not None:
+        if (refusal := propagation.why_not_now(state, involved)) is not None:
             return refusal
     for name, replicas in cmd.counts.items():
         if name in run.services and run.services[name].scale is not None:
@@ -277,7 +277,7 @@ def scale_service(state: State, cmd: ScaleService, at: Stamp) -> Outcome:
     run = state.runs.get(cmd.run)
     if run is None:
         return Rejected("unknown_run", f"run {cmd.run} not found")
-    if (refusal := pending.why_not_now(state, run)) is not None:
+    if (refusal := propagation.why_not_now(state, run)) is not None:
         return refusal
     if not is_running(run, cmd.job):
         return Rejected("unknown_job", f"run {cmd.run} has no running service '{cmd.job}'")

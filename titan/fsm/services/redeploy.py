@@ -5,14 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from titan.api.services import DeployServices, RedeployService
+from titan.fsm.graph import propagation
 from titan.fsm.inputs.code import bundle_of
 from titan.fsm.jobs.foreach import as_declared
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.propagation import pending
+from titan.fsm.replicas.endpoints import resolve
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.secrets import earlier
-from titan.fsm.services.endpoints import resolve
 from titan.fsm.services.handlers import deploy_services
 from titan.fsm.services.history import revision_of, revisions
 from titan.fsm.state.model import Run, State
@@ -30,7 +30,7 @@ def redeploy_service(state: State, cmd: RedeployService, at: Stamp) -> Outcome:
     source = source_of(state, cmd, namespace=at.namespace)
     if isinstance(source, Rejected):
         return source
-    if (refusal := pending.why_not_now(state, state.runs[source.id])) is not None:
+    if (refusal := propagation.why_not_now(state, state.runs[source.id])) is not None:
         return refusal
     if cmd.name not in source.services or source.services[cmd.name].of:
         return Rejected("invalid", f"'{cmd.name}' is a replica; name its service")

@@ -18,10 +18,11 @@ from typing import NamedTuple
 
 from titan.api.states import JobState
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.services import deploy_jobs, kept, ports, scaling, unconfirmed
-from titan.fsm.services.deployments import current_run, failed_job, is_held, is_open, key_of
-from titan.fsm.services.replicas import Replica, all_replicas, live_replicas, rolling_names, wanted
+from titan.fsm.replicas import ports, unconfirmed
+from titan.fsm.replicas.counts import Replica, all_replicas, live_replicas, rolling_names, wanted
+from titan.fsm.replicas.deployments import current_run, failed_job, is_held, is_open, key_of
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.services import deploy_jobs, kept, scaling
 from titan.fsm.services.steps import (
     Action,
     Facts,

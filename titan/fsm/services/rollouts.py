@@ -5,13 +5,14 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from titan.api.services import ACTIONS, DeployServices
+from titan.fsm.graph import propagation
 from titan.fsm.jobs import lifecycle
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.propagation import pending
-from titan.fsm.services import deploy_jobs, deployments, exits, scaling, unconfirmed
-from titan.fsm.services.replicas import wanted
+from titan.fsm.replicas import deployments, exits, unconfirmed
+from titan.fsm.replicas.counts import wanted
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.services import deploy_jobs, scaling
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import OPEN, DeployedRevision, Rollout
 from titan.fsm.state.watched import read_only
@@ -44,7 +45,11 @@ def why_not(state: State, cmd: DeployServices, *, namespace: str) -> Rejected | 
         return refusal
     for name in dict.fromkeys((*cmd.kept, *cmd.scales, *cmd.removed)):
         run = deployments.current_run(state, namespace, name)
-        if run is not None and name in cmd.removed and (refusal := pending.why_not_now(state, run)):
+        if (
+            run is not None
+            and name in cmd.removed
+            and (refusal := propagation.why_not_now(state, run))
+        ):
             return refusal
         if run is None or run.id != cmd.kept.get(name, cmd.removed.get(name)):
             why = f"service '{name}' has changed since the plan was made; deploy again"

@@ -10,8 +10,8 @@ from __future__ import annotations
 from titan.api.services import DeployServices
 from titan.api.states import JobState
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.services.deployments import current_run, is_held
-from titan.fsm.services.replicas import Replica, all_replicas, live_replicas, wanted
+from titan.fsm.replicas.counts import Replica, all_replicas, live_replicas, wanted
+from titan.fsm.replicas.deployments import current_run, is_held
 from titan.fsm.services.steps import Action, Facts, Step, is_heard, is_proven, why_unheard
 from titan.fsm.state.model import Run, State, is_ready
 from titan.fsm.state.records import Rollout, Scaling

@@ -15,9 +15,7 @@ from typing import NamedTuple
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
-from titan.fsm.jobs.retry_policy import decode_spec, service_policy_of
-from titan.fsm.services.deployments import is_on_trial, key_of, removing
-from titan.fsm.services.replicas import (
+from titan.fsm.replicas.counts import (
     Replica,
     all_replicas,
     failed_replicas,
@@ -25,6 +23,8 @@ from titan.fsm.services.replicas import (
     live_replicas,
     wanted,
 )
+from titan.fsm.replicas.deployments import is_on_trial, key_of, removing
+from titan.fsm.rules.retry_policy import decode_spec, service_policy_of
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId, JobId, WorkerId
 from titan.spec.service import DEFAULT_HEALTH

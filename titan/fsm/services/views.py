@@ -1,4 +1,7 @@
-"""Reading what the state knows of services; part of `titan/fsm/views.py`, which lists the readers."""
+"""Reading what the state knows of services.
+
+Part of `titan/fsm/queries/views.py`, which lists the readers.
+"""
 
 from __future__ import annotations
 
@@ -17,14 +20,14 @@ from titan.api.services import (
 )
 from titan.errors import NotFound
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.services import unconfirmed
+from titan.fsm.jobs.service_restarts import current_health
+from titan.fsm.replicas import unconfirmed
+from titan.fsm.replicas.counts import failed_replicas, live_replicas, name_of, wanted
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.replicas.endpoints import resolve, versions
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.services.deploy_jobs import current_jobs
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.endpoints import resolve, versions
 from titan.fsm.services.history import revision_of
-from titan.fsm.services.lifecycle import current_health
-from titan.fsm.services.replicas import failed_replicas, live_replicas, name_of, wanted
 from titan.fsm.state.model import Job, Run, State, Worker
 from titan.fsm.state.records import STARTING, Service
 from titan.fsm.volumes.placement import STOPPED

@@ -20,12 +20,12 @@ import msgspec
 
 from titan import limits
 from titan.api.states import JobState
-from titan.fsm.jobs.filling import filled_concurrency
-from titan.fsm.jobs.retry_policy import decode_spec, has_keys
+from titan.fsm.expressions.filling import filled_concurrency
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged, RunAdmitted
 from titan.fsm.kernel.handlers import Turn
-from titan.fsm.pauses.standing import pause_over
+from titan.fsm.rules.pauses import pause_over
+from titan.fsm.rules.retry_policy import decode_spec, has_keys
 from titan.fsm.sharing import same_date
 from titan.fsm.state.model import Job, Run, State, Timer
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, ConcurrencyKey, KeyClaim

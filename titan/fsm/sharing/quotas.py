@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from titan.fsm.jobs.ranks import total_demand
+from titan.fsm.rules.ranks import total_demand
+from titan.fsm.rules.shared_slots import counted_once
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State
 from titan.fsm.state.sharing import Team
-from titan.fsm.workers.overlap import counted_once
 from titan.spec import portable
 from titan.spec.messages import SIZES, msg, quantity, resource_name
 from titan.spec.sharing import counted, written_amounts

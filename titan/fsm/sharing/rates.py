@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from titan import limits
 from titan.api.states import SUSPENDED
-from titan.fsm.jobs.filling import filled_spec
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.expressions.filling import filled_spec
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import RateRefunded
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.sharing import RateWindow, WindowId

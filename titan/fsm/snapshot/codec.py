@@ -15,8 +15,8 @@ import msgspec
 from titan.api import commands
 from titan.api.cluster import Retention
 from titan.errors import Fatal
-from titan.fsm import audit
-from titan.fsm.pipelines.capacity import shared_jobs
+from titan.fsm.cluster import audit
+from titan.fsm.rules.namespace_capacity import shared_jobs
 from titan.fsm.snapshot.indexes import Shared, rebuild
 from titan.fsm.state.model import TABLES, Job, Run, StagedRun, State
 from titan.fsm.state.records import AuditEntry, PipelineVersion, SavedPipeline

@@ -18,20 +18,20 @@ from titan.fsm.budgets import debits
 from titan.fsm.files import blob_refs as references
 from titan.fsm.files import log_packs
 from titan.fsm.jobs import dead_letters, lifecycle
-from titan.fsm.jobs.kinds import NOBODY
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.pipelines import capacity
-from titan.fsm.runs.admission import PLAIN
-from titan.fsm.runs.run_state import run_state
+from titan.fsm.jobs.worker_resources import count_anew
+from titan.fsm.kernel import trigger_outbox
+from titan.fsm.replicas import ports
+from titan.fsm.replicas.deployments import is_open
+from titan.fsm.results.run_state import run_state
+from titan.fsm.rules import namespace_capacity
+from titan.fsm.rules.admission import PLAIN
+from titan.fsm.rules.job_kinds import NOBODY
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.runs.staging import note_roots
-from titan.fsm.services import ports
-from titan.fsm.services.deployments import is_open
 from titan.fsm.sharing import claims, quotas
 from titan.fsm.state import lookups
 from titan.fsm.state.features import UNKNOWN, features_of
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.triggers import outbox
-from titan.fsm.workers.resources import count_anew
 from titan.ids import JobId
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
@@ -100,14 +100,14 @@ def rebuild(state: State) -> None:
         for box in boxes.values()
         for signal in box
     )
-    state.pipelines_bytes = capacity.recount(state)
+    state.pipelines_bytes = namespace_capacity.recount(state)
     state.next_notice = max(state.notices, default=0) + 1
     state.history_bytes = sum(history.size for history in state.histories.values())
     state.deploys = {run.id: None for run in state.runs.values() if is_open(run)}
     dead_letters.rebuild(state)
     claims.rebuild(state)
     quotas.rebuild(state)
-    outbox.listen(state)
+    trigger_outbox.listen(state)
     log_packs.rebuild(state)
     state.blob_refs = references.all_references(state)
     for attempt in state.attempts.values():

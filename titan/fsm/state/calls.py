@@ -1,4 +1,4 @@
-"""What a function call leaves besides its result. Handlers: `titan/fsm/jobs/call_records.py`."""
+"""What a function call leaves besides its result. Handlers: `titan/fsm/tasks/call_records.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What a restored cluster remembers of the one that it was restored from; see `titan/fsm/new_age.py`."""
+"""What a restored cluster remembers of the one that it was restored from.
+
+See `titan/fsm/backups/restore_counters.py`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The record of a worker whose proxy has routes to services: see `titan/fsm/services/routes.py`."""
+"""The record of a worker whose proxy has routes to services: see `titan/fsm/replicas/routes.py`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Records of tasks that wait. Handlers: `titan/fsm/waits`."""
+"""Records of tasks that wait. Handlers: `titan/fsm/jobs/waits.py`."""
 
 from __future__ import annotations
 

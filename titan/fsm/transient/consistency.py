@@ -13,8 +13,8 @@ from typing import Final
 from titan.api.states import JobState
 from titan.fsm.files import artifacts
 from titan.fsm.inputs import progress
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.transient import consumers

@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
-from titan.fsm.jobs.filling import source_of
-from titan.fsm.jobs.retry_policy import decode_spec, policy_of
+from titan.fsm.expressions.filling import source_of
+from titan.fsm.rules.retry_policy import decode_spec, policy_of
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import instance_id

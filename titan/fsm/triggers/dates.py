@@ -7,15 +7,16 @@ that it is not due any more: whoever proposes it how often, it happens once.
 from __future__ import annotations
 
 from titan.api.triggers import AdvanceDate
+from titan.fsm.dates import ledger, needs
+from titan.fsm.dates.parameters import Chosen, renewed
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.pipelines import handlers as pipelines
-from titan.fsm.pipelines.parameters import Chosen, renewed
 from titan.fsm.pipelines.starting import start_saved
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.triggers import DatedRun, DateRecord, Trigger
-from titan.fsm.triggers import events, ledger, needs
+from titan.fsm.triggers import events
 from titan.fsm.triggers.handlers import unknown
 from titan.ids import RunId
 from titan.limits import TRIGGER_HOPS_MAX

@@ -14,18 +14,18 @@ import msgspec
 
 from titan.api.triggers import NoteTrigger, RejectDelivery, TakeEvent
 from titan.fsm.channels import telling
+from titan.fsm.dates.parameters import note_event
 from titan.fsm.inputs import dated
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.pipelines.parameters import note_event
+from titan.fsm.kernel.trigger_outbox import INSIDE
+from titan.fsm.mutations.output_readers import why_unserved
 from titan.fsm.pipelines.starting import start_saved
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.triggers import Happened, Trigger, Waiting
 from titan.fsm.state.watched import read_only
 from titan.fsm.triggers.handlers import unknown
-from titan.fsm.triggers.outbox import INSIDE
-from titan.fsm.triggers.readers import why_unserved
 from titan.ids import JobId, RunId
 from titan.limits import (
     ERROR_TEXT_BYTES_MAX,

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from titan.api.triggers import DeleteTrigger, PauseTrigger, SetTriggers
 from titan.fsm.channels import telling
+from titan.fsm.dates import ledger
+from titan.fsm.dates.needs import beside
+from titan.fsm.kernel import trigger_outbox
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.pipelines import capacity
 from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.rules import authors, namespace_capacity
 from titan.fsm.secrets import uses
-from titan.fsm.security import authors
 from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Trigger
-from titan.fsm.triggers import ledger, outbox
-from titan.fsm.triggers.needs import beside
 from titan.limits import NAME_CHARS_MAX, TRIGGERS_MAX
 from titan.spec.edition_rules import Rule
 from titan.spec.messages import msg
@@ -76,7 +76,7 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
         turn.events.append(TriggerChanged(name))
     # These read all triggers, and a sync sets those of every pipeline again.
     if is_changed or state.version < Since.LARGE_SITES:
-        outbox.listen(state)
+        trigger_outbox.listen(state)
         ledger.follow_triggers(turn)
     return turn.done(list(wanted))
 
@@ -88,9 +88,9 @@ def _why_not(state: State, cmd: SetTriggers, *, others: int) -> Rejected | None:
         return None
     if problem := why_not(cmd.triggers):
         return Rejected("invalid", f"triggers: {problem}")
-    limit = capacity.limit_in(state, TRIGGERS_MAX, formerly=1000)
+    limit = namespace_capacity.limit_in(state, TRIGGERS_MAX, formerly=1000)
     if others + len(cmd.triggers) > limit:
-        most = capacity.largest_holder(state, state.triggers)
+        most = namespace_capacity.largest_holder(state, state.triggers)
         return Rejected(
             "too_large",
             msg("a cluster can have at most {} triggers{}; delete some", limit, most),
@@ -153,7 +153,7 @@ def delete_trigger(state: State, cmd: DeleteTrigger, at: Stamp) -> Outcome:
     if not lookups.triggers(state).remove(cmd.name):
         return Applied(False)
     telling.trigger_forgotten(state, cmd.name)
-    outbox.listen(state)
+    trigger_outbox.listen(state)
     turn = Turn(state, at, [TriggerChanged(cmd.name)])
     ledger.follow_triggers(turn)
     return turn.done(True)

@@ -16,12 +16,12 @@ from titan.api.triggers import (
     TryTrigger,
 )
 from titan.errors import NotFound, UserError
+from titan.fsm.dates import calendars
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Happened, Trigger
-from titan.fsm.triggers import calendars
 from titan.spec.namespaces import in_address
 from titan.spec.stores import redacted
 from titan.spec.triggers import DATE, FAILED, PIPELINE, SKIPPED, STARTED, WEBHOOK, Event, judge

@@ -16,11 +16,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from titan.fsm.backups.restore_counters import MARGIN
 from titan.fsm.kernel.events import VolumeChanged
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.namespaces.generations import generation_of
-from titan.fsm.new_age import MARGIN
-from titan.fsm.services.routes import ANY_PORT
+from titan.fsm.replicas.routes import ANY_PORT
 from titan.fsm.state.model import State, Worker
 from titan.fsm.state.volumes import DELETED, REPLACED, UNKNOWN, Folder, KeptFolder, Volume
 from titan.ids import WorkerId

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.worker_policies import accepts
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.volumes import UNKNOWN, KeptFolder, Volume
 from titan.fsm.volumes import folders
-from titan.fsm.workers.policies import accepts
 from titan.ids import WorkerId
 from titan.limits import VOLUMES_MAX
 from titan.spec.namespaces import plain, qualified

@@ -11,21 +11,22 @@ from collections.abc import Collection
 
 import msgspec
 
+from titan.fsm.graph import propagation
 from titan.fsm.inputs.sources import has_rerun_ancestor
-from titan.fsm.jobs import attempts, ranks
+from titan.fsm.jobs import attempts
 from titan.fsm.jobs import lifecycle as jobs
+from titan.fsm.jobs import service_restarts as service_life
+from titan.fsm.jobs.worker_resources import occupy
 from titan.fsm.kernel.events import AttemptAssigned
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.propagation import pending
-from titan.fsm.services import lifecycle as service_life
-from titan.fsm.services import ports, routes
+from titan.fsm.replicas import ports, routes
+from titan.fsm.rules import ranks
+from titan.fsm.rules.worker_policies import accepts
 from titan.fsm.sharing import claims, quotas
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, LostAttempt, Run, State, Worker, is_ready
 from titan.fsm.volumes.claims import may_resume
-from titan.fsm.workers.policies import accepts
-from titan.fsm.workers.resources import occupy
 from titan.ids import AttemptId
 
 
@@ -65,7 +66,7 @@ def why_not_yet(state: State, worker: Worker) -> Rejected | None:
     for number in worker.adoptable:
         lost = state.lost_attempts[number]
         job = state.job(lost.attempt.run, lost.attempt.job)
-        refusal = pending.why_not_job(state, state.runs[lost.attempt.run], job) if job else None
+        refusal = propagation.why_not_job(state, state.runs[lost.attempt.run], job) if job else None
         if refusal is not None:
             return refusal
     return None

@@ -20,20 +20,19 @@ from titan.api.workers import (
 )
 from titan.config import PORT_MAX
 from titan.fsm.jobs import attempts
+from titan.fsm.jobs.service_restarts import restart_proofs
+from titan.fsm.jobs.worker_resources import count_anew
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import ProgressReported, WorkerChanged, WorkerExpired, WorkerJoined
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.replicas import routes, unconfirmed
+from titan.fsm.replicas.deployments import is_own_job
+from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.services import handlers as services
-from titan.fsm.services import routes, unconfirmed
-from titan.fsm.services.deployments import is_own_job
-from titan.fsm.services.lifecycle import restart_proofs
 from titan.fsm.state.model import State, Worker
 from titan.fsm.volumes import claims as volume_claims
-from titan.fsm.volumes import inventory
-from titan.fsm.workers import adoption, lost_after, pools
-from titan.fsm.workers.policies import traits_of
-from titan.fsm.workers.resources import count_anew
+from titan.fsm.workers import adoption, lost_after, pools, volume_inventory
 from titan.ids import AttemptId
 from titan.limits import (
     BUILD_TEXT_CHARS_MAX,
@@ -68,7 +67,7 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
             return refusal
     if worker is not None and (refusal := adoption.why_not_yet(state, worker)):
         return refusal
-    if refusal := inventory.why_not_yet(state, cmd):
+    if refusal := volume_inventory.why_not_yet(state, cmd):
         return refusal
     turn = Turn(state, at)
     if worker is None:
@@ -101,7 +100,7 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
     worker.lost_after_ms = cmd.lost_after_ms
     worker.ends_ms = cmd.ends_ms
     worker.expired_ms = worker.disconnected_ms = worker.restart_ms = 0
-    inventory.worker_joined(turn, worker, cmd)
+    volume_inventory.worker_joined(turn, worker, cmd)
     if cmd.port_uses:
         _learn_ports(turn, worker, cmd)
     if worker.adoptable:
@@ -272,7 +271,7 @@ def confirm_worker_off(state: State, cmd: ConfirmWorkerOff, at: Stamp) -> Outcom
             attempts.release(turn, attempt, cause="lost")
         unconfirmed.worker_stopped(worker)
         turn.events.append(WorkerChanged(worker.id))
-    inventory.worker_is_off(turn, away[0])
+    volume_inventory.worker_is_off(turn, away[0])
     routes.release(turn, away[0])
     return turn.done(away[0])
 

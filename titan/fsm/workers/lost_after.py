@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from titan.fsm.services.deployments import is_own_job
+from titan.fsm.replicas.deployments import is_own_job
 from titan.fsm.state.model import Attempt, State, Worker
 from titan.fsm.volumes.placement import is_pinned
 from titan.limits import LOST_AFTER_DEFAULT_MS_MAX, LOST_AFTER_RUN_MS_MIN

@@ -34,14 +34,14 @@ from langgraph.checkpoint.base import (
 )
 from langgraph.checkpoint.serde.base import SerializerProtocol
 
+from titan.common.record_threads import in_record_thread
+from titan.common.singletons import attempt_variables
 from titan.errors import UserError
 from titan.integrations.editions import frozen_class, new_object, running_step
 from titan.integrations.langgraph.chunks import Chunks, Ref
 from titan.integrations.langgraph.stream_items import StreamItems
 from titan.limits import SAVER_CACHED_THREADS_MAX
-from titan.record_threads import in_record_thread
 from titan.sdk import TitanClient, current
-from titan.singletons import attempt_variables
 
 CALL_MARK: Final = "titan_call"  # in a checkpoint's metadata: the durable call that wrote it
 NO_TASK: Final = "00000000-0000-0000-0000-000000000000"  # LangGraph's id for a command's writes

@@ -39,12 +39,12 @@ from titan.limits import (
     CHANNEL_WINDOW_BYTES,
     METADATA_BYTES_MAX,
 )
-from titan.master.blobs.access import verify_content
+from titan.master.access.blobs import verify_content
 from titan.master.blobs.replication import BlobReplication
 from titan.master.blobs.store import BlobDamaged, BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
-from titan.master.membership.peers import Peers
 from titan.master.objects.storage import ObjectStorage
+from titan.master.peers.connections import Peers
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.spec.manifest import Manifest

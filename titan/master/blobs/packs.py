@@ -25,11 +25,11 @@ from typing import Final, NamedTuple
 
 from zlib_ng import zlib_ng
 
-from titan.atomic_files import make_folder_durably, sync_folder
+from titan.common.atomic_files import make_folder_durably, sync_folder
+from titan.common.system_calls import sync_data
 from titan.ids import Digest
 from titan.limits import BLOB_PACK_BYTES
 from titan.master.blobs.direct_io import write_all
-from titan.system_calls import sync_data
 
 log = logging.getLogger(__name__)
 

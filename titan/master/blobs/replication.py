@@ -14,7 +14,7 @@ from titan.errors import ConnectionLost, ProtocolError, TitanError, Unavailable
 from titan.ids import Digest
 from titan.limits import BLOB_LAST_COPY_S, BLOB_SMALL_BYTES, BLOB_STALL_S
 from titan.master.blobs.uploads import Growth
-from titan.master.membership.peers import Peers
+from titan.master.peers.connections import Peers
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.messages import BlobAt, BlobOffset, PutBlob

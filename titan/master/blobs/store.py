@@ -21,7 +21,8 @@ from typing import Final, NamedTuple
 
 from zlib_ng import zlib_ng
 
-from titan.atomic_files import sync_folder
+from titan.common.atomic_files import sync_folder
+from titan.common.system_calls import sync_fully
 from titan.errors import DiskFull, NotFound, UserError
 from titan.ids import Digest, is_digest
 from titan.limits import (
@@ -34,7 +35,6 @@ from titan.limits import (
 )
 from titan.master.blobs.direct_io import write_at
 from titan.master.blobs.packs import Packs
-from titan.system_calls import sync_fully
 from titan.wire.in_threads import undisturbed
 
 log = logging.getLogger(__name__)

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from titan.common.system_calls import sync_data
 from titan.errors import Conflict, LimitExceeded, TimedOut
 from titan.ids import Digest, is_digest
 from titan.limits import (
@@ -42,7 +43,6 @@ from titan.master.blobs.store import (
     seal_of,
     uncache,
 )
-from titan.system_calls import sync_data
 from titan.wire.in_threads import BatchWriter, undisturbed, uninterrupted
 
 log = logging.getLogger(__name__)

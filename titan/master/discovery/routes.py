@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from titan.config import is_loopback
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.endpoints import versions
+from titan.fsm.replicas.counts import Replica, live_replicas, was_replaced
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.replicas.endpoints import versions
 from titan.fsm.services.handlers import live_runs
-from titan.fsm.services.replicas import Replica, live_replicas, was_replaced
 from titan.fsm.services.views import service_for
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import UNHEALTHY, Service

@@ -16,16 +16,16 @@ from titan.api.history import ExpireFiles, ExpireResults, Segment
 from titan.api.retention import HistoryCut, PipelineRetention
 from titan.errors import Conflict, TitanError
 from titan.fsm.activity.attention import open_failures
-from titan.fsm.runs.archive import family_of
-from titan.fsm.runs.cuts import of_run, of_segment, with_cut
-from titan.fsm.runs.retention import ages_in, has_own_ages, kept_longer, pipeline_of
+from titan.fsm.archive.segments import family_of
+from titan.fsm.jobs.cuts import of_run, of_segment, with_cut
+from titan.fsm.jobs.retention import ages_in, has_own_ages, kept_longer, pipeline_of
 from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
 from titan.master.history import index
 from titan.master.history.index import Family, Index, Where
+from titan.master.history.retention import policy_of
 from titan.master.history.writing import SegmentWriter
 from titan.master.leader.services import LeaderService
-from titan.master.storage.retention import policy_of
 from titan.master.storage.shares import Counts, jobs_in
 from titan.spec.namespaces import namespace_of, plain, qualified
 

@@ -18,9 +18,9 @@ from titan import limits
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.history import ArchiveOrders, AuditSegment, ExpireOrders
 from titan.errors import Unavailable
-from titan.fsm import audit
+from titan.fsm.cluster import audit
+from titan.fsm.jobs.retention import ages_in
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.runs.retention import ages_in
 from titan.fsm.state.records import AuditEntry
 from titan.ids import Digest
 from titan.master.history.store import SegmentStore

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from titan import limits
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
 
 _PAGE_BYTES: Final = 4096
 _STEP_PAGES: Final = 128  # checked before other threads get a turn

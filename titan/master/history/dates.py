@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from titan import limits
 from titan.api.history import TakeDates
 from titan.errors import TitanError, Unavailable
-from titan.fsm.runs.archived_rows import bare, outline_of
+from titan.fsm.archive.rows import bare, outline_of
 from titan.fsm.state import lookups
 from titan.fsm.state.model import Run
 from titan.fsm.state.triggers import Ledger

@@ -24,10 +24,10 @@ from titan.api.retention import HistoryCut
 from titan.api.runs import ListRuns
 from titan.api.schedules import GetScheduledRuns
 from titan.api.states import RunState
-from titan.fsm import audit
-from titan.fsm.repairs.views import search_of
-from titan.fsm.runs.cuts import REMOVED, concerns
-from titan.fsm.runs.retention import ages_in
+from titan.fsm.cluster import audit
+from titan.fsm.jobs.cuts import REMOVED, concerns
+from titan.fsm.jobs.retention import ages_in
+from titan.fsm.queries.repairs import search_of
 from titan.fsm.state.model import State
 from titan.ids import drawn_at_ms, is_run_id
 from titan.limits import CALL_ID_SKEW_MS

@@ -27,8 +27,8 @@ from titan.api.names import SHORT_ID_CHARS
 from titan.api.runs import NOT_DETACHED
 from titan.api.states import JobState
 from titan.fsm.activity.search import wanted_labels
-from titan.fsm.repairs.superseded import span_of
-from titan.fsm.runs.origin import origin_of, wanted_parameters
+from titan.fsm.dates.superseded import span_of
+from titan.fsm.rules.origin import origin_of, wanted_parameters
 from titan.fsm.state.model import Run
 from titan.ids import Digest, RunId
 from titan.master.history import summaries

@@ -49,26 +49,26 @@ from titan.fsm.activity.cells import Cells
 from titan.fsm.activity.history import job_names, pipeline_history
 from titan.fsm.activity.search import found_runs, narrowed
 from titan.fsm.activity.summaries import newest_first, summary
+from titan.fsm.archive.restoring import why_not_restored
+from titan.fsm.archive.rows import Rows, is_outline, state_with
+from titan.fsm.archive.segments import key_of
 from titan.fsm.budgets.views import agent_page, agent_starts, stages_of
+from titan.fsm.dates import calendars
+from titan.fsm.dates.superseded import begun, is_for_event, overlaps, span_of
+from titan.fsm.dates.timeline import calendar_of, dates_around
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.mutations.views import page
 from titan.fsm.namespaces.reading import among, seen_from
-from titan.fsm.repairs.superseded import begun, is_for_event, overlaps, span_of
-from titan.fsm.repairs.views import latest_version, may_match, runs_for_plan, search_of
-from titan.fsm.runs.archive import key_of
-from titan.fsm.runs.archived_rows import Rows, is_outline, state_with
-from titan.fsm.runs.durations import is_good
-from titan.fsm.runs.restoring import why_not_restored
+from titan.fsm.queries.repairs import latest_version, may_match, runs_for_plan, search_of
+from titan.fsm.queries.views import NEEDED_RUNS, SCANS, listed_runs, read, run_view, worker_view
+from titan.fsm.rules.durations import is_good
 from titan.fsm.state.model import Run, State
-from titan.fsm.triggers import calendars
-from titan.fsm.triggers.timeline import calendar_of, dates_around
-from titan.fsm.views import NEEDED_RUNS, SCANS, listed_runs, read, run_view, worker_view
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
 from titan.master.history import audit, deleted, index
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
-from titan.master.slices import deadlocks_of, in_slices
+from titan.master.process.slices import deadlocks_of, in_slices
 from titan.spec.namespaces import qualified
 
 T = TypeVar("T")
@@ -239,7 +239,10 @@ class Reading:
         return type(query) in _ACROSS_RUNS and self.has_archive
 
     async def answer(self, query: Query) -> Any:
-        """As `titan.fsm.views.read`. Raises `Unavailable` where an incomplete answer would be wrong."""
+        """As `titan.fsm.queries.views.read`.
+
+        Raises `Unavailable` where an incomplete answer would be wrong.
+        """
         try:
             found = await self._answer(query)
         except NotFound as error:  # a name is unknown once all its runs are deleted

@@ -7,8 +7,8 @@ from typing import Final
 from titan import limits
 from titan.api.services import RedeployService
 from titan.errors import NotFound, Unavailable
+from titan.fsm.replicas.endpoints import resolve
 from titan.fsm.secrets import earlier
-from titan.fsm.services.endpoints import resolve
 from titan.fsm.services.history import revision_of
 from titan.fsm.services.redeploy import may_return_to, source_of
 from titan.fsm.state.model import Run

@@ -15,11 +15,13 @@ import msgspec
 
 from titan import limits
 from titan.api.activity import RunSummary
+from titan.api.history import AuditSegment, Segment
 from titan.api.runs import RunView
-from titan.fsm.runs.archived_rows import Record
-from titan.fsm.runs.usage import Meter
-from titan.fsm.state.model import Job, Run
-from titan.ids import RunId
+from titan.fsm.archive.rows import Record
+from titan.fsm.jobs.usage import Meter
+from titan.fsm.state.model import Job, Run, State
+from titan.ids import Digest, RunId
+from titan.spec.namespaces import namespace_of
 
 FORMAT: Final = 1
 MAGIC: Final = b"TITANSEG"
@@ -139,3 +141,25 @@ def read_all(segment: bytes) -> Iterator[tuple[Entry, Head, list[Record]]]:
     for record in read_records(segment[len(MAGIC) : start], records):
         records[record.run].append(record)
     return zip(entries, heads, records.values(), strict=True)
+
+
+def name_of(digest: Digest) -> str:
+    """For people: the start of its file's name. A whole digest would let them download it."""
+    return f"history segment {digest[:16]}"
+
+
+def home_of(segment: Segment | AuditSegment) -> str:
+    """Its namespace."""
+    return segment.namespace if isinstance(segment, Segment) else namespace_of(segment.kind)
+
+
+def described(segment: Segment | AuditSegment) -> str:
+    """Its name and what it holds."""
+    holds = f"{segment.runs} runs" if isinstance(segment, Segment) else "audit entries"
+    return f"{name_of(segment.digest)} with {holds} of the namespace {home_of(segment)}"
+
+
+def all_described(state: State) -> dict[Digest, str]:
+    """Every segment of runs and of the audit log."""
+    both: dict[Digest, Segment | AuditSegment] = {**state.segments, **state.audit_segments}
+    return {digest: described(one) for digest, one in both.items()}

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from titan import limits
 from titan.api.states import JobState, RunState
 from titan.errors import LimitExceeded
+from titan.fsm.archive.rows import Rows, dead_jobs, state_with
+from titan.fsm.archive.segments import key_of
+from titan.fsm.dates.superseded import key_of as date_of
 from titan.fsm.namespaces.reading import among
-from titan.fsm.repairs.superseded import key_of as date_of
-from titan.fsm.runs.archive import key_of
-from titan.fsm.runs.archived_rows import Rows, dead_jobs, state_with
 from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId, RunId

@@ -19,12 +19,12 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from titan import limits
 from titan.api.history import AuditSegment, Segment
 from titan.errors import TitanError, Unavailable
-from titan.fsm.runs.archived_rows import Rows, rows_of
+from titan.fsm.archive.rows import Rows, rows_of
 from titan.ids import Digest, RunId
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.history import segments
 from titan.master.history.index import DAMAGED, Found, Index
-from titan.master.history.names import described, home_of, name_of
+from titan.master.history.segments import described, home_of, name_of
 from titan.master.state.replica import Replica
 
 log = logging.getLogger(__name__)

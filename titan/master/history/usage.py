@@ -12,7 +12,7 @@ from titan import limits
 from titan.api.states import RunState
 from titan.api.usage import FIGURES, GROUPS, GetUsage, UsageReport, UsageRow
 from titan.errors import LimitExceeded, Unavailable, UserError
-from titan.fsm.runs.usage import ALWAYS, Meter, running
+from titan.fsm.jobs.usage import ALWAYS, Meter, running
 from titan.fsm.state.model import Run
 from titan.master.history import deleted
 from titan.master.history.index import Found, Index

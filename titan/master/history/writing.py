@@ -36,17 +36,18 @@ from titan.api.storage import PruneRuns
 from titan.errors import Conflict, TitanError
 from titan.fsm.activity.cells import Cells, fold
 from titan.fsm.activity.summaries import summary
+from titan.fsm.archive import restoring
+from titan.fsm.archive import segments as archive
+from titan.fsm.archive.rows import Record, bare, dead_jobs, files_in, outline_of, records_of
 from titan.fsm.budgets.views import is_agent_alone
+from titan.fsm.dates.superseded import replacements
 from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.jobs.usage import ALWAYS, Meter
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.repairs.superseded import replacements
-from titan.fsm.runs import archive, restoring
-from titan.fsm.runs.archived_rows import Record, bare, dead_jobs, files_in, outline_of, records_of
-from titan.fsm.runs.usage import ALWAYS, Meter
+from titan.fsm.queries.views import run_view
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import TailLog
-from titan.fsm.views import run_view
 from titan.ids import AttemptId, Digest, RunId, is_drawn_around
 from titan.master.history import segments
 from titan.master.history.reading import Reading, closed_words

@@ -26,23 +26,23 @@ from titan.api.namespaces import NamespaceView
 from titan.api.paging import Part, first_part, page_size
 from titan.api.usage import GetUsage, UsageReport
 from titan.errors import TimedOut, TitanError, UserError
+from titan.fsm.queries.views import read, read_part
 from titan.fsm.state.model import State
-from titan.fsm.views import read, read_part
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
 from titan.limits import EDITED_PROJECTS_MAX, HTTP_PAGE_BYTES_MAX
-from titan.master import namespaces
+from titan.master.access import namespaces
+from titan.master.access.gateway import Gateway
+from titan.master.access.identities import Identities
 from titan.master.discovery.routes import all_routes
-from titan.master.gateway import Gateway
 from titan.master.history.reading import Reading
 from titan.master.http.folds import Folds
 from titan.master.http.hook_limits import HookLimits
-from titan.master.http.identities import Identities
-from titan.master.public_url import NOWHERE
-from titan.master.reads import Reads
-from titan.master.secrets import Secrets
-from titan.master.shared_answers import SharedAnswers
+from titan.master.keys.secrets import Secrets
+from titan.master.process.public_url import NOWHERE
+from titan.master.process.shared_answers import SharedAnswers
+from titan.master.requests.reads import Reads
+from titan.master.requests.writes import SEEN_TIMEOUT_S
 from titan.master.watch.feed import Feed
-from titan.master.writes import SEEN_TIMEOUT_S
 from titan.security.permissions import ADMIN, EVERYBODY, Principal
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since

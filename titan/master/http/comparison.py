@@ -15,10 +15,10 @@ from titan.api.rules import Can
 from titan.api.runs import GetRun, RunView
 from titan.api.states import JobState, Mark, RunState
 from titan.errors import NotFound
-from titan.fsm.jobs.retry_policy import decode_spec
-from titan.fsm.runs.archive import key_of
+from titan.fsm.archive.segments import key_of
+from titan.fsm.queries.views import run_view
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.views import run_view
 from titan.ids import JobId, RunId
 from titan.limits import (
     COMPARED_JOBS_MAX,

@@ -23,12 +23,12 @@ from titan.api.schedules import GetSchedule, GetScheduledRuns, ScheduledRun, Sch
 from titan.api.states import RunState
 from titan.errors import NotFound, Unavailable, UserError
 from titan.fsm.activity.history import past_run
-from titan.fsm.runs.origin import wanted_parameters, with_parameters
-from titan.fsm.schedules.dates import runs_of
+from titan.fsm.dates.needs import schedules_of
+from titan.fsm.dates.results import unusual_parameters, why_not_counted
+from titan.fsm.dates.schedules import runs_of
+from titan.fsm.dates.timeline import calendar_of
+from titan.fsm.rules.origin import wanted_parameters, with_parameters
 from titan.fsm.state.model import Run, State
-from titan.fsm.triggers.needs import schedules_of
-from titan.fsm.triggers.results import unusual_parameters, why_not_counted
-from titan.fsm.triggers.timeline import calendar_of
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import GRID_FIRINGS_READ_MAX, GRID_RUNS_MAX, GRID_TIMES_MAX
 from titan.master.history.index import Where, with_values

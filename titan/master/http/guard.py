@@ -32,8 +32,8 @@ from titan.errors import (
 )
 from titan.limits import WHO_CHARS_MAX
 from titan.master.http.api import KeyReused
-from titan.master.http.trusted_proxies import NOBODY, TrustedProxies
-from titan.master.public_url import NOWHERE, PublicUrl
+from titan.master.process.public_url import NOWHERE, PublicUrl
+from titan.master.process.trusted_proxies import NOBODY, TrustedProxies
 
 log = logging.getLogger(__name__)
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]

@@ -18,11 +18,9 @@ from titan.fsm.activity.totals import Totals
 from titan.fsm.channels import views as channels
 from titan.fsm.state.model import State
 from titan.fsm.triggers import views as triggers
+from titan.master.access.identities import Identities
 from titan.master.blobs.keeper import BlobKeeper
-from titan.master.http.identities import Identities
 from titan.master.leader.elections import CurrentLeadership
-from titan.master.leader.proposer import Proposer
-from titan.master.leader_forwarding import LeaderForwarding
 from titan.master.metrics.figures import (
     attention_text,
     backup_figures,
@@ -35,7 +33,9 @@ from titan.master.metrics.figures import (
 )
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
-from titan.master.slices import deadlocks_of, in_slices, totals_of
+from titan.master.peers.forwarding import LeaderForwarding
+from titan.master.process.slices import deadlocks_of, in_slices, totals_of
+from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces

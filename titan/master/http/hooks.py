@@ -35,7 +35,7 @@ from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.guard import HOOK
 from titan.master.http.hook_payloads import Evaluated, Payload
 from titan.master.http.signatures import Request, check
-from titan.master.outbound import in_process
+from titan.master.process.outbound import in_process
 from titan.security.permissions import MASTER
 from titan.spec.model import TriggerSpec
 from titan.spec.stores import scrubbed

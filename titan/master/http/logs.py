@@ -9,7 +9,7 @@ from aiohttp import web
 
 from titan.api.rules import Can
 from titan.errors import TitanError
-from titan.fsm.jobs.ranks import record_of
+from titan.fsm.rules.ranks import record_of
 from titan.ids import AttemptId
 from titan.master.http.api import Api
 from titan.master.http.downloads import Sending, Sink

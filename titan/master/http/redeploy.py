@@ -10,11 +10,11 @@ from titan.api.pipelines import SubmitSaved
 from titan.api.rules import Can
 from titan.api.runs import SubmitRun
 from titan.errors import Conflict
-from titan.fsm.repairs.superseded import replacements, top_of
-from titan.fsm.repairs.views import latest_version
-from titan.fsm.runs.submitted import submitted_jobs
-from titan.fsm.services.deployments import why_final
-from titan.fsm.services.endpoints import deployed_by
+from titan.fsm.dates.superseded import replacements, top_of
+from titan.fsm.graph.submitted import submitted_jobs
+from titan.fsm.queries.repairs import latest_version
+from titan.fsm.replicas.deployments import why_final
+from titan.fsm.replicas.endpoints import deployed_by
 from titan.fsm.state.model import Run, State
 from titan.ids import RunId, new_run_id
 from titan.master.http import submitting

@@ -17,7 +17,7 @@ from titan.api.fanouts import CALLS
 from titan.api.rules import Can
 from titan.api.states import JobState
 from titan.calls.plain_outputs import is_encoded, plain_of
-from titan.fsm.jobs.items import group_of, has_key
+from titan.fsm.rules.fan_outs import group_of, has_key
 from titan.fsm.state.model import Run
 from titan.ids import Digest, JobId, RunId
 from titan.limits import (

@@ -16,8 +16,8 @@ from titan.api.pipelines import SavePipeline
 from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.api.triggers import SetTriggers
 from titan.errors import Conflict, InvalidSpec
-from titan.fsm.pipelines.changes import why_stale
-from titan.fsm.pipelines.plan import plan, revision_of
+from titan.fsm.cluster.definition_changes import why_stale
+from titan.fsm.cluster.definition_plan import plan, revision_of
 from titan.fsm.state.model import State
 from titan.fsm.triggers.handlers import of_pipeline
 from titan.ids import Digest

@@ -32,7 +32,7 @@ from titan.ids import RunId
 from titan.limits import CALENDARS_PER_TURN, LIST_PAGE_MAX
 from titan.master.http.api import Api, Done
 from titan.master.http.endpoint import Call, ChangeReason, Endpoint, Page, ReadQuery
-from titan.master.slices import in_slices
+from titan.master.process.slices import in_slices
 from titan.spec.cron import Calendar
 from titan.spec.inputs import scalars
 from titan.spec.model import Scalar, ScheduleSpec

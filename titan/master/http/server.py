@@ -16,7 +16,8 @@ from aiohttp import web
 
 from titan.config import join_address, split_address
 from titan.limits import HTTP_BODY_BYTES_MAX
-from titan.master.admission import Priority
+from titan.master.access.admission import Priority
+from titan.master.access.identities import namespace_asked
 from titan.master.http import sso
 from titan.master.http.api import Api
 from titan.master.http.dashboard import Pages
@@ -24,13 +25,12 @@ from titan.master.http.downloads import HeadersSent
 from titan.master.http.endpoint import Call, Endpoint, take
 from titan.master.http.guard import Guard, json_response, who_asks
 from titan.master.http.health import Operations, despite_outage
-from titan.master.http.identities import namespace_asked
 from titan.master.http.openapi import document
 from titan.master.http.routes import ENDPOINTS
-from titan.master.http.trusted_proxies import NOBODY, TrustedProxies
 from titan.master.http.unread_bodies import IGNORED_HEADER
 from titan.master.installer import served
-from titan.master.public_url import NOWHERE, PublicUrl
+from titan.master.process.public_url import NOWHERE, PublicUrl
+from titan.master.process.trusted_proxies import NOBODY, TrustedProxies
 from titan.security.permissions import EVERYBODY, Principal, need
 from titan.spec import traceparent
 from titan.wire.endpoint import TurnedAway, stop_accepting

@@ -17,9 +17,9 @@ from titan.api.rules import Can
 from titan.api.security import AddAccessToken, EndSessions, RevokeAccessToken
 from titan.api.sign_in import Me, me
 from titan.errors import NotFound, NotSignedIn
+from titan.master.access.identities import COOKIE, DEVICE, DEVICE_S, SESSION, SESSION_MS, SignIn
 from titan.master.http.api import Api
 from titan.master.http.endpoint import PUBLIC, Call, Endpoint
-from titan.master.http.identities import COOKIE, DEVICE, DEVICE_S, SESSION, SESSION_MS, SignIn
 from titan.security.permissions import OPERATE, Principal
 from titan.security.tokens import ACCESS, Token
 from titan.spec.version_gates import Since

@@ -24,9 +24,9 @@ from titan.api.rules import Can
 from titan.errors import Conflict, LimitExceeded, NotFound, UserError
 from titan.files.file_metadata import touched
 from titan.files.text_files import NotText, text_of
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.graph.submitted import submitted_jobs
 from titan.fsm.pipelines.handlers import jobs_of
-from titan.fsm.runs.submitted import submitted_jobs
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Run
 from titan.fsm.state.records import PipelineVersion
 from titan.ids import Digest, JobId, RunId

@@ -19,7 +19,7 @@ from titan.master.http.api import Api, Done
 from titan.master.http.derived import reads
 from titan.master.http.endpoint import PUBLIC, Call, Endpoint
 from titan.master.http.signing_in import keep_session
-from titan.master.logins import need_sign_ins
+from titan.master.trust.logins import need_sign_ins
 from titan.wire.messages import PutSignIn
 from titan.wire.refusals import refusal
 

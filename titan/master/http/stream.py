@@ -30,15 +30,15 @@ from titan.api.triggers import GetTrigger, ListTriggers
 from titan.api.upcoming import scheduled
 from titan.api.workers import ListWorkers
 from titan.errors import NotFound, NotLeader, Unavailable, UserError
+from titan.fsm.queries.views import read, worker_view
 from titan.fsm.state.model import State
-from titan.fsm.views import read, worker_view
 from titan.ids import JobId, RunId, WorkerId
 from titan.limits import FACTS_PER_PUSH_MAX, HTTP_PAGE_BYTES_MAX, LIST_PAGE_MAX, WORKERS_PER_TURN
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.http.events import newest
 from titan.master.http.schedules import with_next_times
-from titan.master.slices import in_slices
+from titan.master.process.slices import in_slices
 from titan.master.watch.feed import EVERYTHING, FACT, INDEX, Follower, Id, Interest
 
 PUSH_INTERVAL_S: Final = 0.05  # between two batches: what changes faster than that is merged

@@ -14,7 +14,7 @@ from titan.api.submission import split
 from titan.errors import Conflict
 from titan.ids import Digest, RunId
 from titan.limits import CHUNK_BYTES
-from titan.master.gateway import Caller
+from titan.master.access.gateway import Caller
 from titan.master.http.api import Api
 from titan.project.bundle import Bundle
 from titan.project.bundle_upload import store_parts

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.config import is_loopback, split_address
-from titan.master.config import MasterConfig
+from titan.master.process.config import MasterConfig
 from titan.wire.messages import GetInstaller, InstallerAt
 
 if TYPE_CHECKING:

@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any, Final, Literal
 
+from titan.common.extras import install_hint
 from titan.errors import Conflict, NotFound, Unavailable, UserError
-from titan.extras import install_hint
 from titan.limits import KUBERNETES_LIST_PAGE, KUBERNETES_TIMEOUT_S
-from titan.master.outbound import in_thread
+from titan.master.process.outbound import in_thread
 
 Kind = Literal["Pod", "Secret"]
 Manifest = dict[str, Any]

@@ -1,1 +1,1 @@
-"""What a master does while it leads: elections, planning, dispatch, worker sessions, schedules."""
+"""A term of leadership: elections, the planning loop, worker sessions and pools."""

@@ -18,8 +18,8 @@ from titan.fsm.activity.attention import (
 )
 from titan.fsm.state.model import State
 from titan.master.leader.problems import ClusterProblems
-from titan.master.shared_answers import SharedAnswers
-from titan.master.slices import runs_where, search_table
+from titan.master.process.shared_answers import SharedAnswers
+from titan.master.process.slices import runs_where, search_table
 from titan.sched.planner import Planner
 from titan.sched.why.unserved import stranded
 

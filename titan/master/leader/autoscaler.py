@@ -16,8 +16,8 @@ from titan.fsm.kernel.events import AnyEvent
 from titan.fsm.state.model import State
 from titan.ids import new_launch_id
 from titan.master.leader.launches import Launcher
-from titan.master.leader.proposer import Answer
 from titan.master.providers.registry import Providers
+from titan.master.state.proposer import Answer
 from titan.sched.planner import Planner
 from titan.sched.pools.autoscale import Decisions, LaunchWorkers, Retire, Standing, decide
 from titan.sched.pools.autoscale_inputs import FleetObserver

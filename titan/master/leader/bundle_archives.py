@@ -14,11 +14,11 @@ from typing import IO, cast
 
 from titan.errors import Unavailable
 from titan.fsm.inputs.code import bundle_of
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Attempt, State
 from titan.ids import Digest
 from titan.limits import BUNDLE_ARCHIVES_MAX, CHUNK_BYTES, SCAN_TIMEOUT_S
-from titan.master.blobs.access import ARCHIVE_OF
+from titan.master.access.blobs import ARCHIVE_OF
 from titan.master.blobs.bundles import write_archive
 from titan.master.blobs.keeper import BlobKeeper
 from titan.spec.version_gates import Since

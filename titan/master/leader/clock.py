@@ -15,7 +15,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from titan.polling import aligned_s
+from titan.common.polling import aligned_s
 
 SLOWNESS: Final = 0.75  # an hour is made up for in four, and delays take a third longer meanwhile
 HASTE: Final = 0.01  # of the time of a lock: less than what its holder needs to know that it has it

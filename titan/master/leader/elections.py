@@ -12,12 +12,12 @@ from titan.api.commands import encode_command
 from titan.api.masters import QUORUM_HINT, no_quorum
 from titan.consensus.api import Raft, RaftStatus
 from titan.errors import NotLeader, TitanError
+from titan.master.keys.secrets import Secrets
 from titan.master.leader.leadership import Leadership
-from titan.master.leader.proposer import Proposer, Settled
 from titan.master.leader.services import LeaderService
 from titan.master.leader.worker_sessions import TokenOf, TraceOf
 from titan.master.providers.registry import Providers
-from titan.master.secrets import Secrets
+from titan.master.state.proposer import Proposer, Settled
 from titan.master.state.replica import Replica
 
 log = logging.getLogger(__name__)

@@ -18,15 +18,15 @@ from msgspec.structs import replace
 
 from titan import limits
 from titan.api.fleet import AttemptUsage, CardView, FleetStatus, Overview, WorkerHealth
-from titan.fsm import overview, views
 from titan.fsm.activity.summaries import newest_first
 from titan.fsm.activity.totals import Totals
 from titan.fsm.namespaces.reading import among, seen_from
+from titan.fsm.queries import overview, views
 from titan.fsm.state.model import Run, State
 from titan.ids import DEFAULT_NAMESPACE, RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
-from titan.master.shared_answers import SharedAnswers
-from titan.master.slices import in_slices, totals_of
+from titan.master.process.shared_answers import SharedAnswers
+from titan.master.process.slices import in_slices, totals_of
 from titan.sched.planner import Planner
 from titan.sched.why.queue_stats import depths, queues, teams
 from titan.spec.worker_policy import WorkerPolicy

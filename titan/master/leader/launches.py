@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from titan.api.base import Command
 from titan.api.workers import ExpireWorker, ReportProvider, SettleLaunch
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.fsm.state.model import State
 from titan.fsm.state.records import ASKED, AWAITED, ENDING, JOINED, STARTED, Launch, Pool
 from titan.ids import is_job_id

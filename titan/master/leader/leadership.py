@@ -21,6 +21,7 @@ from titan.api.fleet import FleetStatus
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.waits import ResumeJob, ReturnSlot
 from titan.api.workers import DisconnectWorker, ExpireWorker
+from titan.common.polling import aligned_s
 from titan.errors import NotLeader, TitanError
 from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.kernel.events import (
@@ -37,17 +38,16 @@ from titan.fsm.state.model import State, Worker
 from titan.fsm.workers import lost_after
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import RESULTS_WAIT_S, UNFIT_REST_LAST_MS
+from titan.master.keys.secrets import Secrets
 from titan.master.leader.attention import AttentionWatch
 from titan.master.leader.autoscaler import Autoscaler
 from titan.master.leader.fleet_status import FleetWatch
-from titan.master.leader.proposer import Answer, Proposer, Settled
 from titan.master.leader.service_load import ServiceLoad
 from titan.master.leader.services import LeaderService, running
 from titan.master.leader.worker_sessions import TokenOf, TraceOf, WorkerSessions
 from titan.master.providers.registry import Providers
-from titan.master.secrets import Secrets
+from titan.master.state.proposer import Answer, Proposer, Settled
 from titan.master.state.replica import Replica
-from titan.polling import aligned_s
 from titan.sched.explain_types import Why
 from titan.sched.lookahead import foresee
 from titan.sched.planner import Planner

@@ -18,14 +18,14 @@ from titan.api.fleet import WorkerHealth
 from titan.api.storage import WHOLE_CLUSTER, StorageView, nearly_full, subject_of, usage_text
 from titan.consensus.api import RaftStatus, Unready
 from titan.fsm.activity.attention import EVERY_NAMESPACE, Details, Finding
+from titan.fsm.backups.restore_counters import age_of
 from titan.fsm.channels.telling import key_of
-from titan.fsm.new_age import age_of
 from titan.fsm.state.model import State
 from titan.ids import WorkerId
 from titan.limits import NOTICE_CHARS_MAX
 from titan.master.leader.services import LeaderService
-from titan.master.membership.original import rival
-from titan.master.membership.peers import Peers
+from titan.master.peers.connections import Peers
+from titan.master.peers.original import rival
 from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, PROBLEM, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble, Welcome
 

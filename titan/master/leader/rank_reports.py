@@ -18,12 +18,12 @@ from msgspec.structs import replace
 
 from titan.api.files import KeepRankFiles
 from titan.api.jobs import FinishAttempt, ReleaseAttempt
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.errors import TitanError
-from titan.fsm.jobs import ranks
-from titan.fsm.jobs.filling import filled_spec
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.expressions.filling import filled_spec
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.rules import ranks
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Attempt
 from titan.ids import AttemptId, Digest
 from titan.limits import OUTPUTS_TIMEOUT_S, RANK_REPORT_HOLD_S, RANK_STOP_WAIT_S

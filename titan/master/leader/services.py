@@ -2,7 +2,7 @@
 
 `titan/master/wiring.py` lists them. Each term gets new instances, so a service never checks whether it
 leads and carries nothing over. Services share the event loop with Raft: whatever may block, including
-the import of a large library, goes through `in_thread` or `in_process` of `titan.master.outbound`.
+the import of a large library, goes through `in_thread` or `in_process` of `titan.master.process.outbound`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from titan.api.base import Command
+from titan.common.polling import aligned_s
 from titan.errors import TitanError
-from titan.polling import aligned_s
 
 if TYPE_CHECKING:
     from titan.master.leader.leadership import Leadership

@@ -29,7 +29,7 @@ from titan.limits import (
     TRANSIENT_SCAN_JOBS,
 )
 from titan.master.leader.services import LeaderService
-from titan.master.leader_forwarding import pass_on
+from titan.master.peers.forwarding import pass_on
 from titan.spec import fast_paths
 from titan.spec.version_gates import Since
 from titan.wire.channel import Stream

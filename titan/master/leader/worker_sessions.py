@@ -32,16 +32,16 @@ from titan.api.workers import (
 )
 from titan.config import is_loopback
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
-from titan.fsm import new_age
+from titan.fsm.backups import restore_counters
 from titan.fsm.jobs.attempts import PREEMPTED
-from titan.fsm.jobs.ranks import is_rank
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.replicas.routes import unknown_uses
+from titan.fsm.rules.ranks import is_rank
+from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.runs.debugging import original_of
 from titan.fsm.secrets.uses import names_of
 from titan.fsm.services.handlers import has_leaving
-from titan.fsm.services.routes import unknown_uses
 from titan.fsm.state.model import Attempt, Exiting, Job, Run, State, UnconfirmedJob, Worker
-from titan.fsm.workers.policies import traits_of
 from titan.ids import AttemptId, Digest, WorkerId
 from titan.limits import (
     BUILD_TEXT_CHARS_MAX,
@@ -53,17 +53,18 @@ from titan.limits import (
     ROUND_TRIP_PAUSE_S,
     ROUND_TRIP_SAMPLES,
 )
-from titan.master.blobs.access import UNRESTRICTED_UPLOADER
-from titan.master.leader import ranks, transient, volumes
+from titan.master.access.blobs import UNRESTRICTED_UPLOADER
+from titan.master.dispatch import ranks, volumes
+from titan.master.dispatch.last_inputs import with_last_inputs
+from titan.master.dispatch.orders import finding_of, kill_message, result_notes, run_message
+from titan.master.keys.secrets import Secrets
+from titan.master.leader import transient
 from titan.master.leader.bundle_archives import BundleArchives, unreadable_bundle
 from titan.master.leader.carried_results import CarriedResults, may_carry
-from titan.master.leader.dispatch import finding_of, kill_message, result_notes, run_message
 from titan.master.leader.fleet_status import without_harmless
-from titan.master.leader.last_inputs import with_last_inputs
 from titan.master.leader.problems import CAPTURED_WORDS
-from titan.master.leader.proposer import Answer
 from titan.master.leader.rank_reports import RankReports
-from titan.master.secrets import Secrets
+from titan.master.state.proposer import Answer
 from titan.sched.workers.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
 from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER
@@ -379,7 +380,7 @@ class WorkerSessions:
 
     def _refuse_captured(self, message: Register) -> None:
         """It would join, look online, and ignore every order."""
-        if not new_age.is_later(message.epoch_seen, than=self._leadership.epoch):
+        if not restore_counters.is_later(message.epoch_seen, than=self._leadership.epoch):
             self._captured_ms.pop(message.name, None)
             return
         self._captured_ms[message.name] = self._leadership.now_ms()

@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from titan.errors import NotFound, TitanError, Unavailable
-from titan.fsm.jobs import ranks
-from titan.fsm.jobs.retry_policy import decode_spec
 from titan.fsm.kernel.events import AnyEvent, AttemptAssigned, JobChanged, JobsChanged
+from titan.fsm.rules import ranks
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, State
 from titan.fsm.workers import lost_after
 from titan.ids import AttemptId, JobId, RunId, WorkerId

@@ -13,12 +13,12 @@ from titan.consensus.raft import RaftNode
 from titan.consensus.transport import PeerTransport
 from titan.fsm.kernel.events import AnyEvent, EpochOpened, StateReplaced
 from titan.ids import new_incarnation
-from titan.master.config import MasterConfig
-from titan.master.membership.identity import Identity, save_identity
 from titan.master.membership.members import Joining
-from titan.master.membership.peers import Peers, hello_of_master
+from titan.master.membership.runtime import Runtime
 from titan.master.metrics.loop_lag import LagMeter
-from titan.master.runtime import Runtime
+from titan.master.peers.connections import Peers, hello_of_master
+from titan.master.peers.identity import Identity, save_identity
+from titan.master.process.config import MasterConfig
 from titan.master.state.replica import Replica
 from titan.wire.messages import (
     Hello,

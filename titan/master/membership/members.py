@@ -26,9 +26,9 @@ from titan.errors import (
     Unavailable,
 )
 from titan.limits import CHUNK_BYTES
-from titan.master.gateway import Caller
-from titan.master.membership.audit_notes import AuditNotes
-from titan.master.membership.peers import Peers
+from titan.master.access.audit_notes import AuditNotes
+from titan.master.access.gateway import Caller
+from titan.master.peers.connections import Peers
 from titan.wire.channel import Stream
 from titan.wire.messages import (
     AddMaster,

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from titan.api import commands
-from titan.master.config import MasterConfig
-from titan.master.gateway import Caller, Reply
+from titan.master.access.gateway import Caller, Reply
 from titan.master.leader.elections import CurrentLeadership
-from titan.master.membership import original
 from titan.master.membership.local import LocalMember
 from titan.master.membership.members import Members
+from titan.master.peers import original
+from titan.master.process.config import MasterConfig
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces

@@ -14,8 +14,8 @@ from titan.api.attention import AttentionKind
 from titan.api.storage import WHOLE_CLUSTER
 from titan.errors import NotLeader
 from titan.fsm.activity.totals import Totals
-from titan.fsm.services.endpoints import endpoints
-from titan.fsm.services.replicas import wanted
+from titan.fsm.replicas.counts import wanted
+from titan.fsm.replicas.endpoints import endpoints
 from titan.fsm.sharing.views import waiting_for_keys
 from titan.fsm.state.model import State
 from titan.fsm.volumes.views import STATES, all_keys, state_of

@@ -15,9 +15,9 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from titan.api.commands import decode_entry
+from titan.common.polling import aligned_s
 from titan.consensus.api import Freeze, ReplicatedMachine
 from titan.master.state.replica import AppliedEntry, Replica
-from titan.polling import aligned_s
 
 log = logging.getLogger(__name__)
 

@@ -17,14 +17,14 @@ from titan.api.attention import AttentionItem, AttentionKind
 from titan.api.channels import NoteTrouble
 from titan.fsm.activity.attention import Finding, conditions, may_need_attention, of_dates
 from titan.fsm.channels.telling import is_unheard, key_of, wanted_with
-from titan.fsm.services.replicas import name_of
+from titan.fsm.replicas.counts import name_of
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import HEALTHY
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NOTICE_CHARS_MAX, TROUBLES_MAX
 from titan.master.leader.problems import ClusterProblems, Problem, alert_name
 from titan.master.leader.services import LeaderService
-from titan.master.slices import runs_where, search_table
+from titan.master.process.slices import runs_where, search_table
 from titan.sched.why.unserved import unserved
 from titan.spec import notify
 from titan.spec.version_gates import Since

@@ -18,9 +18,8 @@ from email.utils import format_datetime, getaddresses
 from typing import Final
 
 from titan.limits import NOTICE_TRY_TIMEOUT_S, NOTICES_MAX
-from titan.master.notices.carrier import Fill
-from titan.master.notices.message import Message
-from titan.master.outbound import DeliveryError, in_thread, why_of
+from titan.master.notices.message import Fill, Message
+from titan.master.process.outbound import DeliveryError, in_thread, why_of
 from titan.spec.channels import Mail, read_mail
 
 _TEMPORARY: Final = range(400, 500)  # replies after which it may go well later (RFC 5321, 4.2.1)

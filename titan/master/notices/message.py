@@ -10,7 +10,7 @@ import shlex
 from collections import Counter
 from collections.abc import Callable, Sequence
 from datetime import datetime
-from typing import Final
+from typing import Final, Protocol, TypeAlias
 from urllib.parse import quote
 from zoneinfo import ZoneInfo
 
@@ -220,3 +220,13 @@ _COMMANDS: Final[dict[str, _Words]] = {
     kinds.BACKUP: lambda _: "titan cluster backups get",
     kinds.TEST: lambda _: "titan channels list",
 }
+
+
+Fill: TypeAlias = Callable[[str], str]  # puts secrets into a text that refers to them
+
+
+class Carrier(Protocol):
+    """Brings messages to addresses of some schemes."""
+
+    async def send(self, address: str, message: Message, *, fill: Fill) -> str:
+        """Try once; what the other side said. Raises `DeliveryError`."""

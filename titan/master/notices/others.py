@@ -10,14 +10,13 @@ import time
 from importlib.util import find_spec
 from typing import Final
 
+from titan.common.extras import install_hint
 from titan.errors import Unavailable
-from titan.extras import install_hint
 from titan.limits import APPRISE_TIMEOUT_S
 from titan.master.notices import apprise_process
 from titan.master.notices.apprise_process import Request, Result
-from titan.master.notices.carrier import Fill
-from titan.master.notices.message import Message, alert_key
-from titan.master.outbound import RETRYABLE, DeliveryError, in_process, retry_after_s
+from titan.master.notices.message import Fill, Message, alert_key
+from titan.master.process.outbound import RETRYABLE, DeliveryError, in_process, retry_after_s
 from titan.spec import notify as kinds
 from titan.spec.channels import scheme_of
 

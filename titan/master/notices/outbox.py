@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from titan.api.channels import DeferNotices, SettleNotice
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.errors import TitanError
 from titan.fsm.channels.views import notice_view
 from titan.fsm.secrets.reserved import CHANNEL
@@ -27,14 +27,13 @@ from titan.limits import (
     NOTICE_KEEP_TRYING_MS,
     NOTICES_SENT_AT_ONCE,
 )
+from titan.master.keys.secrets import Secrets
 from titan.master.leader.services import LeaderService
-from titan.master.notices.carrier import Carrier
 from titan.master.notices.mail import Mailer
-from titan.master.notices.message import compose, gathered, of_a_copy
+from titan.master.notices.message import Carrier, compose, gathered, of_a_copy
 from titan.master.notices.others import Others
 from titan.master.notices.web import WebHook
-from titan.master.outbound import DeliveryError
-from titan.master.secrets import Secrets
+from titan.master.process.outbound import DeliveryError
 from titan.spec import secrets as references
 from titan.spec.channels import MAIL, SLACK, WEB, is_secret, scheme_of, why_not_address
 from titan.spec.namespaces import namespace_of, plain, spelt

@@ -15,9 +15,8 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from titan.master.notices.carrier import Fill
-from titan.master.notices.message import Message
-from titan.master.outbound import DeliveryError, post
+from titan.master.notices.message import Fill, Message
+from titan.master.process.outbound import DeliveryError, post
 from titan.spec.channels import SLACK, scheme_of
 
 SLACK_HOST: Final = "hooks.slack.com"

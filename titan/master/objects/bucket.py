@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, urlsplit
 
+from titan.common.extras import install_hint
 from titan.errors import Unavailable
-from titan.extras import install_hint
 from titan.ids import Digest
 from titan.limits import OBJECT_URL_S
 from titan.spec.objects import CHECKSUM_BYTES, BucketSettings, StoredObject, block_bytes, object_key

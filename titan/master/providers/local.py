@@ -22,9 +22,9 @@ from typing import ClassVar, Final
 import msgspec
 import psutil
 
-from titan.atomic_files import replace_file
+from titan.common.atomic_files import replace_file
+from titan.common.polling import Poll
 from titan.limits import LAUNCHED_AT_ONCE_MAX, LAUNCHED_KEPT_MAX
-from titan.polling import Poll
 from titan.providers import (
     LaunchStatus,
     Phase,

@@ -18,7 +18,7 @@ from titan.fsm.state.records import Launch, Pool
 from titan.fsm.state.secrets import SecretUse
 from titan.fsm.workers.pool_settings import pool_from
 from titan.limits import PROVIDER_CHECK_TIMEOUT_S, PROVIDER_MESSAGE_CHARS_MAX
-from titan.master.secrets import Secrets
+from titan.master.keys.secrets import Secrets
 from titan.providers import PoolConfig, Provider, ProviderContext, ProviderFailed, WorkerOrder
 from titan.providers.options import WORKER_ARGS, master_addresses, worker_arguments
 from titan.security.permissions import ADMIN, Principal, need

@@ -12,11 +12,11 @@ import logging
 import time
 from typing import Final
 
+from titan.common.polling import aligned_s
 from titan.consensus.api import Raft, Role
 from titan.fsm.state.records import ENDING
 from titan.master.providers.local import LocalProvider
 from titan.master.state.replica import Replica
-from titan.polling import aligned_s
 
 log = logging.getLogger(__name__)
 

@@ -28,9 +28,9 @@ from typing import Final
 
 import msgspec
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.limits import WEBHOOK_DEADLINE_S
-from titan.master.outbound import DeliveryError, post
+from titan.master.process.outbound import DeliveryError, post
 from titan.providers import (
     PoolConfig,
     Provider,

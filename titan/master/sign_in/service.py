@@ -23,7 +23,7 @@ from titan.errors import AccessDenied, Conflict, NotSignedIn, Unavailable, UserE
 from titan.fsm.state.model import State
 from titan.ids import new_key_id
 from titan.limits import PROVIDER_QUESTIONS_MAX, WHO_CHARS_MAX
-from titan.master.key_exchange import KeyExchange
+from titan.master.keys.exchange import KeyExchange
 from titan.security.keyring import Key, Keyring
 from titan.security.permissions import ROLES, signature
 from titan.security.seals import Seals

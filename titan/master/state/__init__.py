@@ -1,1 +1,1 @@
-"""This master's copy of the state, and how a snapshot of it travels."""
+"""This master's replica of the state, its snapshots, and the proposer that writes to the log."""

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from titan.errors import Fatal
 from titan.files.data_folders import KEYRING
 from titan.fsm.kernel.events import AnyEvent
-from titan.master.config import MasterConfig
+from titan.master.process.config import MasterConfig
 from titan.master.state.replica import Replica
 
 

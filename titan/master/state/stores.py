@@ -7,8 +7,8 @@ from contextlib import contextmanager
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
+from titan.common.extras import install_hint
 from titan.errors import Unavailable, UserError
-from titan.extras import install_hint
 from titan.spec.stores import redacted, scrubbed
 
 SFTP: Final = ("sftp://", "ssh://")

@@ -21,12 +21,12 @@ from titan.api.base import ClientCommand
 from titan.api.files import PublishArtifact
 from titan.api.rules import CLUSTER, Growth
 from titan.api.storage import WHOLE_CLUSTER, SetStorageBudget, StorageView, nearly_full, subject_of
+from titan.common.polling import aligned_s
 from titan.errors import DiskFull, LimitExceeded, Unavailable
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.state.replica import Replica
 from titan.master.storage.budgets import UNSET, Budgets
 from titan.master.storage.usage import Usage, measure
-from titan.polling import aligned_s
 from titan.spec.byte_sizes import format_size
 from titan.wire.cgroup_limits import memory_limit_bytes
 from titan.wire.messages import GetStorage, ReadDone, Write

@@ -16,14 +16,14 @@ from typing import Final
 
 from titan import __version__
 from titan.api.cluster import NoteSpansSent
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.errors import UserError
 from titan.fsm.kernel.events import AnyEvent, SpansSent, StateReplaced
 from titan.fsm.state.model import Attempt
 from titan.limits import SPANS_SENT_AT_ONCE, SPANS_WAITING_MAX
 from titan.master.leader.leadership import Leadership
 from titan.master.leader.services import LeaderService
-from titan.master.outbound import DeliveryError
+from titan.master.process.outbound import DeliveryError
 from titan.master.state.replica import Replica
 from titan.master.traces import otlp, settings
 from titan.master.traces.settings import Settings

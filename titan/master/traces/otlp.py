@@ -10,9 +10,9 @@ import gzip
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from titan.common.extras import install_hint
 from titan.errors import UserError
-from titan.extras import install_hint
-from titan.master.outbound import post
+from titan.master.process.outbound import post
 from titan.master.traces.settings import Settings
 from titan.master.traces.spans import Span
 

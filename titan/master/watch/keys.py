@@ -14,8 +14,8 @@ import msgspec
 from titan.api.coordination import KvList, KvView
 from titan.fsm.kernel.events import AnyEvent, KeyChanged, StateReplaced
 from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.queries.views import kv_view, read_part
 from titan.fsm.state.model import KvItem, State
-from titan.fsm.views import kv_view, read_part
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import KEY_CHANGES_BYTES_MAX, KEY_CHANGES_KEPT, LIST_PAGE_MAX, REPLY_BYTES_MAX
 from titan.master.state.replica import Replica

@@ -29,7 +29,7 @@ from titan.fsm.kernel.events import (
     StateReplaced,
 )
 from titan.fsm.namespaces.reading import seen_from
-from titan.fsm.views import read
+from titan.fsm.queries.views import read
 from titan.ids import DEFAULT_NAMESPACE
 from titan.master.state.replica import Replica
 from titan.master.watch.watcher import Admission, Watcher

@@ -27,8 +27,8 @@ from titan.fsm.kernel.events import (
     RunSubmitted,
     StateReplaced,
 )
+from titan.fsm.queries.views import read
 from titan.fsm.state.model import Job, State
-from titan.fsm.views import read
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.limits import CALL_WAIT_S, CHUNK_BYTES, LIST_PAGE_MAX, RESULTS_WATCHED_MAX
 from titan.master.history.reading import Reading

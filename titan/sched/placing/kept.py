@@ -1,6 +1,6 @@
 """Counts what services keep between attempts as taken, on workers and in quotas, except for its heirs.
 
-`titan/fsm/services/capacity.py` says what is kept. While nothing is, this costs nothing.
+`titan/fsm/replicas/capacity.py` says what is kept. While nothing is, this costs nothing.
 """
 
 from __future__ import annotations
@@ -9,8 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from titan.fsm.kernel.events import AnyEvent
-from titan.fsm.services.capacity import Kept, kept_by, versions_of
-from titan.fsm.services.replicas import name_of
+from titan.fsm.replicas.capacity import Kept, kept_by, versions_of
+from titan.fsm.replicas.counts import name_of
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import Demand, State
 from titan.ids import RunId, WorkerId

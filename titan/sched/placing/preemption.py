@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator
 from itertools import chain, islice
 
-from titan.fsm.jobs.ranks import peers_of, total_demand
+from titan.fsm.rules.ranks import peers_of, total_demand
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
 from titan.fsm.state.sharing import Team

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import NamedTuple
 
-from titan.fsm.jobs.kinds import asks_for_worker
-from titan.fsm.services.capacity import ends_with_run
+from titan.fsm.replicas.capacity import ends_with_run
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.state.model import Demand, Job, Run, State
-from titan.fsm.workers.policies import traits_of
 from titan.ids import RunId, WorkerId
 from titan.limits import SERVICE_RUN_JOBS_MAX
 from titan.sched.demand import Need, need_of

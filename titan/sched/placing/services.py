@@ -10,13 +10,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from titan import limits
-from titan.fsm.pauses.standing import pause_over
-from titan.fsm.services.capacity import ends_with_run
-from titan.fsm.services.deployments import key_of
-from titan.fsm.services.replicas import is_running, live_replicas, siblings, wanted
+from titan.fsm.replicas.capacity import ends_with_run
+from titan.fsm.replicas.counts import is_running, live_replicas, siblings, wanted
+from titan.fsm.replicas.deployments import key_of
+from titan.fsm.rules.pauses import pause_over
+from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.workers.policies import traits_of
 from titan.ids import JobId, WorkerId
 from titan.sched.demand import Borrows, need_of
 from titan.sched.hold import JobKey

@@ -13,12 +13,12 @@ from collections.abc import Container, Iterator
 
 from titan.api.blockers import BlockerKind
 from titan.fsm.blockers.find import Uncommitted, limit_blockers
-from titan.fsm.jobs.kinds import NOBODY
-from titan.fsm.jobs.ranks import total_demand
+from titan.fsm.rules.job_kinds import NOBODY
+from titan.fsm.rules.ranks import total_demand
+from titan.fsm.rules.shared_slots import Overlap, overlap_of
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.state.model import Demand, Job, Run, State
 from titan.fsm.state.sharing import Team, WindowId
-from titan.fsm.workers.overlap import Overlap, overlap_of
 from titan.limits import LANES_WOKEN_AT_ONCE_MAX
 from titan.sched.hold import JobKey
 from titan.sched.ready.accounts import Account

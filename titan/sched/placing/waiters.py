@@ -18,8 +18,8 @@ from titan.fsm.kernel.events import (
 )
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
-from titan.fsm.waits.awaited import has_happened, suspension_of
-from titan.fsm.waits.loans import why_not_back
+from titan.fsm.tasks.awaited import has_happened, suspension_of
+from titan.fsm.tasks.loans import why_not_back
 from titan.ids import AttemptId, WorkerId
 from titan.sched.hold import JobKey
 from titan.sched.placing.throttle import Throttle

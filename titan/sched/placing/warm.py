@@ -6,7 +6,7 @@ this knowledge, and relearns it from its first placements.
 
 from __future__ import annotations
 
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId, RunId, WorkerId
 from titan.limits import WARM_PLACES_MAX, WARM_TASKS_MAX

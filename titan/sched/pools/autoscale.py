@@ -15,7 +15,7 @@ from typing import Final
 
 import msgspec
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.fsm.state.records import DETACHED_WORDS, Pool
 from titan.ids import WorkerId
 from titan.limits import (

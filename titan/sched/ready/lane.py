@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from titan.fsm.rules.shared_slots import Overlap
 from titan.fsm.state.model import Demand
 from titan.fsm.state.sharing import WindowId
-from titan.fsm.workers.overlap import Overlap
 from titan.ids import WorkerId
 from titan.sched.demand import Borrows, Need
 from titan.sched.hold import JobKey

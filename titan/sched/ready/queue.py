@@ -15,8 +15,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from titan import limits
+from titan.fsm.rules.shared_slots import Overlap
 from titan.fsm.state.model import Demand
-from titan.fsm.workers.overlap import Overlap
 from titan.ids import WorkerId
 from titan.limits import TURNS_RERANKED_MAX
 from titan.sched.demand import Borrows, Shape, need_of

@@ -12,10 +12,10 @@ from collections.abc import Hashable, Iterator
 from typing import Final
 
 from titan.fsm.kernel.events import VolumeChanged
+from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.volumes.placement import keys_of, may_host, obstacle, worker_for
-from titan.fsm.workers.policies import traits_of
 from titan.ids import JobId, RunId
 from titan.limits import VOLUME_WAITERS_QUEUED_MAX
 from titan.sched.hold import JobKey

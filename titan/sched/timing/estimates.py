@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final, NamedTuple
 
-from titan.fsm.jobs.retry_policy import decode_spec
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId
 from titan.limits import BACKFILL_UNKNOWN_MS, PREFILL_COVER_US

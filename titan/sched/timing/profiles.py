@@ -13,7 +13,7 @@ from typing import TypeVar
 import msgspec
 
 from titan.api.states import JobState
-from titan.fsm.jobs.kinds import asks_for_worker
+from titan.fsm.rules.job_kinds import asks_for_worker
 from titan.fsm.state.model import Job, Run
 from titan.ids import JobId
 from titan.limits import PATH_GAIN_US_MIN, PATH_JOB_MS_MIN, PATH_LONGEST_JOB_MS_MIN

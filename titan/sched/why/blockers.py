@@ -12,14 +12,14 @@ from titan.api.triggers import DateView, Missing
 from titan.fsm.blockers.deadlocks import deadlock_of
 from titan.fsm.blockers.find import EXIT, unfinished_parents
 from titan.fsm.budgets import debits
+from titan.fsm.dates.calendars import view_of_run
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.pauses.standing import pause_over, view_of
-from titan.fsm.services.deployments import is_held, is_own_job
-from titan.fsm.services.lifecycle import shown_health
+from titan.fsm.jobs.service_restarts import shown_health
+from titan.fsm.replicas.deployments import is_held, is_own_job
+from titan.fsm.rules.pauses import pause_over, view_of
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.triggers.calendars import view_of_run
+from titan.fsm.tasks.loans import QUOTA, why_not_back
 from titan.fsm.volumes.placement import keys_of, obstacle, way_out
-from titan.fsm.waits.loans import QUOTA, why_not_back
 from titan.fsm.workers import lost_after
 from titan.ids import JobId
 from titan.sched.explain_types import NOTHING, Binding, Remedy

@@ -13,9 +13,9 @@ import msgspec
 
 from titan.api.blockers import Blocker, BlockerKind
 from titan.fsm.blockers.find import blockers
-from titan.fsm.jobs.ranks import too_few_words
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.services import routes
+from titan.fsm.replicas import routes
+from titan.fsm.rules.ranks import too_few_words
 from titan.fsm.sharing.waiting import blocks_below
 from titan.fsm.state.model import Job, Run, State
 from titan.limits import WHY_WORKERS_MAX

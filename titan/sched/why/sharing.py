@@ -9,7 +9,7 @@ import msgspec
 
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.states import JobState
-from titan.fsm.jobs.ranks import total_demand
+from titan.fsm.rules.ranks import total_demand
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.sharing.claims import claimant
 from titan.fsm.sharing.waiting import KeyWait, key_wait

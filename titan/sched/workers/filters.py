@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from titan.fsm.services import routes
+from titan.fsm.replicas import routes
 from titan.fsm.state.model import State
 from titan.ids import WorkerId
 from titan.limits import LENDERS_PER_SLOT_MAX

@@ -1,4 +1,4 @@
-"""The processes of one worker in which calls overlap (`titan/fsm/workers/overlap.py`).
+"""The processes of one worker in which calls overlap (`titan/fsm/rules/shared_slots.py`).
 
 Each call has its own hold, but the worker's load counts one hold for the whole process.
 """
@@ -9,7 +9,7 @@ import itertools
 
 import msgspec
 
-from titan.fsm.workers.overlap import Overlap
+from titan.fsm.rules.shared_slots import Overlap
 from titan.sched.hold import Hold
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from titan.fsm.rules.worker_policies import is_old
 from titan.fsm.state.model import Worker
-from titan.fsm.workers.policies import is_old
 from titan.ids import AttemptId, WorkerId
 from titan.limits import (
     DEEP_PREFILL_PER_SLOT_MAX,

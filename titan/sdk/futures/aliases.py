@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args, get_origin
 
 from titan.calls.portable import is_portable, plain_form
-from titan.lazy_annotations import read_signature
+from titan.common.lazy_annotations import read_signature
 from titan.project.edition import follows_contract
 from titan.sdk.futures.cache_key import as_one_call, key_of
 from titan.sdk.graph.node import Node

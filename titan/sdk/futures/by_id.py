@@ -24,6 +24,7 @@ from titan.api.calls import CallView, GetCall
 from titan.api.jobs import ResultView
 from titan.api.runs import CancelJob, CancelRun
 from titan.api.waits import Wait
+from titan.common.singletons import for_thread, singleton
 from titan.errors import (
     AccessDenied,
     Conflict,
@@ -41,7 +42,6 @@ from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
 from titan.sdk.runs import without_task
-from titan.singletons import for_thread, singleton
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient

@@ -15,12 +15,12 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, ForwardRef
 
 from titan.calls import maps, markers
-from titan.calls.by_value import SCRIPT_MODULE, globals_named_by, variables_of
 from titan.calls.class_ids import id_of
 from titan.calls.library_objects import name_of_marker
 from titan.calls.pickles import has_identity
 from titan.calls.portable import plain_form
-from titan.lazy_annotations import CLASS_ATTRIBUTES, read_annotations
+from titan.calls.variables import SCRIPT_MODULE, globals_named_by, variables_of
+from titan.common.lazy_annotations import CLASS_ATTRIBUTES, read_annotations
 from titan.limits import CALL_KEY_ARGUMENTS_MAX
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, parts_of

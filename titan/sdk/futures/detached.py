@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec.structs import replace
 
 from titan.api.runs import SubmitRun
+from titan.common.singletons import fork_safe_lock
 from titan.errors import UserError
 from titan.ids import new_run_id
 from titan.sdk import idempotency
@@ -24,7 +25,6 @@ from titan.sdk.graph.task import _marked
 from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of
 from titan.sdk.open_runs.run import CallerProject
-from titan.singletons import fork_safe_lock
 from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.isolation import needs_provisioning
 from titan.spec.version_gates import Since

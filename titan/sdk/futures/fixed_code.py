@@ -12,8 +12,9 @@ from collections.abc import Callable
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import dump_function, load_fixed, load_function, variables_of
-from titan.lazy_annotations import read_annotations
+from titan.calls.by_value import dump_function, load_fixed, load_function
+from titan.calls.variables import variables_of
+from titan.common.lazy_annotations import read_annotations
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import is_importable
 from titan.sdk.task.context import attempt_id

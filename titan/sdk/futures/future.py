@@ -26,7 +26,8 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, TypeVar, cast, overload
 
 from titan.api.jobs import ResultView
-from titan.concurrently import each
+from titan.common.concurrently import each
+from titan.common.singletons import of_attempt
 from titan.errors import TitanError, UserError
 from titan.ids import JobId
 from titan.limits import BLOB_CACHED_BYTES_MAX, SMALL_FILES_AT_ONCE, SMALL_RESULTS_AT_ONCE
@@ -38,7 +39,6 @@ from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
 from titan.sdk.open_runs.edges import CallFuture, error_of
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.looks import AskedFuture
-from titan.singletons import of_attempt
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from typing import Any, Final, cast
 
-from titan.lazy_annotations import cloud_pickler
+from titan.common.lazy_annotations import cloud_pickler
 from titan.sdk.futures.future import TaskFuture, live_futures
 
 # What these refer to is not their content.

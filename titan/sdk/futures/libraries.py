@@ -12,7 +12,7 @@ from types import FunctionType, ModuleType
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
-from titan.calls.by_value import variables_of
+from titan.calls.variables import variables_of
 from titan.project.edition import follows_contract
 from titan.sdk.graph.loaded_code import SCRIPTS, functions_of, own_file, plain
 from titan.sdk.graph.projects import is_users_module

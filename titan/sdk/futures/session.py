@@ -14,6 +14,8 @@ from pathlib import Path
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
+from titan.common.singletons import of_attempt, singleton
+from titan.common.user_log import warn
 from titan.errors import LimitExceeded
 from titan.limits import CALL_RUNS_TRIED_MAX, CALLBACK_ROUNDS_MAX
 from titan.sdk.edition import current_edition
@@ -26,10 +28,8 @@ from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
 from titan.sdk.task.context import attempt_id, current_step
-from titan.singletons import of_attempt, singleton
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.graph.pipeline import Revise

@@ -23,8 +23,9 @@ from typing import Any, Final, NamedTuple, cast
 from msgspec.structs import replace
 
 from titan.calls import maps
+from titan.common.lazy_annotations import read_signature
+from titan.common.user_log import warn
 from titan.errors import UserError
-from titan.lazy_annotations import read_signature
 from titan.project.edition import follows_contract
 from titan.sdk.futures import session
 from titan.sdk.futures.cache_key import as_one_call, key_of
@@ -50,7 +51,6 @@ from titan.sdk.graph.task import (
     without_default_retries,
 )
 from titan.sdk.task.context import attempt_id, identity, shared_by
-from titan.user_log import warn
 
 # What a job needs to read the values of a task and import its module.
 _OF_THE_ENVIRONMENT: Final = (

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from titan.singletons import of_attempt
-from titan.user_log import warn
+from titan.common.singletons import of_attempt
+from titan.common.user_log import warn
 
 
 class MapUse:

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakKeyDictionary
 
-from titan.calls.by_value import variables_of
+from titan.calls.variables import variables_of
+from titan.common.user_log import warn
 from titan.sdk.graph.loaded_code import ENV_AT_IMPORT, SCRIPTS, plain
 from titan.sdk.graph.task import VARIABLES_AT_FIRST_TASK, Task
 from titan.spec.call_marks import FOLDER_VARIABLE
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.calls.contents import Contents

@@ -8,7 +8,7 @@ import operator
 from collections.abc import Callable
 from typing import Any
 
-from titan.lazy_annotations import read_signature
+from titan.common.lazy_annotations import read_signature
 
 
 class Nameless:

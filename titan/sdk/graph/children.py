@@ -18,9 +18,9 @@ import msgspec
 
 from titan.calls import maps
 from titan.calls.arguments import is_reused
+from titan.common.singletons import attempt_variables, per_attempt
 from titan.ids import JobId
 from titan.sdk.fingerprint import Walk
-from titan.singletons import attempt_variables, per_attempt
 
 if TYPE_CHECKING:
     from titan.spec.model import JobSpec

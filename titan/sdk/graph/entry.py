@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 from msgspec.structs import replace
 
-from titan.calls.by_value import IMPORTING
 from titan.calls.signature import inputs_of, summary_of, with_json_types
+from titan.calls.variables import IMPORTING
 from titan.errors import InvalidSpec, TitanError, UserError
 from titan.project.edition import edition_for
 from titan.project.layout import is_no_project

@@ -18,6 +18,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from typing import Any, Final
 
+from titan.common.user_log import warn
 from titan.errors import Conflict, InvalidSpec, LimitExceeded
 from titan.limits import PROJECT_CHANGES_QUIET_MAX, PROJECT_PACK_TRIES_MAX, PROJECTS_WATCHED_MAX
 from titan.project.bundle import Bundle, bundle_files
@@ -28,7 +29,6 @@ from titan.sdk.edition import IMPORT_WATCHER
 from titan.sdk.graph.early_edits import differs_from_import
 from titan.sdk.graph.loaded_code import Loaded
 from titan.sdk.graph.project_layout import ProjectLayout, packed, start_of
-from titan.user_log import warn
 
 _AUTORELOAD: Final = "IPython.extensions.autoreload"
 

@@ -11,9 +11,9 @@ from pathlib import Path
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import SCRIPT_MODULE
+from titan.calls.variables import SCRIPT_MODULE
+from titan.common.system_calls import HAS_PROC
 from titan.sdk.graph.projects import is_users_file, is_users_module
-from titan.system_calls import HAS_PROC
 
 Place = tuple[str, ...]  # a global, or attributes below it
 SCRIPTS: Final = ("__main__", SCRIPT_MODULE)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from titan.calls.by_value import IMPORTING
+from titan.calls.variables import IMPORTING
+from titan.common.singletons import attempt_variables
 from titan.errors import UserError
 from titan.project.edition import follows_contract
-from titan.singletons import attempt_variables
 
 _HINT: Final = 'move the submitting code under `if __name__ == "__main__":`'
 

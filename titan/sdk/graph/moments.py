@@ -10,6 +10,7 @@ from __future__ import annotations
 import time
 from typing import Final, NamedTuple
 
+from titan.common.user_log import warn
 from titan.errors import LimitExceeded, TitanError
 from titan.limits import GRAPH_PROJECTS_MAX
 from titan.project.bundle import Bundle
@@ -17,7 +18,6 @@ from titan.sdk.graph.live_project import LiveProject, live_project
 from titan.sdk.graph.project_layout import ProjectLayout
 from titan.sdk.graph.projects import bundle_here
 from titan.sdk.task.folder import changed_project
-from titan.user_log import warn
 
 # A loop that writes one new file for each call must not pack the project thousands of times.
 _ADDITIONS_MAX: Final = 10

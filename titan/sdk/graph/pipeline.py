@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from titan.calls import maps, reductions
 from titan.calls.by_value import INVOKE
+from titan.common.singletons import singleton
 from titan.errors import LimitExceeded, TitanError, UserError
 from titan.limits import CALL_BLOBS_MAX
 from titan.project.edition import follows_contract
@@ -21,7 +22,6 @@ from titan.sdk.graph.projects import FunctionHome, home_by_name, home_by_value, 
 from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
-from titan.singletons import singleton
 from titan.spec.call_marks import EMPTY_NOTES
 from titan.spec.call_values import Large, Ref
 

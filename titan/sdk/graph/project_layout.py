@@ -20,6 +20,7 @@ import msgspec
 
 import titan
 from titan.calls import inherited
+from titan.common.user_log import warn
 from titan.errors import InvalidSpec, UserError
 from titan.files import data_folders
 from titan.files.quick_calls import Stamp, stamp_of, working_directory
@@ -27,7 +28,6 @@ from titan.project import import_roots
 from titan.project.import_roots import FILE_NAME, ImportRoots
 from titan.sdk.graph.loaded_code import CWD_AT_IMPORT
 from titan.sdk.graph.projects import FunctionHome, bundle_here, is_installed
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.project.bundle import Bundle

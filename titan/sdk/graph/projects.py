@@ -17,7 +17,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any, Final, NamedTuple
 
-from titan.calls.by_value import SCRIPT_MODULE
+from titan.calls.variables import SCRIPT_MODULE
 from titan.errors import UserError
 from titan.project.edition import follows_contract
 from titan.sdk.graph.callables import Nameless

@@ -30,8 +30,9 @@ from typing import (
 )
 
 from titan.calls.setup import run_once
+from titan.common.lazy_annotations import read_signature
+from titan.common.singletons import attempt_variables
 from titan.errors import UserError
-from titan.lazy_annotations import read_signature
 from titan.limits import (
     CALL_BLOB_BYTES_MAX,
     CALL_BLOBS_BYTES_MAX,
@@ -44,7 +45,6 @@ from titan.sdk.graph.callables import signature_of, with_name
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice
-from titan.singletons import attempt_variables
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
@@ -269,7 +269,7 @@ class Task(Submits[P, R]):
             "secrets": all(one in os.environ for one in options.get("secrets") or ()),
         }
         if ignored := [one for one in _OF_A_JOB if options.get(one) and not met.get(one)]:
-            from titan.user_log import warn
+            from titan.common.user_log import warn
 
             warn(
                 "direct_call",
@@ -311,7 +311,7 @@ class Task(Submits[P, R]):
                 it.__qualname__ for it in type(instance).__mro__
             )
             if first and is_in_class and not isinstance(self.__wrapped__, staticmethod):
-                from titan.user_log import warn
+                from titan.common.user_log import warn
 
                 warn(
                     "unbound_method",
@@ -932,7 +932,7 @@ def _retry_on(name: str, options: TaskOptions) -> tuple[str, ...]:
     given: Any = options.get("retry_on")
     if given is None:
         return ()
-    from titan.calls.by_value import SCRIPT_MODULE
+    from titan.calls.variables import SCRIPT_MODULE
     from titan.sdk.graph.projects import main_name
 
     kinds = given if isinstance(given, list | tuple | set | frozenset) else [given]

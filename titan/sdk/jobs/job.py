@@ -332,7 +332,7 @@ class TitanJob:
             why = "has no effect: only `approval_message` puts a gate after a job"
             raise _invalid(self.id, why, field="approval_timeout")
         if spec.restart and spec.restart.backoff_ms > spec.restart.backoff_cap_ms:
-            from titan.user_log import warn
+            from titan.common.user_log import warn
 
             warn("unused_setting", "restart.backoff is cut to restart.backoff_cap; raise that too")
         if spec.type != "run" or spec.retry_backoff_ms > spec.retry_backoff_cap_ms:
@@ -512,9 +512,9 @@ class TitanJob:
 
     def _check_unused(self, spec: JobSpec, *, is_canonical: bool) -> None:
         """Released spellings must keep working, so they only warn."""
+        from titan.common.user_log import warn
         from titan.spec.gates import unused_limits
         from titan.spec.problems import Problems
-        from titan.user_log import warn
 
         if spec.retry_backoff_ms > max(spec.retry_backoff_cap_ms, _UNSET["retry_backoff_ms"]):
             warn("unused_setting", "retry_backoff is cut to retry_backoff_cap; raise that too")

@@ -9,8 +9,8 @@ from __future__ import annotations
 import builtins
 from typing import TYPE_CHECKING
 
+from titan.common.moments import Moment, check_moments, timestamp_ms_of
 from titan.limits import WORKER_SHUTDOWN_TIMEOUT_S
-from titan.moments import Moment, check_moments, timestamp_ms_of
 from titan.sdk.listing import one_named, rows_needed, selected
 from titan.sdk.names import Pick, job_and_run
 from titan.sdk.store_arguments import ANY

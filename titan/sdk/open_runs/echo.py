@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.api.jobs import JobView, ListJobs, ResultView
 from titan.calls.exceptions import read_error
+from titan.common.user_log import warn
 from titan.errors import TitanError
 from titan.ids import AttemptId, RunId
 from titan.sdk.logs import numbered_attempt
 from titan.sdk.source_lines import with_source
-from titan.user_log import warn
 from titan.wire.log_streams import MARKS, Splitter
 
 if TYPE_CHECKING:

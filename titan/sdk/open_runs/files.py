@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 import msgspec
 
 from titan.api.jobs import JobView, ResultView
+from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound
 from titan.files.fast_digests import is_fast_digest
 from titan.files.fileset import digest_of
@@ -30,7 +31,6 @@ from titan.sdk.artifacts import _Download, _FileSet
 from titan.sdk.replaced_files import keep_copies
 from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.manifest import is_inside
-from titan.user_log import warn
 from titan.wire.attempt_details import (
     CALL_CHANGES_FILE,
     CALL_FILES_LOST,

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary, WeakSet
 
+from titan.common.singletons import for_thread
 from titan.errors import TitanError
 from titan.ids import Digest
 from titan.project.bundle import Bundle
@@ -17,7 +18,6 @@ from titan.sdk.graph.projects import bundle_here
 from titan.sdk.open_runs.files import Sent
 from titan.sdk.open_runs.sender import Uploaded
 from titan.sdk.task.folder import changed_project
-from titan.singletons import for_thread
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient

@@ -11,11 +11,11 @@ import msgspec
 
 from titan.api.jobs import ResultView
 from titan.api.waits import Wait
+from titan.common.user_log import UserLog
 from titan.ids import JobId, RunId
 from titan.limits import CALL_UPLOADS_AT_ONCE
 from titan.sdk.open_runs.edges import CallFuture, Source, error_of
 from titan.sdk.task.call_order import current_order
-from titan.user_log import UserLog
 from titan.wire.messages import RunUpdate, WatchRun, decode
 
 if TYPE_CHECKING:

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Any, Final, ParamSpec, Self, TypeVar
 
 import titan
 from titan.calls import maps
+from titan.common.singletons import for_thread
+from titan.common.user_log import warn
 from titan.errors import TitanError, UserError
 from titan.files.quick_calls import working_directory
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
@@ -36,9 +38,7 @@ from titan.sdk.open_runs.sender import Queued, Sender
 from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
-from titan.singletons import for_thread
 from titan.spec.isolation import needs_provisioning
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TitanClient

@@ -19,6 +19,7 @@ from titan.api.calls import KeepRunOpen
 from titan.api.runs import CancelJob, CancelRun, SubmitRun
 from titan.api.submission import addition
 from titan.calls import console
+from titan.common.user_log import warn
 from titan.errors import Conflict, LimitExceeded, NotFound, TitanError
 from titan.ids import Digest, JobId, RunId, new_run_id
 from titan.limits import (
@@ -40,7 +41,6 @@ from titan.sdk.task.context import identity, shared_by
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient

@@ -10,8 +10,8 @@ import os
 from concurrent.futures import Future
 from typing import TypeVar
 
+from titan.common.user_log import warn
 from titan.sdk.open_runs.edges import CallFuture
-from titan.user_log import warn
 
 R = TypeVar("R")
 

@@ -23,6 +23,7 @@ from titan.api.coordination import AckSignal, PeekSignal, SignalView
 from titan.api.effects import CommitEffects, ReportProgress, SetOutput
 from titan.api.steps import RecordStep
 from titan.api.waits import Wait
+from titan.common.singletons import attempt_variables
 from titan.errors import Conflict, LimitExceeded, ProtocolError, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import (
@@ -42,7 +43,6 @@ from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key
 from titan.sdk.task.steps import Doing, count_units, steps_of
 from titan.sdk.task.waiting import Waiting
-from titan.singletons import attempt_variables
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.version_gates import Since
 

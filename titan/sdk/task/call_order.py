@@ -1,7 +1,7 @@
 """Which calls of its earlier attempts a task reuses.
 
 Usually none: its own code runs again and may undo what they wrote, so it *starts over*, and its calls get
-other names. The cluster decides that (`titan/fsm/jobs/callers.py`). Calls of an earlier attempt that are
+other names. The cluster decides that (`titan/fsm/results/callers.py`). Calls of an earlier attempt that are
 about to be replaced must end first, or they could write after their replacements.
 
 A task *replays* instead if it has steps, is resumed, or was told by a repair to keep its calls. Waiting
@@ -39,6 +39,8 @@ from titan.api.calls import EarlierCalls, GetEarlierCalls
 from titan.api.runs import AddJobs
 from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, RecordStep
 from titan.api.waits import Wait
+from titan.common.singletons import OVERLAPPING
+from titan.common.user_log import warn
 from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
@@ -47,10 +49,8 @@ from titan.sdk.graph.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.sdk.task.history import UNDONE, History, error_chain
 from titan.sdk.task.retried_errors import ContractHistory
-from titan.singletons import OVERLAPPING
 from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.graph.pipeline import Pipeline

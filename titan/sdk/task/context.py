@@ -15,8 +15,8 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from titan.common.singletons import OVERLAPPING, OverlappingCall, attempt_variables, per_attempt
 from titan.errors import UserError
-from titan.singletons import OVERLAPPING, OverlappingCall, attempt_variables, per_attempt
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext

@@ -18,7 +18,9 @@ from typing import Final
 
 import msgspec
 
-from titan.calls.by_value import SCRIPT_MODULE
+from titan.calls.variables import SCRIPT_MODULE
+from titan.common.singletons import attempt_variables, singleton
+from titan.common.user_log import warn
 from titan.errors import Conflict, LimitExceeded
 from titan.files.folder_changes import Entry as Status
 from titan.files.folder_changes import OwnFolderChanges
@@ -28,11 +30,9 @@ from titan.project.bundle import Bundle, bundle_entries
 from titan.project.bundle_entry import Entry, changed
 from titan.project.ignore import walk
 from titan.project.stat_index import TICK_S
-from titan.singletons import attempt_variables, singleton
 from titan.spec.call_marks import FOLDER_VARIABLE, GIVEN_VARIABLE, LOADED_VARIABLE, STARTED_VARIABLE
 from titan.spec.file_names import readable
 from titan.spec.secret_forms import forms_of
-from titan.user_log import warn
 
 _WALKED_MAX: Final = 16
 _OWN: Final = f"{SCRIPT_MODULE}.py"

@@ -35,15 +35,15 @@ from titan.api.steps import (
     RecordStep,
 )
 from titan.calls import exceptions
+from titan.common.singletons import is_main_thread
+from titan.common.user_log import listeners, warn
 from titan.errors import Conflict
 from titan.ids import AttemptId
 from titan.sdk.task.context import current_step, identity, part_here, shared_by
 from titan.sdk.task.files.places import Move, places
 from titan.sdk.task.turns import CANCELLED, Turns, is_main_coroutine
-from titan.singletons import is_main_thread
 from titan.spec.file_names import readable
 from titan.spec.version_gates import Since
-from titan.user_log import listeners, warn
 
 if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi

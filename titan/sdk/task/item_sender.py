@@ -17,13 +17,13 @@ import msgspec
 
 from titan.api.calls import EmitItems, ItemBatch
 from titan.calls.notes import sealed
+from titan.common.singletons import for_thread
+from titan.common.user_log import warn
 from titan.errors import TitanError, UserError
 from titan.ids import Digest
 from titan.limits import OUTPUT_BYTES_MAX, STREAM_BATCH_BYTES, STREAM_BYTES_MAX, STREAM_PAUSE_S
 from titan.sdk.task.context import STAND_IN, attempt_id, current
-from titan.singletons import for_thread
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.task.async_context import AsyncTaskContext

@@ -16,7 +16,8 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, cast
 
 from titan.api.waits import CountReturns, LendSlot, RecallSlot, SuspendAttempt, Wait
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
+from titan.common.user_log import warn
 from titan.errors import Conflict, TitanError, UnknownOutcome
 from titan.ids import AttemptId
 from titan.limits import (
@@ -29,12 +30,11 @@ from titan.limits import (
 from titan.sdk.task.context import shared_by
 from titan.sdk.task.foreground import is_foreground
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.runs import RunsApi
+    from titan.sdk.session import ClientCore
     from titan.sdk.task.waiting import Waiting
-    from titan.sdk.transport.session import ClientCore
 
 _BUSY: Final = 0.2  # of a core: a process whose other threads use more is working, not waiting
 _log = logging.getLogger(__name__)

@@ -20,9 +20,9 @@ import msgspec
 
 from titan.api.calls import EarlierCalls
 from titan.api.steps import HISTORY_FULL, STEP_ENTRY
+from titan.common.user_log import warn
 from titan.sdk.task.history import _ERROR, _HANDLING, _MISHAPS, History, error_chain
 from titan.sdk.task.turns import CANCELLED
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.task.branches import Branch

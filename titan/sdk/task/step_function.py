@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable
 from types import FunctionType
 from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
+from titan.common.singletons import OVERLAPPING
 from titan.sdk.task.context import STAND_IN, attempt_id, current
 from titan.sdk.task.step_keys import NO_KEY, Keyed, split_key, unwrapped
-from titan.singletons import OVERLAPPING
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -105,7 +105,7 @@ async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) 
     """The work runs in the caller's loop, which goes on while the task's client talks to the cluster."""
     import asyncio
 
-    from titan.record_threads import in_record_thread
+    from titan.common.record_threads import in_record_thread
 
     me = current()
     steps = me._there().steps

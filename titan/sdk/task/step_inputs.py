@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from titan.calls.by_value import variables_of
 from titan.calls.data_classes import fields_of
 from titan.calls.values import encode_argument
+from titan.calls.variables import variables_of
 from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, of_whole_content
 from titan.sdk.graph.projects import is_installed

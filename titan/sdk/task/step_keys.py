@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from titan.lazy_annotations import read_signature
+from titan.common.lazy_annotations import read_signature
 
 
 class _Missing(enum.Enum):

@@ -209,7 +209,7 @@ def recording(source: Any, doing: Doing, *, commit: Callable[[RecordedStream], A
     """Wraps a step's stream. `commit` blocks until the step is recorded."""
     if isinstance(source, Iterator):
         return Stream(source, _Recording(doing, commit, is_async=False), doing=doing)
-    from titan.record_threads import in_record_thread
+    from titan.common.record_threads import in_record_thread
 
     return recording_async(source, doing, commit=lambda done: in_record_thread(commit, done))
 

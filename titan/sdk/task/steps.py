@@ -41,7 +41,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from titan import syntax_trees
 from titan.api.budgets import Spend
 from titan.api.effects import CommitEffects, Effect
 from titan.api.jobs import GetJobSpec
@@ -51,9 +50,12 @@ from titan.calls.conversion import as_type
 from titan.calls.notes import Survey, classes_of
 from titan.calls.parameters import hints_of
 from titan.calls.values import PICKLED, decode_result, encode_result
+from titan.common import syntax_trees
+from titan.common.lazy_annotations import read_signature
+from titan.common.singletons import attempt_variables, is_main_thread
+from titan.common.user_log import warn
 from titan.errors import Conflict, LimitExceeded, UserError
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.lazy_annotations import read_signature
 from titan.limits import (
     OUTPUT_BLOB_BYTES_MAX,
     OUTPUT_BYTES_MAX,
@@ -74,14 +76,12 @@ from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_previews import preview_of_call, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
-from titan.singletons import attempt_variables, is_main_thread
 from titan.spec.call_values import CannotTravel
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.secret_forms import forms_of
 from titan.spec.secrets import values_in
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient

@@ -17,9 +17,9 @@ from collections import deque
 from collections.abc import Callable, Container, Mapping
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from titan.common.singletons import OVERLAPPING
 from titan.limits import REPLAYED_ORDER_WAIT_S
 from titan.sdk.task.context import current_step
-from titan.singletons import OVERLAPPING
 
 if TYPE_CHECKING:
     from titan.sdk.task.history import History

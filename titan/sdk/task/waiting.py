@@ -33,8 +33,8 @@ from titan.sdk.transport.thread_loop import BLOCKS_MAIN
 if TYPE_CHECKING:
     from titan.api.effects import Effect
     from titan.sdk.async_client import AsyncClient
+    from titan.sdk.session import ClientCore
     from titan.sdk.task.steps import Doing, Steps
-    from titan.sdk.transport.session import ClientCore
 
 _LENDS: Final = "TITAN_LEND"  # 1 from workers that can; a job that keeps its slot declares 0
 _NAME_CHARS: Final = 60

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator
 from contextvars import ContextVar
 
-from titan.user_log import warn
+from titan.common.user_log import warn
 
 
 class Omissions:

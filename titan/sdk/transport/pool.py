@@ -14,10 +14,10 @@ from functools import partial
 from typing import Any, Final, TypeVar
 
 from titan.api.commands import VERSION
+from titan.common.singletons import OVERLAPPING
 from titan.errors import ProtocolError
 from titan.limits import RECORDS_AT_ONCE
 from titan.sdk.transport.retry import Transport
-from titan.singletons import OVERLAPPING
 from titan.wire.connection import Connection
 from titan.wire.messages import Message
 

@@ -23,7 +23,10 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from titan.api.commands import VERSION
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
+from titan.common.polling import Poll
+from titan.common.singletons import attempt_variables
+from titan.common.user_log import warn
 from titan.errors import (
     AccessDenied,
     Conflict,
@@ -50,13 +53,10 @@ from titan.limits import (
     SESSION_IDLE_MS,
     UPLOAD_RECONNECTS_MAX,
 )
-from titan.polling import Poll
 from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import namespace_of_process
-from titan.singletons import attempt_variables
 from titan.spec.namespaces import checked_namespace
 from titan.spec.version_gates import Since
-from titan.user_log import warn
 from titan.wire import mixed_clusters
 from titan.wire.connection import Connection
 from titan.wire.dial_errors import dial_error

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
+from titan.common.singletons import is_main_thread
 from titan.errors import ProtocolError
-from titan.singletons import is_main_thread
 
 T = TypeVar("T")
 _NOTES: ContextVar[list[str]] = ContextVar("for the thread that waits for this coroutine")

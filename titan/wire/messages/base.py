@@ -16,7 +16,10 @@ ROLE_JOINER: Final = "joiner"  # has a token and no certificate yet
 
 
 class RequestRules(NamedTuple):
-    """Who may send a request to a master, and where it is served. Enforced by `titan/master/gateway.py`."""
+    """Who may send a request to a master, and where it is served.
+
+    Enforced by `titan/master/access/gateway.py`.
+    """
 
     right: Literal["view", "submit", "operate", "admin", "nobody"]  # of `security/permissions.py`
     action: str = ""  # completes a refusal: "alice may not …"

@@ -1,6 +1,6 @@
 """The key rings of masters: exchanging keys, and checking them.
 
-Only who greets as a master gets keys: `titan/master/key_exchange.py`.
+Only who greets as a master gets keys: `titan/master/keys/exchange.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Secrets on their way to the leader, which alone encrypts and decrypts them: `titan/master/secrets.py`."""
+"""Carries secrets to the leader, which alone encrypts and decrypts them (`titan/master/keys`)."""
 
 from __future__ import annotations
 

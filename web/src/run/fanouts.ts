@@ -12,7 +12,7 @@ export type Counts = Readonly<Record<string, number>>;
 
 export const isCalls = (group: string) => group.endsWith("()");
 
-const KEY = /\.[0-9a-f]{12}(-[0-9]+)?(?=\.|$)/g; // as in titan/fsm/jobs/items.py
+const KEY = /\.[0-9a-f]{12}(-[0-9]+)?(?=\.|$)/g; // as in titan/fsm/rules/fan_outs.py
 
 /** A job's name for people: a call that a task has made goes by its function. */
 export const nameOf = (id: string) => id.replace(KEY, "").replace(/(^|\.)(.+)\.map\.\2(?=\.|$|\()/, "$1$2");

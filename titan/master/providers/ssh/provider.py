@@ -10,7 +10,7 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final
 
-from titan.backoff import Backoff
+from titan.common.backoff import Backoff
 from titan.limits import SSH_CONNECTIONS_MAX, SSH_HOST_BACKOFF_CAP_S
 from titan.master.providers.ssh.host import Host, Survey
 from titan.master.providers.ssh.options import SshOptions

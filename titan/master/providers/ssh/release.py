@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import titan
-from titan.extras import EXTRAS, OF_MASTERS
+from titan.common.extras import EXTRAS, OF_MASTERS
 
 DISTRIBUTION: Final = "titan-cluster"
 _PACKAGES: Final = ("titan", "titan_sdk")

@@ -1,0 +1,83 @@
+"""Finds the variables that must travel with a function, and names the module of a script."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Callable
+from types import CodeType
+from typing import Any, Final
+
+from titan.project.edition import follows_contract
+
+SCRIPT_MODULE: Final = "__titan_main__"  # what a script that is run is called where it is imported
+IMPORTING: Final = (
+    "TITAN_IMPORTING"  # set while a function's module is imported: nothing is submitted
+)
+
+
+def globals_named_by(code: CodeType) -> frozenset[str]:
+    """Return the globals that the code and the functions inside it name, without attributes."""
+    return _operands(code).union(further_globals(code))
+
+
+@functools.lru_cache(maxsize=1024)
+def _operands(code: CodeType) -> frozenset[str]:
+    import dis
+
+    kinds = ("_GLOBAL", "_NAME", "_GLOBALS")
+    steps = (one for one in dis.get_instructions(code) if one.opname != "IMPORT_NAME")
+    inner = (_operands(one) for one in code.co_consts if isinstance(one, CodeType))
+    return frozenset(one.argval for one in steps if one.opname.endswith(kinds)).union(*inner)
+
+
+def further_globals(code: CodeType) -> tuple[str, ...]:
+    """Return the globals that must travel with the code, although cloudpickle overlooks them."""
+    return _further_globals(code, infers=not follows_contract())
+
+
+@functools.lru_cache(maxsize=1024)
+def _further_globals(code: CodeType, *, infers: bool) -> tuple[str, ...]:
+    import inspect
+
+    if infers:
+        from titan.compat.calls import lookups
+
+        return lookups.looked_up_by(code).names
+    names = () if code.co_flags & inspect.CO_OPTIMIZED else _read_by_class(code)
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            names += _further_globals(constant, infers=False)
+    return names
+
+
+def _read_by_class(body: CodeType) -> tuple[str, ...]:
+    """The names that it reads before it has assigned them."""
+    import dis
+
+    names, own = [], {"__name__", "__annotations__"}
+    for one in dis.get_instructions(body):
+        if one.opname == "STORE_NAME":
+            own.add(one.argval)
+        elif one.opname in ("LOAD_NAME", "LOAD_FROM_DICT_OR_GLOBALS") and one.argval not in own:
+            names.append(one.argval)
+    return tuple(names)
+
+
+def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """The global and enclosing variables that a function uses, also in functions inside of it."""
+    import contextlib
+    import types
+
+    if not isinstance(function, types.FunctionType):
+        return {}
+    found: dict[str, Any] = {}
+    codes, known = [function.__code__], function.__globals__
+    while codes:
+        code = codes.pop()
+        found |= {name: known[name] for name in code.co_names if name in known}
+        codes += [one for one in code.co_consts if isinstance(one, types.CodeType)]
+    found |= {name: known[name] for name in further_globals(function.__code__) if name in known}
+    for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
+        with contextlib.suppress(ValueError):  # not assigned yet
+            found[name] = cell.cell_contents
+    return found

@@ -1,0 +1,93 @@
+"""The codes of Titan's warnings. The manual's table is generated from this one.
+
+A warning reports a fact that Titan has observed, never a guess about a program. Users name codes in
+`TITAN_SILENCE`, so a released code is never renamed. `titan.common.user_log.warn` emits them.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+WARNING_CODES: Final[dict[str, dict[str, str]]] = {
+    "Projects and files": {
+        "ignored_paths": "An ignore file kept paths out of the uploaded project.",
+        "unsent_files": "An argument of `titan run` is a local file that is not uploaded.",
+        "unreadable_git": "Git could not report the project's tracked files or its version.",
+        "volume_snapshot": "A volume's snapshot was taken with a warning.",
+        "home_upload": "The uploaded project is the whole home directory.",
+        "file_attributes": "An upload does not preserve a link, special file, mode or time.",
+        "local_files": "A download has replaced, removed or kept local files that differ from the job's.",
+        "worker_files": "A call changed files on its worker, which were not downloaded.",
+        "discarded_files": "A call wrote files that are not declared as artifacts.",
+    },
+    "Calls": {
+        "unsent_variables": "Variables that are set here are not sent with a call or job.",
+        "cached_path": "A cached call got an absolute path, whose content is not in the cache key.",
+        "copied_generator": "Each call gets a copy of the same random generator.",
+        "unsent_global": "A changed global variable cannot be sent with a call.",
+        "edited_module": "A module's file has changed since the program imported it.",
+        "call_finding": "A worker killed a process of a call or its setup, or found its code outdated.",
+        "changing_project": "The project keeps changing between calls, and each change is uploaded.",
+        "copied_file": "A call gets a copy of a file that is open for writing.",
+        "direct_call": "A task was called directly, so options such as `retries` did not apply.",
+        "hidden_output": "A call printed output that this way of calling does not show.",
+        "imported_script": "In editions 1 and 2, workers import a script whose globals cannot be pickled.",
+        "late_finalizer": "A call left a `multiprocessing` finalizer that runs only at process exit.",
+        "partial_project": "Calls get only a part of the project, or no files at all.",
+        "preferred_threads": "A joblib loop prefers threads, but its calls run in other processes.",
+        "unbound_method": "A task in a class was called without its object.",
+        "uneven_map": "A generator had more items than another iterable of the same `map`.",
+        "unkept_parent": "A call has `after=[]`, but the call that submits it does not.",
+        "unknown_nodes": "The client does not know the calls of a run whose results it should read.",
+        "unread_map": "The program iterated over the futures of a `map` and used none of them.",
+        "working_directory": "Calls, imports or setups start in another directory than the program's.",
+        "killed_threads": "Threads were still running when their call ended.",
+        "unread_failure": "A call failed, and the program never read its result.",
+    },
+    "Values": {
+        "changed_exception": "An exception arrives without some of its attributes.",
+        "changed_type": "A value arrives with a different type than it was sent with.",
+        "unshared_memory": "Arrays that shared memory arrive as separate copies.",
+    },
+    "Steps and agents": {
+        "step_inputs": "A retry could not match a step's inputs with a record, or the record has none.",
+        "repeated_step": "A retry runs a step again that an earlier attempt had finished or given up.",
+        "repeated_call": "A retried task makes calls again.",
+        "kept_outcome": "A retried task keeps a call's earlier failure or outdated result.",
+        "earlier_call_runs": "A retried task waits for a call of an earlier attempt.",
+        "earlier_warnings": "An earlier attempt had warnings while it replayed steps.",
+        "lost_signals": "A retry does not get signals that an earlier attempt consumed.",
+        "not_suspended": "A waiting task keeps its process, because it could not be replayed.",
+        "unsent_files": "Nested calls do not get some of the files that their task has written.",
+        "changing_folder": "A task's folder has changed before many of its submissions.",
+        "unrestored_file": "A retry cannot restore what a step wrote or read (editions 1 and 2).",
+        "unrepeated_change": "A replayed step had changed a variable (editions 1 and 2).",
+        "skipped_steps": "A retry left out steps that an earlier attempt had recorded.",
+    },
+    "Agents in editions 1 and 2": {
+        "untested_framework": "The framework is newer than the adapter, so a replay would be refused.",
+        "repeated_agent_work": "A retry runs a part of an agent again, or restarts one of its timers.",
+        "unrestored_state": "A retry could not repeat a change that a tool or node had made.",
+        "unrecorded_stream": "A retry could not continue this stream of a model or graph.",
+        "continued_thread": "A graph continues a thread that another job or attempt has left.",
+        "reordered_tasks": "A retry gets the results of a graph's tasks in a different order.",
+    },
+    "Clients": {
+        "failed_deploy_job": "A deploy in edition 1 succeeded, although an unrelated job failed.",
+        "unfinished_deploy_job": "A deploy in edition 1 succeeded before all of its jobs had ended.",
+        "deploy_plan": "The plan of a deploy has a warning.",
+        "custom_quota": "A quota counts a custom resource, and not the built-in one of a similar name.",
+        "replaced_run": "A new run has replaced the run that was to be repeated.",
+        "not_replayed": "A replay left out a dead letter.",
+        "run_hint": "The cluster has advice about a finished run.",
+        "skipped_master": "The client uses another master than the one at a configured address.",
+        "pipeline_note": "A pipeline file has a valid setting with an effect that is easy to miss.",
+        "unused_setting": "A setting has no effect, or another one limits it.",
+        "old_code": "Part of a run keeps its code or parameters after a rerun with new code.",
+        "reused_run": "An idempotency key has returned an earlier run.",
+        "gate_choice": "A name can mean gates of several runs, and one of them was decided.",
+        "unsent_request": "A call or another request could not be sent to the cluster.",
+        "missing_history": "An answer lacks runs that are deleted or unavailable.",
+        "older_cluster": "The cluster's version lacks a feature, so the client does without it.",
+    },
+}

@@ -1,0 +1,1 @@
+"""Moves finished runs from the state into history segments, and back."""

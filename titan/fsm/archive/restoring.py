@@ -1,0 +1,156 @@
+"""An archived run returns to the state, so that the commands for finished runs apply to it."""
+
+from __future__ import annotations
+
+import zlib
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import cast
+
+import msgspec
+
+from titan import limits
+from titan.api.history import RestoreRun, StageRestore
+from titan.fsm.archive import segments
+from titan.fsm.archive.rows import Record, Rows, dead_jobs, rows_of
+from titan.fsm.budgets import debits
+from titan.fsm.files import blob_refs, log_packs
+from titan.fsm.jobs import retention
+from titan.fsm.kernel.handlers import Stamp, Turn, handles
+from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.snapshot.indexes import Shared, rebuild_run
+from titan.fsm.state import lookups
+from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import RunBudget
+from titan.fsm.state.watched import read_only
+from titan.ids import RunId
+from titan.spec.budgets import BudgetSpec
+from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
+
+
+def packed(records: Sequence[Record]) -> bytes:
+    """`RestoreRun.records`."""
+    return zlib.compress(msgspec.msgpack.encode(records))
+
+
+def _unpacked(data: bytes) -> list[Rows]:
+    by_run: defaultdict[RunId, list[Record]] = defaultdict(list)
+    for record in msgspec.msgpack.decode(zlib.decompress(data), type=list[Record]):
+        by_run[record.run].append(record)
+    return [rows_of(records) for records in by_run.values()]
+
+
+def why_not_restored(state: State, family: Sequence[Run], *, is_revision: bool = False) -> str:
+    """Say what a run and its sub-runs would need that has not been archived with them."""
+    own = _budget_owners(family) if state.version >= Since.RESTORED_RUNS else {}
+    for run in family:
+        if run.agent_run_id or any(
+            name not in own or name in state.budgets for name in run.budgets
+        ):
+            return "it belongs to an agent run, or to a budget that is shared or was added later"
+        if (run.services or run.rollout is not None) and not is_revision:
+            return "it has services"
+    return refusal.why if own and (refusal := debits.why_full(state)) else ""
+
+
+def _budget_owners(family: Sequence[Run]) -> dict[str, tuple[Run, BudgetSpec]]:
+    """Return the budgets that these runs were submitted with, by their keys."""
+    return {
+        qualified(run.namespace, run.id): (run, run.submitted_budget)
+        for run in family
+        if run.submitted_budget is not None
+    }
+
+
+def _reopen_budgets(state: State, family: Sequence[Run]) -> None:
+    for name, (owner, limit) in _budget_owners(family).items():
+        covered = [run for run in family if name in run.budgets]
+        budget = state.budgets[name] = RunBudget(id=name, limit=limit, began_ms=owner.created_ms)
+        budget.runs = {run.id: None for run in covered}
+        debits.add_all(budget.spent, covered)
+        if not debits.is_out_of_time(state, budget):
+            debits.set_wall(state, budget)
+
+
+@handles(StageRestore)
+def stage_restore(state: State, cmd: StageRestore, at: Stamp) -> Outcome:
+    """The leader restores one run at a time, so one list of parts is enough."""
+    if cmd.part not in (0, len(state.restore_parts)):
+        return Rejected("conflict", "an earlier part of the run's records is missing")
+    earlier = state.restore_parts if cmd.part else {}
+    state.restore_parts = earlier | {cmd.part: cmd.records} if cmd.records else {}
+    return Turn(state, at).done()
+
+
+@handles(RestoreRun)
+def restore_run(state: State, cmd: RestoreRun, at: Stamp) -> Outcome:
+    """It takes its old place among the runs."""
+    try:
+        family = _unpacked(
+            b"".join([*list(state.restore_parts.values())[: cmd.parts], cmd.records])
+        )
+    except (zlib.error, msgspec.MsgspecError, ValueError):
+        return Rejected("invalid", "the records of the run are damaged")
+    if refusal := segments.why_not_replaced(state, cmd.replace) or _why_not(state, cmd, family):
+        return refusal
+    turn, root = Turn(state, at), family[0].run
+    root.replaced_by = root.replaced_by or cmd.replaced_by
+    for rows in family:
+        _take(state, rows)
+        if rows.run is not root:
+            state.families.setdefault(root.id, {})[rows.run.id] = None
+        retention.run_is_over(turn, rows.run)
+    _reopen_budgets(state, [rows.run for rows in family])
+    state.restore_parts = {}
+    _put_in_order(state, since_ms=root.created_ms)
+    segments.replace_with_remainders(turn, cmd.replace)
+    return turn.done()
+
+
+def _why_not(state: State, cmd: RestoreRun, family: list[Rows]) -> Rejected | None:
+    if (
+        not family
+        or segments.group_of(family[0].run) not in state.segments[cmd.replace.segment].files
+    ):
+        return Rejected("archived", "its files have expired")
+    if any(one.run.id in state.runs or one.run.id in state.stages for one in family):
+        return Rejected("archived", "another run has its id")
+    if why := why_not_restored(state, [rows.run for rows in family], is_revision=cmd.is_revision):
+        return Rejected("archived", why)
+    size = sum(log_packs.size_of(log) for one in family for log in one.logs.values())
+    if state.log_tail_bytes + size > limits.LOG_TAIL_BYTES_MAX:
+        return Rejected("archived", "the masters have no room for its logs at the moment")
+    return None
+
+
+def _take(state: State, rows: Rows) -> None:
+    run = state.runs[rows.run.id] = rows.run
+    lookups.remember_run(state.named_runs, run)
+    run.jobs = Shared().by_id(run.jobs.values())
+    rebuild_run(run, is_settled=True)
+    if rows.artifacts:
+        state.artifacts[run.id] = rows.artifacts
+    if rows.steps:
+        state.steps[run.id] = rows.steps
+    if rows.revisions is not None:
+        state.histories[run.id] = rows.revisions
+        state.history_bytes += rows.revisions.size
+    blob_refs.hold(state, segments.files_of(state, run))
+    log_packs.take_back(state, run.id, logs=rows.logs, packs=rows.packs)
+    if dead := dead_jobs(run):
+        runs = read_only(state.runs)
+        letters = [*((run.id, job.id) for job in dead), *state.dead]
+        state.dead = dict.fromkeys(
+            sorted(letters, key=lambda one: runs[one[0]].jobs[one[1]].ended_ms)
+        )
+
+
+def _put_in_order(state: State, *, since_ms: int) -> None:
+    """Moving a row changes no run, so a snapshot need not save them first."""
+    runs = cast("dict[RunId, Run]", read_only(state.runs))
+    later = [run for run in runs.values() if run.created_ms >= since_ms]
+    for run in sorted(later, key=segments.key_of):
+        runs[run.id] = runs.pop(run.id)
+        lookups.forget_run(state.named_runs, run)
+        lookups.remember_run(state.named_runs, run)

@@ -1,0 +1,1 @@
+"""Commands that span features: epochs, due timers, the audit log, namespaces and storage budgets."""

@@ -1,0 +1,163 @@
+"""Dry runs of pipeline changes: what each step would change, or why it would be refused.
+
+The plan that people review and the check before an atomic apply are this same code.
+It never changes the state.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+import msgspec
+
+from titan.api.pipeline_changes import PipelinePlan, PlanPipelineChanges, Step, name_of
+from titan.api.pipelines import DeletePipeline, SavePipeline
+from titan.api.schedules import DeleteSchedule, SetSchedule
+from titan.api.triggers import SetTriggers
+from titan.fsm.kernel.handlers import Stamp
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.pipelines.starters import why_not_startable
+from titan.fsm.rules import namespace_capacity
+from titan.fsm.schedules import handlers as schedules
+from titan.fsm.state import lookups
+from titan.fsm.state.model import State
+from titan.fsm.state.records import PipelineVersion, SavedPipeline, Schedule
+from titan.fsm.state.triggers import Trigger
+from titan.fsm.triggers import handlers as triggers
+from titan.limits import PIPELINE_VERSIONS_MAX
+from titan.spec.version_gates import Since
+
+
+def plan_changes(state: State, query: PlanPipelineChanges) -> dict[str, PipelinePlan] | None:
+    """Answers `PlanPipelineChanges`."""
+    return plan(state, query.steps) if state.version >= Since.PIPELINE_CHANGES else None
+
+
+def plan(state: State, steps: tuple[Step, ...]) -> dict[str, PipelinePlan]:
+    """The plan of each pipeline. `state` is the view of one namespace."""
+    dry_run = DryRun(state, Stamp(state.index, state.now_ms, state.epoch))
+    names = dict.fromkeys(map(name_of, steps))
+    plans = {name: PipelinePlan(revision=revision_of(state, name)) for name in names}
+    for step in steps:
+        one = plans[name_of(step)]
+        if one.code:
+            continue
+        outcome = why_not_declared(state, step) or dry_run.take(step)
+        if isinstance(outcome, Rejected):
+            one.code, one.problem = outcome.code, outcome.why
+        else:
+            one.changes += outcome
+    for step in steps:
+        one = plans[name_of(step)]
+        if not one.code and (refusal := dry_run.why_not_finally(step)):
+            one.code, one.problem = refusal.code, refusal.why
+    return plans
+
+
+def revision_of(state: State, name: str) -> str:
+    """A token that changes whenever the pipeline, the schedule of that name or its triggers are set."""
+    saved, schedule = state.pipelines.get(name), state.schedules.get(name)
+    facts = (
+        saved and (saved.latest.number, saved.latest.saved_ms, saved.latest.source_file),
+        schedule and schedule.revision,
+        sorted(one.revision for one in triggers.of_pipeline(state, name).values()),
+    )
+    return hashlib.blake2b(msgspec.msgpack.encode(facts), digest_size=8).hexdigest()
+
+
+def why_not_declared(state: State, step: Step) -> Rejected | None:
+    """The checks that depend only on the cluster's version. They are slow, so staging does them."""
+    if isinstance(step, DeletePipeline) and step.version:
+        return Rejected("invalid", "an atomic change cannot delete a single version")
+    return pipelines.why_not_declared(state, step) if isinstance(step, SavePipeline) else None
+
+
+class DryRun:
+    """Takes steps on copies of the tables, so that each is checked against those before it."""
+
+    def __init__(self, state: State, at: Stamp) -> None:
+        self._at = at
+        self._state = msgspec.structs.replace(
+            state,
+            pipelines=dict(state.pipelines),
+            pipelines_bytes=dict(state.pipelines_bytes),
+            schedules=dict(state.schedules),
+            triggers=dict(state.triggers),
+            pipeline_schedules=dict(state.pipeline_schedules),
+            pipeline_triggers=dict(state.pipeline_triggers),
+        )
+
+    def take(self, step: Step) -> list[str] | Rejected:
+        """Return what the step changes, or its refusal."""
+        state = self._state
+        match step:
+            case SavePipeline():
+                return pipelines.why_not_save(state, step, self._at) or self._save(step)
+            case SetSchedule():
+                return schedules.why_not_set(state, step) or self._set_schedule(step)
+            case SetTriggers():
+                return triggers.why_not_set(state, step) or self._set_triggers(step)
+            case DeleteSchedule():
+                return ["schedule removed"] if lookups.schedules(state).remove(step.name) else []
+            case DeletePipeline():
+                found = pipelines.find_version(state, step.name, 0)
+                state.pipelines.pop(step.name, None)
+                return found if isinstance(found, Rejected) else ["deleted"]
+
+    def why_not_finally(self, step: Step) -> Rejected | None:
+        """The checks of a step that later steps can satisfy, once all are taken."""
+        return why_not_startable(self._state, step) if isinstance(step, SavePipeline) else None
+
+    def _save(self, step: SavePipeline) -> list[str]:
+        state = self._state
+        saved, version = (
+            state.pipelines.get(step.name),
+            pipelines.next_version(state, step, self._at),
+        )
+        if saved is not None and saved.latest.is_like(version):
+            return _origin_changes(saved.latest, version)
+        kept = list(saved.versions.items())[1 - PIPELINE_VERSIONS_MAX :] if saved else []
+        versions = dict([*kept, (version.number, version)])
+        state.pipelines[step.name] = SavedPipeline(
+            name=step.name, versions=versions, next_version=version.number + 1
+        )
+        namespace_capacity.charge(state, step.name, size=version.size)
+        return [f"new version {version.number}"]
+
+    def _set_schedule(self, step: SetSchedule) -> list[str]:
+        before = self._state.schedules.get(step.name)
+        fields = {
+            name: getattr(step, name) for name in ("spec", "pipeline", "version", "parameters")
+        }
+        schedule = Schedule(name=step.name, revision=self._at.index, **fields)
+        lookups.schedules(self._state).put(schedule)
+        if before is not None and all(getattr(before, name) == one for name, one in fields.items()):
+            return []
+        verb = "added" if before is None else "changed"
+        return [f"schedule {verb} ({step.spec.cron} {step.spec.timezone})"]
+
+    def _set_triggers(self, step: SetTriggers) -> list[str]:
+        before = triggers.of_pipeline(self._state, step.pipeline)
+        changes = []
+        for short, spec in step.triggers.items():
+            name = triggers.name_of(step.pipeline, short)
+            known = before.pop(name, None)
+            if known is None or known.spec != spec:
+                changes.append(f"trigger {name} {'added' if known is None else 'changed'}")
+            lookups.triggers(self._state).put(Trigger(name=name, pipeline=step.pipeline, spec=spec))
+        for name in before:
+            lookups.triggers(self._state).remove(name)
+            changes.append(f"trigger {name} removed")
+        return changes
+
+
+def _origin_changes(latest: PipelineVersion, like: PipelineVersion) -> list[str]:
+    """What differs between two versions that start the same runs."""
+    old, new = latest.source, like.source
+    if new is not None and old is None:
+        return ["linked to the repository"]
+    if new is not None and old is not None and new.path != old.path:
+        return [f"moved from {old.path}"]
+    is_edited = latest.source_file and like.source_file not in ("", latest.source_file)
+    return ["text updated"] if is_edited else []

@@ -1,0 +1,1 @@
+"""Which run covers each date of a pipeline, and what a date still waits for."""

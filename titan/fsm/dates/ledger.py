@@ -1,0 +1,677 @@
+"""How each date of a pipeline stands, for dependencies by date. Owns `State.ledgers`.
+
+Only pipelines that have a date trigger, or are upstream of one, have a ledger. It outlasts their runs, so
+retention neither blocks a date nor runs it twice. Here runs are held when they begin, and results become
+outdated when what they were made from changes. The leader reads the ledger, and proposes to release and
+start runs (`dates.py`): since it compares states and not events, order and repeats do not matter.
+"""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator
+from operator import itemgetter
+
+from msgspec.structs import replace
+
+from titan.api.states import RunState
+from titan.fsm.dates import coverage, needs
+from titan.fsm.dates.parameters import chosen_parameters
+from titan.fsm.dates.schedules import counts_for, has_parameters
+from titan.fsm.kernel.events import RunAdmitted, RunChanged, TriggerChanged
+from titan.fsm.kernel.handlers import Stamp, Turn
+from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.rules import authors
+from titan.fsm.sharing import claims
+from titan.fsm.state import lookups
+from titan.fsm.state.model import Run, State, Timer
+from titan.fsm.state.triggers import DatedRun, DateRecord, Happened, Ledger
+from titan.fsm.state.watched import read_only
+from titan.ids import RunId
+from titan.limits import DATE_RESULTS_MAX, LEDGER_RESULTS_MAX
+from titan.spec.dates import ms_of
+from titan.spec.model import Scalar
+from titan.spec.namespaces import namespace_of, plain, qualified
+from titan.spec.triggers import DATE, SKIPPED, Event, judge
+from titan.spec.version_gates import Since
+
+
+def follow_triggers(turn: Turn) -> None:
+    """Triggers were set or deleted: keep the ledgers that they need, and no others."""
+    state = turn.state
+    own: dict[str, str] = {}
+    below: dict[str, list[str]] = defaultdict(list)
+    for trigger in state.triggers.values():
+        if trigger.spec.on == DATE:
+            own[trigger.pipeline] = plain(trigger.name)
+            for name in trigger.spec.upstream:
+                below[needs.beside(trigger.name, name)].append(plain(trigger.pipeline))
+    new = {name: Ledger() for name in (*own, *below) if name not in state.ledgers}
+    state.ledgers.update(new)
+    for name, ledger in list(state.ledgers.items()):
+        ledger.trigger, ledger.downstream = own.get(name, ""), tuple(below.get(name, ()))
+        if not _holds(state, name):
+            _stop_depending(turn, ledger)
+        if not (ledger.trigger or ledger.downstream):
+            del state.ledgers[name]
+    if new:
+        _take_existing(turn, new)
+
+
+def _holds(state: State, pipeline: str) -> bool:
+    trigger = needs.date_trigger(state, pipeline)
+    return trigger is not None and bool(trigger.spec.upstream or trigger.spec.previous_date)
+
+
+def _stop_depending(turn: Turn, ledger: Ledger) -> None:
+    ledger.dates = {date: record for date, record in ledger.dates.items() if record.runs}
+    for one in (one for record in ledger.dates.values() for one in record.runs):
+        one.is_outdated = one.is_asked = False
+        if one.is_held:
+            release(turn, turn.state.runs[one.run], one)
+
+
+def _take_existing(turn: Turn, ledgers: dict[str, Ledger]) -> None:
+    """The runs that are still kept count, but start nothing."""
+    state = turn.state
+    for name, ledger in ledgers.items():
+        ledger.is_partial = _ask_archive(turn, name)
+    if state.version >= Since.LARGE_SITES:
+        runs = [run for pipeline in ledgers for run in _runs_of(state, pipeline)]
+    else:  # the runs of several pipelines come in another order
+        runs = [run for run in read_only(state.runs).values() if _pipeline(run) in ledgers]
+    overwritten = overwritten_trials(state, runs)
+    found = [run for run in runs if run.id not in overwritten and counts(state, run)]
+    for run in sorted(found, key=lambda run: (not run.ended_ms, run.ended_ms)):
+        record = _touch(turn, _pipeline(run), run.date)
+        _take(state, run, record)
+
+
+def _runs_of(state: State, pipeline: str) -> list[Run]:
+    runs = lookups.runs_named(state, namespace_of(pipeline), plain(pipeline))
+    return [run for run in runs if _pipeline(run) == pipeline]
+
+
+def _take(state: State, run: Run, record: DateRecord, *, is_outdated: bool = False) -> None:
+    entry = _entry(state, run, record)
+    entry.has_begun, entry.is_first, entry.is_outdated = True, True, is_outdated
+    if run.ended_ms:
+        _keep_result(state, run, entry, record, ended=run.state)
+    else:
+        record.active.append(entry)
+
+
+def _ask_archive(turn: Turn, pipeline: str) -> bool:
+    """Whether it may have runs of the pipeline, which the leader then sends."""
+    if any(one.namespace == namespace_of(pipeline) for one in turn.state.segments.values()):
+        turn.state.ledgers[pipeline].unread = turn.at.index
+    return bool(turn.state.ledgers[pipeline].unread)
+
+
+def take_earlier(turn: Turn, pipeline: str, date: str, runs: list[Run]) -> None:
+    """Put finished runs of a date where they would be if the ledger had had them from its start."""
+    state, ledger = turn.state, turn.state.ledgers[pipeline]
+    record, schedules = ledger.dates.get(date), needs.schedules_of(state, pipeline)
+    if record is None and _size(ledger.dates) >= LEDGER_RESULTS_MAX:
+        return
+    # A record without runs tells that an upstream pipeline has run for the date meanwhile.
+    is_outdated = record is not None and not record.runs and _holds(state, pipeline)
+    record = record or DateRecord()
+    known, overwritten = {one.run for one in record.runs}, overwritten_trials(state, runs)
+    dropped = {run.id for run in runs if is_dropped(run, run.state)}
+    # As in `_take_existing`, the runs of a date are judged before any of them is its result.
+    results, record.results = record.results, []
+    found = [run for run in runs if run.id not in known and run.id not in overwritten]
+    both: list[Run | DatedRun] = [*(run for run in found if counts(state, run)), *results]
+    for one in sorted(both, key=lambda one: one.ended_ms):
+        if isinstance(one, Run):
+            _take(state, one, record, is_outdated=is_outdated)
+        elif one.run not in dropped or not any(
+            _replaces(one, other, schedules) for other in record.results
+        ):
+            record.results = _with_result(
+                _scope(state, pipeline, date), record.results, one, schedules
+            )
+    if date not in ledger.dates and record.results:
+        ledger.dates = {date: record, **ledger.dates}
+
+
+def follow_parameters(state: State, pipelines: Iterable[str], at: Stamp, done: Applied) -> Applied:
+    """A command has changed their defaults or schedules: kept runs may have come to count.
+
+    Call it when a deploy is complete, since the parameters in between were never the usual ones.
+    """
+    turn = Turn(state, at, list(done.events))
+    for pipeline in dict.fromkeys(pipelines):
+        if pipeline in state.ledgers and pipeline in state.pipelines:
+            judge_anew(turn, pipeline, _runs_of(state, pipeline))
+            _ask_archive(turn, pipeline)
+    return replace(done, events=tuple(turn.events))
+
+
+def judge_anew(turn: Turn, pipeline: str, runs: list[Run]) -> None:
+    """Take those of the pipeline's runs that have come to count."""
+    state, ledger = turn.state, turn.state.ledgers[pipeline]
+    # Otherwise a date may have been forgotten, and must not start what depends on it again.
+    is_whole = _size(ledger.dates) + DATE_RESULTS_MAX < LEDGER_RESULTS_MAX
+    overwritten = overwritten_trials(state, runs)
+    for run in _ended_without_schedule(runs):
+        if run.id not in overwritten and (is_whole or run.date in ledger.dates):
+            for name in _usual_for(state, run):
+                _take_late(turn, run, schedule=name)
+
+
+def _ended_without_schedule(runs: Iterable[Run]) -> list[Run]:
+    """Those that no schedule started and that did something, the last to end first."""
+    ended = (run for run in runs if run.ended_ms and not run.schedule)
+    found = (run for run in ended if not is_dropped(run, run.state))
+    return sorted(found, key=lambda run: -run.ended_ms)
+
+
+def _usual_for(state: State, run: Run) -> list[str]:
+    """The schedules whose parameters the run has; "" stands for a pipeline without any."""
+    is_scheduled = bool(needs.schedules_of(state, _pipeline(run)))
+    return schedules_for(state, run) if is_scheduled else [""] * _is_usual(state, run)
+
+
+def overwritten_trials(state: State, runs: Iterable[Run]) -> set[RunId]:
+    """Those whose parameters have become the usual ones, but only after another trial had followed."""
+    found = set()
+    later: dict[tuple[str, str], list[Run]] = defaultdict(list)
+    for run in _ended_without_schedule(one for one in runs if _pipeline(one) in state.pipelines):
+        trials = later[_pipeline(run), run.date]
+        if not _usual_for(state, run):
+            trials.append(run)
+        elif _is_overwritten_trial(state, run, trials):
+            found.add(run.id)
+    return found
+
+
+def _is_overwritten_trial(state: State, run: Run, later: list[Run]) -> bool:
+    """Whether a value of the run has since become the default, and a later run tried another one."""
+    saved = state.pipelines[_pipeline(run)]
+    own = saved.versions.get(run.pipeline_version)
+    return any(
+        other.parameters.get(name, one.default) != one.default
+        and name in chosen_parameters(state, other).sources.given
+        for name, one in saved.latest.inputs.items()
+        if run.parameters.get(name) == one.default
+        and (own is None or name not in own.inputs or own.inputs[name].default != one.default)
+        for other in later
+    )
+
+
+def _take_late(turn: Turn, run: Run, *, schedule: str) -> None:
+    """Put the run among the results where it would be if it had counted when it ended."""
+    state, pipeline = turn.state, _pipeline(run)
+    record = needs.record_of(state, pipeline, run.date) or DateRecord()
+    own = next((one for one in record.results if one.run == run.id), None)
+    ended_ms = own.ended_ms if own else run.ended_ms
+    later = [one for one in record.results if one.ended_ms >= ended_ms]
+    if (own and not schedule) or any(
+        one.schedule == schedule and one.interval == run.interval for one in later
+    ):
+        return
+    entry = replace(own or _entry(state, run, record), schedule=schedule, ended_ms=ended_ms)
+    if own is None:  # nobody has noted whether what it read has changed since
+        entry.state, entry.has_begun = run.state.value, True
+        entry.is_outdated = _holds(state, pipeline)
+    schedules = needs.schedules_of(state, pipeline)
+    results = [replace(one) for one in record.results if one.ended_ms < ended_ms]
+    rest = (replace(one) for one in later if one.run != run.id or one.schedule in schedules)
+    for one in (entry, *rest):
+        results = _with_result(_scope(state, pipeline, run.date), results, one, schedules)
+    if any(one is entry for one in results):
+        _touch(turn, pipeline, run.date).results = results
+        if own is None:
+            _expect_below(turn, pipeline, run.date)
+            _outdate(turn, pipeline, run.date, entry)
+
+
+def _pipeline(run: Run) -> str:
+    """The key of the ledger that the run belongs in. A sub-run counts as part of its parent."""
+    return qualified(run.namespace, run.pipeline) if run.date and not run.parent_run else ""
+
+
+def counts(state: State, run: Run) -> bool:
+    """Whether the run can be its date's result. One for another region or target cannot."""
+    pipeline = _pipeline(run)
+    record = needs.record_of(state, pipeline, run.date) or DateRecord()
+    is_own = bool(run.trigger) and run.trigger == state.ledgers.get(pipeline, Ledger()).trigger
+    if run.schedule or is_own or any(one.run == run.id for one in record.results):
+        return True
+    if needs.schedules_of(state, pipeline):
+        return bool(schedules_for(state, run))
+    trigger = needs.date_trigger(state, pipeline)
+    if trigger is not None and trigger.spec.upstream:
+        return _is_usual(state, run)
+    # Only people and events start it, so a date's first result sets the standard too.
+    return (
+        bool(run.trigger)
+        or all(_given(one) == _given(_entry(state, run, record)) for one in record.results)
+        or _is_usual(state, run)
+    )
+
+
+def is_unusual(state: State, run: Run) -> bool:
+    """Whether a person chose other parameters than a schedule, a trigger or the defaults would give."""
+    return not (run.schedule or run.trigger or _usual_for(state, run))
+
+
+def _is_usual(state: State, run: Run) -> bool:
+    """For a pipeline without a schedule. An `upstream` trigger starts it, as a schedule would."""
+    pipeline = _pipeline(run)
+    trigger = needs.date_trigger(state, pipeline)
+    if trigger is None or not trigger.spec.upstream:
+        return has_parameters(state, pipeline, run, {}, exempt=set())
+    supplied = judge(trigger.spec, Event({"date": run.date})).parameters
+    exempt = {*chosen_parameters(state, run).sources.triggered}
+    return has_parameters(state, pipeline, run, supplied, exempt=exempt)
+
+
+def schedules_for(state: State, run: Run) -> list[str]:
+    """The schedules for which the run counts, as it does for their backfills."""
+    schedules = needs.schedules_of(state, _pipeline(run))
+    return [name for name, one in schedules.items() if counts_for(state, one, run)]
+
+
+def _given(one: DatedRun) -> dict[str, Scalar]:
+    return {name: one.parameters.get(name) for name in one.sources.given}
+
+
+# --- runs -----------------------------------------------------------------------------------------
+
+
+def run_begun(turn: Turn, run: Run) -> None:
+    """The run is new or reopened. If its pipeline depends on other dates, it is held."""
+    state, pipeline = turn.state, _pipeline(run)
+    if pipeline not in state.ledgers:
+        return
+    is_counted = counts(state, run)
+    if not (is_counted or _holds(state, pipeline)):
+        return
+    record = _touch(turn, pipeline, run.date)
+    entry = _entry(state, run, record)
+    record.active.append(entry)
+    if _holds(state, pipeline):
+        entry.is_held, run.held_timers = True, []
+    else:
+        entry.has_begun, entry.is_outdated = True, False
+    if is_counted:
+        _expect_below(turn, pipeline, run.date)
+
+
+def release(turn: Turn, run: Run, entry: DatedRun) -> None:
+    """Let a held run start. It claims its keys only now, or it could keep them from an earlier date."""
+    entry.is_held, entry.has_begun = False, True
+    _unpark(turn.state, run)
+    claims.claim_for_run(turn, run, is_revived=True)
+    turn.events += (RunAdmitted(run.id), RunChanged(run.id, run.state, False))
+
+
+def _unpark(state: State, run: Run) -> None:
+    for row in run.held_timers or ():
+        heapq.heappush(state.timers, Timer(*row))
+    run.held_timers = None
+
+
+def run_ended(turn: Turn, run: Run, ended: RunState) -> None:
+    """The run has ended, or its ending was changed: what was made from its date is outdated."""
+    state, pipeline = turn.state, _pipeline(run)
+    if pipeline not in state.ledgers:
+        if ended is RunState.COMPLETED and not run.date and not run.parent_run:
+            _note_ignored(turn, run, why="the run has no date; give it one with --date")
+        elif ended is RunState.COMPLETED and run.parent_run and run.reopened:
+            _part_redone(turn, run)
+        return
+    _unpark(state, run)
+    record = _touch(turn, pipeline, run.date)
+    entry = next((one for one in record.active if one.run == run.id), None)
+    record.active = [one for one in record.active if one is not entry]
+    if not counts(state, run):
+        if not (record.runs or needs.is_expected(state, pipeline, run.date)):
+            del state.ledgers[pipeline].dates[run.date]
+        _note_ignored(turn, run, why="the run has other parameters than the pipeline's usual ones")
+        return
+    entry = entry or _entry(state, run, record)
+    if _keep_result(state, run, entry, record, ended=ended):
+        _expect_below(turn, pipeline, run.date)
+        _outdate(turn, pipeline, run.date, entry)
+
+
+def _part_redone(turn: Turn, run: Run) -> None:
+    """A sub-run has completed again after the run that it is part of: so the date's data is new."""
+    top = read_only(turn.state.runs).get(run.root)
+    if top is not None and top.state is RunState.COMPLETED:
+        record = needs.record_of(turn.state, _pipeline(top), top.date) or DateRecord()
+        if entry := next((one for one in record.results if one.run == top.id), None):
+            _outdate(turn, _pipeline(top), top.date, entry)
+
+
+def _note_ignored(turn: Turn, run: Run, *, why: str) -> None:
+    pipeline = qualified(run.namespace, run.pipeline)
+    for name in turn.state.ledgers.get(pipeline, Ledger()).downstream:
+        if trigger := needs.date_trigger(turn.state, needs.beside(pipeline, name)):
+            what = f"pipeline {run.id}"
+            trigger.note(Happened(run.id, turn.at.now_ms, SKIPPED, what=what, why=why))
+            turn.events.append(TriggerChanged(trigger.name))
+
+
+def _entry(state: State, run: Run, record: DateRecord) -> DatedRun:
+    own = next((one for one in record.results if one.run == run.id), None)
+    has_begun = bool(run.started_ms) or (own is not None and own.has_begun)
+    # A reopened run keeps the results of its other jobs, whose age is unknown if it was replaced.
+    is_replaced = (
+        has_begun and bool(run.reopened and record.results) and _holds(state, _pipeline(run))
+    )
+    chosen = chosen_parameters(state, run)
+    return DatedRun(
+        run=run.id,
+        schedule=own.schedule if own else _schedule_of(state, run, record),
+        interval=run.interval,
+        parameters=chosen.values,
+        sources=chosen.sources,
+        authors=authors.of_run(run),
+        hops=run.hops,
+        has_begun=has_begun,
+        is_outdated=is_replaced if own is None else own.is_outdated,
+        is_first=any(one.is_first for one in record.results),
+        reads=own.reads if own else (),
+    )
+
+
+def _schedule_of(state: State, run: Run, record: DateRecord) -> str:
+    """The schedule whose run this one stands in for: with one for each region, a region at a time."""
+    if run.schedule:
+        return run.schedule
+    alike = schedules_for(state, run)
+    original = next((one for one in record.runs if one.run == run.rerun_of), None)
+    if original is not None and (original.schedule in alike or not alike):
+        return original.schedule
+    return next(iter(alike), "")
+
+
+def _keep_result(
+    state: State, run: Run, entry: DatedRun, record: DateRecord, *, ended: RunState
+) -> bool:
+    """Whether the run now stands for its date. One dropped before it did anything replaces none."""
+    schedules = needs.schedules_of(state, _pipeline(run))
+    own = (one.schedule for one in record.results if one.run == run.id)
+    names = dict.fromkeys((entry.schedule, *own, *schedules_for(state, run)))
+    entry.state, entry.is_held = "SKIPPED" if run.skipped else ended.value, False
+    entry.ended_ms = max([run.ended_ms, *(one.ended_ms for one in record.results)])
+    was_dropped, is_kept = is_dropped(run, ended), False
+    for name in [one for one in names if one in schedules] or [entry.schedule]:
+        result = replace(entry, schedule=name, has_begun=entry.has_begun or not was_dropped)
+        replaced = [one for one in record.results if _replaces(result, one, schedules)]
+        # A cancelled rerun of an outdated result must replace it, or the trigger would start it again.
+        is_wanted = entry.has_begun and any(one.is_outdated for one in replaced)
+        if is_wanted or not (was_dropped and replaced):
+            scope = _scope(state, _pipeline(run), run.date)
+            record.results = _with_result(scope, record.results, result, schedules)
+            is_kept = True
+    return is_kept
+
+
+def is_dropped(run: Run, ended: RunState) -> bool:
+    """Whether it ended before it did anything."""
+    return bool(run.skipped) or (
+        ended is RunState.CANCELLED
+        and not any(job.attempts for job in read_only(run.jobs).values())
+    )
+
+
+def _replaces(entry: DatedRun, other: DatedRun, schedules: Container[str]) -> bool:
+    """In whole or in part. Any run takes the place of one whose schedule is gone."""
+    is_alike = other.schedule == entry.schedule or other.schedule not in schedules
+    return is_alike and (other.run == entry.run or needs.overlap(other, entry))
+
+
+def _scope(state: State, pipeline: str, date: str) -> str | None:
+    """Return the date by which `coverage.parts_of` is to judge the pipeline's results, if any."""
+    return None if needs.has_timeline(state, pipeline) else date
+
+
+def _with_result(
+    date: str | None, results: list[DatedRun], entry: DatedRun, schedules: Container[str]
+) -> list[DatedRun]:
+    """The results after one more has ended."""
+    replaced = [one for one in results if _replaces(entry, one, schedules)]
+    partly = _partly_replaced(date, results, entry, replaced) if entry.schedule in schedules else []
+    for one in partly:
+        one.is_partly_replaced = True
+    gone = {(one.run, one.schedule) for one in replaced if one not in partly}
+    others = [one for one in results if (one.run, one.schedule) not in gone]
+    if date is None:
+        dropped = [result for result in (*replaced, entry) if result not in partly]
+        spans = {span for result in dropped for span in result.replaced_spans}
+        spans.update(filter(None, (coverage.span_of(result.interval) for result in dropped)))
+        other_spans = sorted(spans - {coverage.span_of(entry.interval)})
+        entry.replaced_spans = tuple(other_spans[:DATE_RESULTS_MAX])
+    return [*others[1 - DATE_RESULTS_MAX :], entry]
+
+
+def _partly_replaced(
+    date: str | None, results: list[DatedRun], entry: DatedRun, overlapped: list[DatedRun]
+) -> list[DatedRun]:
+    """Those of the overlapped results that still stand for a part of their interval."""
+    if all(one.interval == entry.interval for one in overlapped):
+        return []
+    own = [one for one in results if one.schedule == entry.schedule and one.run != entry.run]
+    runs = [(one.interval, one.state) for one in (*own, entry)]
+    standing = {part.place for part in coverage.parts_of(date, runs, is_daily=False)}
+    # A daily schedule may have moved its hour.
+    is_day = date is not None and coverage.is_whole_day(entry.interval)
+    return [
+        one
+        for place, one in enumerate(own)
+        if place in standing
+        and needs.overlap(one, entry)
+        and not (is_day and coverage.is_whole_day(one.interval))
+    ]
+
+
+def backfill(turn: Turn, pipeline: str, dates: Iterable[str]) -> None:
+    """Have the pipeline's `upstream` trigger run it for these dates, for the first time or again."""
+    for date in dates:
+        if needs.is_expected(turn.state, pipeline, date):
+            is_new = needs.record_of(turn.state, pipeline, date) is None
+            record = _touch(turn, pipeline, date)
+            record.is_asked |= is_new
+            current = [one for one in record.results if not one.is_outdated]
+            _mark(turn, pipeline, current)
+            for one in current:  # also those that were cancelled before they began
+                one.is_outdated = one.is_asked = True
+            _expect_below(turn, pipeline, date, is_asked=True)
+
+
+def stop_backfill(turn: Turn, pipeline: str, date: str) -> None:
+    """Leave the date as it was before the backfill, unless what it depends on has changed since."""
+    record = turn.state.ledgers[pipeline].dates[date]
+    if not needs.is_asked(record):
+        return
+    for one in record.results:
+        if one.is_asked:
+            one.is_outdated = one.is_asked = False
+            if (run := read_only(turn.state.runs).get(one.run)) is not None:
+                turn.events.append(RunChanged(run.id, run.state, bool(run.ended_ms)))
+    changed(turn, pipeline)
+    _forget_asked(turn, pipeline, date)
+
+
+def _forget_asked(turn: Turn, pipeline: str, date: str) -> None:
+    """Drop the first runs that only the backfill has asked for, here and downstream."""
+    ledger = turn.state.ledgers[pipeline]
+    record = ledger.dates.get(date)
+    if record is not None and record.is_asked and not record.runs:
+        del ledger.dates[date]
+        changed(turn, pipeline)
+    for below in (needs.beside(pipeline, name) for name in ledger.downstream):
+        record = needs.record_of(turn.state, below, date)
+        if record is not None and record.is_asked and not record.runs:
+            _forget_asked(turn, below, date)
+
+
+def _expect_below(turn: Turn, pipeline: str, date: str, *, is_asked: bool = False) -> None:
+    """Downstream pipelines without a schedule are to run for the date too."""
+    state = turn.state
+    for name in state.ledgers[pipeline].downstream:
+        below = needs.beside(pipeline, name)
+        record = needs.record_of(state, below, date)
+        if record is None and not needs.schedules_of(state, below):
+            _touch(turn, below, date).is_asked = is_asked
+            _expect_below(turn, below, date, is_asked=is_asked)
+        elif record is not None and record.is_asked and not is_asked:
+            record.is_asked = False
+            _expect_below(turn, below, date)
+
+
+def _outdate(turn: Turn, pipeline: str, date: str, changed: DatedRun) -> None:
+    """Mark all that was made from this result, directly or not."""
+    state = turn.state
+    ledger = state.ledgers[pipeline]
+    trigger = needs.date_trigger(state, pipeline)
+    if trigger is not None and trigger.spec.previous_date:
+        later = ledger.dates[date].runs
+        _mark(
+            turn, pipeline, (one for one in later if needs.precedes(changed.interval, one.interval))
+        )
+    todo = [(pipeline, {date: None}, [(date, changed)])]
+    while todo:
+        pipeline, dates, redone = todo.pop()
+        dates |= _outdate_later(turn, pipeline, dates, changed=changed.run)
+        for name in state.ledgers[pipeline].downstream:
+            below = needs.beside(pipeline, name)
+            records = state.ledgers[below].dates
+            if needs.has_interval_rule(state, below) and needs.schedules_of(state, below):
+                readers = _readers(state, below, upstream=pipeline, dates=dates, redone=redone)
+            else:
+                readers = {day: records[day].runs for day in dates if day in records}
+            if marked := {day: None for day, runs in readers.items() if _mark(turn, below, runs)}:
+                todo.append((below, marked, []))
+
+
+def _readers(
+    state: State,
+    pipeline: str,
+    *,
+    upstream: str,
+    dates: dict[str, None],
+    redone: list[tuple[str, DatedRun]],
+) -> dict[str, list[DatedRun]]:
+    """Find, by date, the runs that have read a redone upstream run, or an outdated one of these dates."""
+    trigger, above = needs.date_trigger(state, pipeline), state.ledgers[upstream].dates
+    assert trigger is not None
+    changes = redone + [(day, run) for day in dates for run in above[day].runs if run.is_outdated]
+    ends_ms = sorted(ms_of(run.interval.end) for _, run in changes if run.interval)
+    written = [(day, coverage.span_of(run.interval)) for day, run in changes]
+
+    def has_read(date: str, own: DatedRun) -> bool:
+        window = needs.window_of(state, trigger, own)
+        periods = [period for period in own.reads if period.pipeline == plain(upstream)]
+        if window:  # a new run may have ended in it, or have become the latest earlier one
+            window = next((period.window_ms for period in own.reads if period.window_ms), window)
+            after_ms = min([window[0], *(period.until_ms for period in periods if period.until_ms)])
+            if bisect_right(ends_ms, after_ms) < bisect_right(ends_ms, window[1]):
+                return True
+        if periods:
+            return any(period.includes(*change) for period in periods for change in written)
+        return date in dates and not (window and ends_ms)
+
+    return {
+        date: [run for run in record.runs if _is_current(run) and has_read(date, run)]
+        for date, record in state.ledgers[pipeline].dates.items()
+    }
+
+
+def _is_current(run: DatedRun) -> bool:
+    return run.has_begun and (run.is_asked or not run.is_outdated)
+
+
+def _outdate_later(
+    turn: Turn, pipeline: str, dates: dict[str, None], *, changed: RunId
+) -> dict[str, None]:
+    """Follow the chain of previous dates from these, up to a gap or to what is outdated already."""
+    trigger = needs.date_trigger(turn.state, pipeline)
+    reached, records = dict(dates), turn.state.ledgers[pipeline].dates
+    if trigger is not None and trigger.spec.previous_date:
+        first = min(dates)
+        if needs.has_interval_rule(turn.state, pipeline):
+            since = needs.previous_date(first, None)  # a new time zone can set the date back
+            begun = [
+                (day, run)
+                for day in records
+                if day >= since
+                for run in records[day].runs
+                if run.has_begun
+            ]
+            for day, run in _following(begun, changed=changed):
+                if _mark(turn, pipeline, [run]):
+                    reached[day] = None
+            if all(run.interval for _, run in begun):
+                return reached
+        for date in sorted(one for one in records if one > first):
+            runs = records[date].runs
+            follows = any(needs.previous_date(date, one.interval) in reached for one in runs)
+            if follows and _mark(turn, pipeline, runs):
+                reached[date] = None
+    return reached
+
+
+def _following(
+    runs: list[tuple[str, DatedRun]], *, changed: RunId
+) -> Iterator[tuple[str, DatedRun]]:
+    """Yield the runs whose intervals follow the changed run or an outdated one, up to a gap."""
+    spans = [(span, day, run) for day, run in runs if (span := coverage.span_of(run.interval))]
+    first_ms, last_ms = coverage.LATEST_MS, coverage.EARLIEST_MS  # the ends of the chain's runs
+    for (start_ms, end_ms), day, run in sorted(spans, key=itemgetter(0)):
+        if follows := first_ms <= start_ms <= last_ms:
+            yield day, run
+        if follows or run.run == changed or not _is_current(run):
+            first_ms, last_ms = min(first_ms, end_ms), max(last_ms, end_ms)
+
+
+def _mark(turn: Turn, pipeline: str, runs: Iterable[DatedRun]) -> bool:
+    """Whether any of them was current until now."""
+    current = [one for one in runs if _is_current(one)]
+    for one in current:
+        one.is_outdated, one.is_asked = True, False
+        if (run := read_only(turn.state.runs).get(one.run)) is not None:
+            turn.events.append(RunChanged(run.id, run.state, bool(run.ended_ms)))
+    if current:
+        changed(turn, pipeline)
+    return bool(current)
+
+
+# --- the table ------------------------------------------------------------------------------------
+
+
+def changed(turn: Turn, pipeline: str) -> None:
+    """Tell the leader and the pages to look again."""
+    ledger = turn.state.ledgers[pipeline]
+    if ledger.trigger and ledger.changed != turn.at.index:
+        turn.events.append(TriggerChanged(needs.beside(pipeline, ledger.trigger)))
+    ledger.changed = turn.at.index
+
+
+def _touch(turn: Turn, pipeline: str, date: str) -> DateRecord:
+    dates = turn.state.ledgers[pipeline].dates
+    if date not in dates:
+        _make_room(dates)
+    record = dates.pop(date, DateRecord())
+    dates[date] = record
+    changed(turn, pipeline)
+    return record
+
+
+def _size(dates: dict[str, DateRecord]) -> int:
+    return sum(len(record.results) or 1 for record in dates.values())
+
+
+def _make_room(dates: dict[str, DateRecord]) -> None:
+    size = _size(dates)
+    for date in list(dates) if size >= LEDGER_RESULTS_MAX else ():
+        if size >= LEDGER_RESULTS_MAX and not dates[date].active:
+            size -= len(dates.pop(date).results) or 1

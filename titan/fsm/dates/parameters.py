@@ -1,0 +1,145 @@
+"""Which parameters a run passes on to a run of another version.
+
+What a person gave is kept. What a default, a schedule or a date trigger supplied is supplied anew, since
+a fix may have changed it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from titan.fsm.dates.needs import date_trigger
+from titan.fsm.dates.schedules import manual_parameters, scheduled_parameters, starts
+from titan.fsm.inputs.results import digest
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.state.model import Run, State
+from titan.fsm.state.records import ParameterSources, PipelineVersion
+from titan.fsm.state.triggers import Trigger
+from titan.spec.dates import Interval
+from titan.spec.model import SCHEDULED_TIME, Scalar
+from titan.spec.namespaces import namespace_of, plain, qualified
+from titan.spec.triggers import STARTED, Event, judge
+
+
+class Chosen(NamedTuple):
+    """Parameters that are not left to their defaults, and where they come from."""
+
+    values: dict[str, Scalar]
+    sources: ParameterSources
+
+
+def own_version(state: State, run: Run) -> PipelineVersion | None:
+    """The version that the run was made of, if it is still kept."""
+    saved = state.pipelines.get(qualified(run.namespace, run.pipeline))
+    return None if saved is None else saved.versions.get(run.pipeline_version)
+
+
+def chosen_parameters(state: State, run: Run) -> Chosen:
+    """The run's parameters without its version's defaults."""
+    sources = run.sources or _guessed_sources(state, run)
+    names = {*sources.given, *sources.supplied, *sources.triggered, SCHEDULED_TIME}
+    return Chosen({name: one for name, one in run.parameters.items() if name in names}, sources)
+
+
+def _guessed_sources(state: State, run: Run) -> ParameterSources:
+    """For a run that has no record: a value that equals the default is taken for the default."""
+    version = own_version(state, run)
+    inputs = {} if version is None else version.inputs
+    names = tuple(
+        name
+        for name, one in run.parameters.items()
+        if name != SCHEDULED_TIME and (name not in inputs or inputs[name].default != one)
+    )
+    if run.schedule:
+        return ParameterSources(supplied=names, schedule=run.schedule)
+    return ParameterSources(given=names)
+
+
+def note_event(run: Run, trigger: Trigger) -> None:
+    """An event of the trigger has given the run its parameters."""
+    if run.sources is not None:
+        name = plain(trigger.name)
+        run.sources = replace(run.sources, event_trigger=name, event_with=_with_of(trigger))
+
+
+def changed_trigger(state: State, run: Run) -> str:
+    """The trigger that gave the run its parameters, if it would now take others from the same event."""
+    if run.sources is None or not run.sources.event_trigger:
+        return ""
+    name = run.sources.event_trigger
+    trigger = state.triggers.get(qualified(run.namespace, name))
+    return name if trigger is not None and _with_of(trigger) != run.sources.event_with else ""
+
+
+def _with_of(trigger: Trigger) -> str:
+    return digest(trigger.spec.parameters).hex()[:16]
+
+
+def with_given(chosen: Chosen, given: Mapping[str, Scalar]) -> Chosen:
+    """These values take the place of others."""
+    sources = chosen.sources
+    return Chosen(
+        {**chosen.values, **given},
+        replace(
+            sources,
+            given=tuple(dict.fromkeys((*sources.given, *given))),
+            supplied=tuple(name for name in sources.supplied if name not in given),
+            triggered=tuple(name for name in sources.triggered if name not in given),
+        ),
+    )
+
+
+def renewed(
+    state: State,
+    pipeline: str,
+    version: PipelineVersion,
+    before: Chosen,
+    *,
+    date: str,
+    interval: Interval | None,
+    triggered: Mapping[str, Scalar] | None = None,
+) -> Chosen | Rejected:
+    """The parameters for a run of `version` in place of one that had `before`.
+
+    `pipeline` is qualified. `triggered`: what its date trigger supplies now, if that starts the run.
+    """
+    sources = before.sources
+
+    def declared(values: Mapping[str, Scalar]) -> dict[str, Scalar]:
+        return {
+            key: one for key, one in values.items() if key in version.inputs and one is not None
+        }
+
+    def kept(*names: str) -> dict[str, Scalar]:
+        return declared({name: before.values.get(name) for name in names})
+
+    given = kept(*sources.given)
+    schedule = state.schedules.get(qualified(namespace_of(pipeline), sources.schedule))
+    if schedule is not None and starts(state, schedule, pipeline):
+        found = scheduled_parameters(schedule, date, interval)
+    elif sources.is_manual and date:
+        found = manual_parameters(state, pipeline, given, date=date, interval=interval)
+    else:  # its schedule is gone, and a default would turn it into other work
+        found = kept(*sources.supplied)
+    if isinstance(found, Rejected):
+        return found
+    supplied = declared(found)
+    if triggered is None:
+        triggered = kept(*sources.triggered)
+        if triggered and date and (trigger := date_trigger(state, pipeline)) is not None:
+            verdict = judge(trigger.spec, Event({"date": date}))
+            if verdict.outcome != STARTED:
+                return Rejected(
+                    "invalid", f"its trigger has no parameters for {date}: {verdict.why}"
+                )
+            triggered = declared(verdict.parameters)
+    sources = replace(
+        sources,
+        supplied=tuple(supplied),
+        triggered=tuple(name for name in triggered if name not in supplied),
+        given=(),
+    )
+    return with_given(Chosen({**kept(SCHEDULED_TIME), **triggered, **supplied}, sources), given)

@@ -1,0 +1,195 @@
+"""Runs whose date a later run has taken over: reviving one would overwrite its results.
+
+The filters of a repair leave out all `successors`. Commands are refused for the `replacements` among them.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from titan.api.states import RunState
+from titan.fsm.dates.parameters import chosen_parameters, renewed
+from titan.fsm.dates.schedules import has_other_interval
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.replicas.deployments import why_final
+from titan.fsm.sharing.same_date import has_newer_event
+from titan.fsm.state import lookups
+from titan.fsm.state.model import Run, State
+from titan.fsm.state.watched import read_only
+from titan.ids import JobId, RunId
+from titan.spec.dates import ms_of
+from titan.spec.inputs import fill, with_truths
+from titan.spec.model import Scalar
+from titan.spec.namespaces import qualified
+
+_DAY_MS: Final = 86_400_000
+_Span = tuple[int, int] | None  # None: the whole date
+
+
+def why_closed(state: State, run: Run, *, is_rerun: bool = True) -> Rejected | None:
+    """Why nothing may start again in the run. Every command that can reopen or extend a run asks this.
+
+    `is_rerun`: false for a change that repeats no job, which an active run may always have.
+    """
+    if final := why_final(state, run):
+        return final
+    top = top_of(state, run)
+    if (is_rerun or top.ended_ms) and (by := replacements(state, [top]).get(top.id)):
+        what = f"run {top.id}" if top is run else f"run {top.id}, which run {run.id} is part of"
+        why = f"run {by} has replaced {what}, and its results would be overwritten"
+        return Rejected("run_replaced", f"{why}; repair that run, or start a new one")
+    return None
+
+
+def replacements(state: State, runs: Iterable[Run]) -> dict[RunId, RunId]:
+    """Those of the runs that `why_closed` refuses as replaced, each with the run in its place."""
+    tops = {run.id: top_of(state, run) for run in runs}
+    found = successors(state, list(tops.values()), only_if=_is_binding)
+    return {name: found[top.id] for name, top in tops.items() if top.id in found}
+
+
+def run_ended(state: State, run: Run) -> None:
+    """Record which runs this one has replaced: they may be kept longer than it is."""
+    if not run.uses_dates or run.parent_run:
+        return
+    alike, span = lookups.runs_on_dates_of(state, [run]), span_of(run)
+    others = [one for one in alike if not one.replaced_by and overlaps(span_of(one), span)]
+    for name, by in successors(state, others, only_if=_is_binding).items():
+        if by == run.id and state.runs[name].ended_ms:
+            state.runs[name].replaced_by = by
+
+
+def successors(
+    state: State, runs: Sequence[Run], *, only_if: Callable[[Run, Run], bool] | None = None
+) -> dict[RunId, RunId]:
+    """Those of the runs that are superseded, each with the newest run that has taken its place."""
+    found = {run.id: run.replaced_by for run in runs if run.replaced_by}
+    asked = {run.id for run in runs}
+    later: dict[tuple[str, str, str], list[tuple[Run, _Span]]] = defaultdict(list)
+    known = lookups.runs_on_dates_of(state, runs)
+    alike = [run for run in known if not (run.parent_run or run.reconstructs)]
+    for run in sorted(alike, key=begun)[::-1]:
+        span = span_of(run)
+        parts: list[tuple[RunId, _Span]] = []
+        for other, its_span in later[key_of(run)] if run.id in asked else ():
+            is_wanted = only_if is None or only_if(run, other)
+            if is_wanted and overlaps(its_span, span) and _is_same_work(state, run, other):
+                parts.append((other.id, its_span))
+                if covers([one for _, one in parts], span):
+                    found[run.id] = other.id if covers([its_span], span) else parts[0][0]
+                    break
+        if run.state is not RunState.CANCELLED and not (run.skipped or run.replaced_by):
+            later[key_of(run)].append((run, span))
+    return found
+
+
+def is_for_event(run: Run) -> bool:
+    """Tell whether a trigger has started the run for an event that has no date."""
+    return bool(run.trigger) and not (run.date or run.parent_run)
+
+
+def newer_successes(runs: Sequence[Run], *, among: Iterable[Run]) -> dict[RunId, RunId]:
+    """Pair runs for events with the newest later success of their trigger. `among` is oldest first.
+
+    Events may be independent, as files are, so this only informs the person who repairs.
+    """
+    asked = [run for run in runs if is_for_event(run)]
+    newest = {
+        run.trigger: run
+        for run in (among if asked else ())
+        if run.trigger and run.state is RunState.COMPLETED and not run.skipped
+    }
+    pairs = ((run, newest.get(run.trigger, run)) for run in asked)
+    return {run.id: other.id for run, other in pairs if other.created_ms > run.created_ms}
+
+
+def top_of(state: State, run: Run) -> Run:
+    """The run itself, or the one that a sub-run is part of."""
+    return read_only(state.runs).get(run.root, run) if run.parent_run else run
+
+
+def key_of(run: Run) -> tuple[str, str, str]:
+    """The same for the runs of one pipeline and date."""
+    return run.date, run.name, run.namespace
+
+
+def span_of(run: Run) -> _Span:
+    """Its interval in milliseconds."""
+    return (ms_of(run.interval.start), ms_of(run.interval.end)) if run.interval else None
+
+
+def begun(run: Run) -> tuple[int, bool]:
+    """When it was submitted or last reopened."""
+    return run.reopened.get(JobId(""), run.created_ms), bool(run.reopened)
+
+
+def _is_binding(run: Run, later: Run) -> bool:
+    """Every scheduled run has a date, also where that means nothing, and the name of a command says
+    too little. An active run ends before one that still waits."""
+    return (
+        (run.uses_dates or later.uses_dates)
+        and bool(run.pipeline or run.source_file)
+        and not run.services
+        and bool(run.ended_ms or later.started_ms)
+    )
+
+
+def overlaps(one: _Span, other: _Span) -> bool:
+    """Whether they share some time."""
+    return one is None or other is None or (one[0] < other[1] and other[0] < one[1])
+
+
+def covers(later: list[_Span], earlier: _Span) -> bool:
+    """A fix may have moved a daily schedule's hour, and days differ in length. One hour covers no day.
+    A part of a day is covered only without a gap."""
+    spans = sorted(one for one in later if one is not None)
+    if len(spans) < len(later):
+        return True
+    length = _DAY_MS if earlier is None else earlier[1] - earlier[0]
+    if earlier is None or 4 * length >= 3 * _DAY_MS:
+        return any(4 * (end - start) >= 3 * length for start, end in spans)
+    reached_ms = earlier[0]
+    for start, end in spans:
+        if start <= reached_ms:
+            reached_ms = max(reached_ms, end)
+    return reached_ms >= earlier[1]
+
+
+def _is_same_work(state: State, run: Run, later: Run) -> bool:
+    """Defaults tell no runs apart, nor does what one schedule has supplied to both."""
+    if not later.pipeline:  # a run of a file may be of a few jobs only
+        is_full = not run.pipeline and later.jobs.keys() >= run.jobs.keys()
+        return is_full and later.parameters == run.parameters
+    if has_newer_event(state, later, than=run):
+        return True
+    own, other = chosen_parameters(state, run).sources, chosen_parameters(state, later).sources
+    names = {*own.given, *other.given}
+    if own.schedule != other.schedule:
+        schedule = state.schedules.get(qualified(run.namespace, own.schedule))
+        if schedule is not None and has_other_interval(state, schedule, later):
+            return False
+        both = own.schedule and other.schedule
+        keys = (qualified(run.namespace, one.schedule) for one in (own, other))
+        if both and all(key in state.schedules for key in keys):
+            return False  # a date needs each of its schedules
+        mine, theirs = set(own.supplied), set(other.supplied)
+        names |= mine | theirs if both else mine ^ theirs
+    differing = [
+        name
+        for name in names
+        if name in later.parameters and later.parameters[name] != run.parameters.get(name)
+    ]
+    now = _parameters_now(state, run) if differing else {}
+    return all(name in now and now[name] == later.parameters[name] for name in differing)
+
+
+def _parameters_now(state: State, run: Run) -> dict[str, Scalar]:
+    """What a repair with the latest version would give the run."""
+    name = qualified(run.namespace, run.pipeline)
+    if (saved := state.pipelines.get(name)) is None:
+        return {}
+    before, inputs = chosen_parameters(state, run), saved.latest.inputs
+    found = renewed(state, name, saved.latest, before, date=run.date, interval=run.interval)
+    return {} if isinstance(found, Rejected) else fill(inputs, with_truths(inputs, found.values))[0]

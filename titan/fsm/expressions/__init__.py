@@ -1,0 +1,1 @@
+"""Evaluates the expressions of jobs and triggers against the state."""

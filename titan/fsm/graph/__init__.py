@@ -1,0 +1,1 @@
+"""The graph of a run: validation, revisions, marks, links to sub-runs and pending propagation."""

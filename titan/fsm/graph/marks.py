@@ -1,0 +1,90 @@
+"""Marks: a person has skipped a job that did not complete, or marked it as succeeded. Owns `Run.marks`.
+
+A mark lasts until the job is reopened. `titan/fsm/mutations/marking.py` decides who may get one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.api.states import JobState, Mark
+from titan.fsm.graph.subrun_links import subrun_of
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.watched import read_only
+from titan.ids import JobId
+from titan.spec.manifest import Manifest
+
+SKIP: Final = "skip"
+SUCCEED: Final = "succeed"
+# What a change of a run does to such a job; "skip" is for one that has not started.
+FATES: Final = {SKIP: "mark as skipped", SUCCEED: "mark as succeeded"}
+ACTION_OF: Final = {fate: action for action, fate in FATES.items()}
+STATE_OF: Final = {SKIP: JobState.SKIPPED, SUCCEED: JobState.COMPLETED}
+
+
+def reason_of(mark: Mark) -> str:
+    """The reason of a marked job."""
+    what = "skipped" if mark.action == SKIP else "marked as succeeded"
+    by = f"by {mark.by}" if mark.by else "on request"
+    words = f"{f'{mark.source} was ' if mark.source else ''}{what} {by} after it was {mark.was}"
+    return f"{words}: {mark.reason}" if mark.reason else words
+
+
+def files_of(state: State, run: Run, job: Job, action: str | None) -> Manifest | None:
+    """The files that the job hands on with this mark: those that its failed attempt has left. A transient
+    result is from before the failure, and a consumer would have it recomputed."""
+    left = state.artifacts.get(run.id, {}).get(job.id) if action == SUCCEED else None
+    return None if left is None or left.transient else left
+
+
+def inherit(run: Run, job: Job, *, other: Run, source: JobId) -> str:
+    """The job takes its result from another run, in which `source` is marked. Returns its reason."""
+    mark = other.marks[source]
+    run.marks[job.id] = replace(mark, source=mark.source or f"{other.id}/{source}")
+    return reason_of(run.marks[job.id])
+
+
+def place_of(job: Job) -> tuple[JobId, tuple[str, ...]]:
+    """The job under whose name its output is read, and the keys below that; "" is a place in a list."""
+    group = decode_spec(job).instance_of
+    return (group, ("",)) if group else (job.id, ())
+
+
+def is_left_out(job: Job, action: str) -> bool:
+    """A skipped item is left out of what its fan-out gathers, so nothing misses its output."""
+    return action == SKIP and bool(decode_spec(job).instance_of)
+
+
+def missing_outputs(state: State, run: Run, job: Job) -> Iterator[tuple[tuple[str, ...], JobId]]:
+    """The parts that the job's output lacks because of marks, each with the marked job."""
+    jobs, mark = read_only(run.jobs), run.marks.get(job.id)
+    if job.id in run.foreach:
+        for one in (jobs[name] for name in run.marks if name in jobs):
+            if one is not job and place_of(one)[0] == job.id:
+                yield from ((("", *keys), by) for keys, by in missing_outputs(state, run, one))
+    elif mark is not None and not (mark.source and job.output):
+        if not is_left_out(job, mark.action):
+            yield (), job.id
+    elif mark is not None:
+        child = _subrun_behind(state, run, job)
+        if child is None:
+            yield (), job.id
+            return
+        inner = read_only(child.jobs)
+        for name in dict.fromkeys(place_of(inner[one])[0] for one in child.marks if one in inner):
+            if name in inner and not inner[name].children:
+                found = missing_outputs(state, child, inner[name])
+                yield from (((name, *keys), by) for keys, by in found)
+
+
+def _subrun_behind(state: State, run: Run, job: Job) -> Run | None:
+    """The sub-run whose outputs the job has, also if it took them from another run."""
+    seen = {run.id}
+    while (other := state.runs.get(decode_spec(job).result_from)) and other.id not in seen:
+        seen.add(other.id)
+        run, job = other, read_only(other.jobs).get(job.id, job)
+    return state.runs.get(subrun_of(run, job))

@@ -1,0 +1,285 @@
+"""Jobs that tasks have added to their own run. When a later attempt of the task adds one again, it is the
+one that is there: whoever starts over need not look first. It runs again when it has failed, and when the
+task has completed since, which people then run anew.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Sequence
+from typing import Final, NamedTuple
+
+import msgspec
+
+from titan.api.calls import EarlierCall, EarlierCalls
+from titan.api.states import SUSPENDED, JobState
+from titan.api.steps import CLEANUP_AFTER_STEPS, WAIT_WORK
+from titan.fsm.inputs.code import follows_run
+from titan.fsm.inputs.progress import reset_ms
+from titan.fsm.kernel import timers
+from titan.fsm.kernel.handlers import Stamp, Turn
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.results.callers import (
+    attempt_of,
+    has_futures,
+    has_raised,
+    is_below_submit,
+    is_future,
+    is_left_behind,
+    progress_of,
+    steps_of,
+    tasks_above,
+)
+from titan.fsm.rules.job_kinds import asks_for_worker
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.model import Attempt, Job, Run, State
+from titan.fsm.state.records import Added
+from titan.fsm.state.watched import read_only
+from titan.ids import Digest, JobId
+from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
+
+_DIGEST_BYTES: Final = 16
+_FAILED: Final = (JobState.FAILED, JobState.DEAD)
+_encoder = msgspec.msgpack.Encoder(order="sorted")
+
+
+class Asked(NamedTuple):
+    """What an attempt asks for."""
+
+    new: Sequence[JobSpec]
+    again: list[JobId]  # which an earlier attempt has added, and which are to run again
+    replacing: Sequence[JobSpec] = ()  # new declarations for some of those
+
+
+def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Asked | Rejected:
+    """Which of the jobs earlier attempts of the task have added, or why one cannot be added again."""
+    attempt = _adding(state, run, at)
+    if attempt is None or attempt.number == 1:
+        return Asked(specs, [])
+    left: list[JobSpec] = []
+    again: list[JobId] = []
+    replacing: list[JobSpec] = []
+    for spec in specs:
+        job = run.jobs.get(spec.id)
+        added = None if job is None else job.added
+        if (
+            job is None
+            or added is None
+            or added.by != attempt.job
+            or added.attempt >= attempt.number
+        ):
+            left.append(spec)
+        elif all(
+            added.declared != _digest(spec, version=one)
+            for one in (state.version, Since.ADDED_JOBS)
+        ):
+            if _predates_inputs(state, run, added, attempt) and _is_replaceable(run, job, spec):
+                replacing.append(spec)
+                again.append(job.id)
+                continue
+            why = (
+                f"attempt {added.attempt} of '{attempt.job}' has added a job '{spec.id}' that is"
+                " declared differently; give this one another name"
+            )
+            return Rejected("duplicate_job", why)
+        elif _is_stale(run, job, attempt.job) or _runs_again(run, job, run.jobs[attempt.job]):
+            again.append(job.id)
+            if state.version >= Since.CALLERS_CODE and _has_old_code(run, job, spec):
+                replacing.append(spec)
+    return Asked(left, again, replacing)
+
+
+def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
+    """Answer `GetEarlierCalls`."""
+
+    def runs_again(job: Job) -> bool:
+        if job.state.is_over and job.state is not JobState.COMPLETED and is_left_behind(run, job):
+            return True
+        if job.state is JobState.SKIPPED:  # with the call whose result it takes
+            return not (_is_resumed_for(job, task) or _is_replayed(run, job, task))
+        return _is_stale(run, job, task.id) or _runs_again(run, job, task)
+
+    progress, steps = progress_of(run, task), steps_of(state, run, task)
+    # Every task with a step asks, so a search of the run would make a map of them quadratic.
+    has_added_nothing = task.attempts == 1 and progress is None
+    calls = {
+        job.id: EarlierCall(
+            attempt_of(job.added),
+            runs_again(job),
+            not (job.state.is_over or job.added.is_detached or decode_spec(job).call is None),
+            job.state.is_over,
+            job.added.is_outdated,
+        )
+        for job in (() if has_added_nothing else read_only(run.jobs).values())
+        if job.added is not None and job.added.by == task.id
+    }
+    around = dict.fromkeys(one.above for one in steps.values() if one.work != WAIT_WORK)
+    jobs = map(read_only(run.jobs).__getitem__, calls if progress and progress.replays_ms else ())
+    cleanup = steps.get(CLEANUP_AFTER_STEPS)
+    return EarlierCalls(
+        first_attempt=(progress and progress.first_attempt) or 1,
+        calls=calls,
+        has_futures=has_futures(run, task) or is_below_submit(run, task),
+        has_steps=task.id in state.steps.get(run.id, ()),
+        replayed_steps=tuple(key for key in around if key and key not in steps),
+        kept_failure=next((job.id for job in jobs if _is_replayed(run, job, task)), ""),
+        cleanup="" if cleanup is None else cleanup.name,
+        history={} if progress is None else dict(progress.history),
+        has_failed=has_raised(task) or _was_not_retried(task),
+        has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
+        replaced_calls=_replaced_calls(run, task),
+        may_have_secrets=bool(decode_spec(task).secrets),
+    )
+
+
+def _was_not_retried(task: Job) -> bool:
+    """Whether its last attempt has raised an error that `retry_on` does not list."""
+    if not (task.history and task.history[-1].cause == "call_failed"):
+        return False
+    call = decode_spec(task).call
+    return call is not None and bool(call.retry_on)
+
+
+def _replaced_calls(run: Run, task: Job) -> dict[JobId, tuple[JobId, ...]]:
+    if all(above.attempts == 1 for _, above in tasks_above(run, task)):
+        return {}
+    jobs, name = read_only(run.jobs), task.id.split(".")[-2:-1]
+    found: dict[JobId, list[JobId]] = {}
+    for job in jobs.values():
+        by = job.added.by if job.added is not None else task.id
+        has_run = job.state is JobState.COMPLETED or not job.state.is_over
+        if has_run and by != task.id and by.split(".")[-2:-1] == name:
+            found.setdefault(by, []).append(job.id)
+    return {
+        by: tuple(calls)
+        for by, calls in found.items()
+        if any(is_left_behind(run, call) for call, _ in tasks_above(run, jobs[by]))
+    }
+
+
+def sign(
+    state: State,
+    run: Run,
+    jobs: Iterable[Job],
+    specs: Iterable[JobSpec],
+    at: Stamp,
+    *,
+    detached: Collection[JobId],
+) -> None:
+    """Note on new jobs who adds them, and how they were declared: people may change them later."""
+    attempt = _adding(state, run, at)
+    if attempt is not None:
+        for job, spec in zip(jobs, specs, strict=True):
+            declared = _digest(spec, version=state.version)
+            job.added = Added(attempt.job, attempt.number, declared, job.id in detached)
+
+
+def abandon(turn: Turn, run: Run, job: Job) -> None:
+    """The job was cancelled, is out of time or starts over. What it has added is cancelled in an entry of
+    its own, at a settled run."""
+    if not run.is_grown:
+        return
+    run.orphaned[job.id] = None
+    if not run.orphans_due_ms:
+        run.orphans_due_ms = turn.at.now_ms
+        timers.set_timer(turn.state, timers.ORPHANS, run.id, due_ms=run.orphans_due_ms)
+
+
+def orphans(run: Run) -> list[JobId]:
+    """The live jobs that such tasks have added, unless they were told to go on or the task runs again. Of
+    one that starts over, the futures that do not run: it waits for the others."""
+    return [
+        job.id
+        for job in read_only(run.jobs).values()
+        if job.added is not None
+        and not job.state.is_over
+        and not job.added.is_detached
+        and job.added.by in run.orphaned
+        and (
+            run.jobs[job.added.by].state.is_over
+            or (job.state is JobState.PENDING and is_left_behind(run, job) and is_future(job))
+        )
+    ]
+
+
+def _adding(state: State, run: Run, at: Stamp) -> Attempt | None:
+    """The attempt that lets its own run grow."""
+    attempt = state.attempts.get(at.attempt) if state.version >= Since.ADDED_JOBS else None
+    return attempt if attempt is not None and attempt.run == run.id else None
+
+
+def _predates_inputs(state: State, run: Run, added: Added, attempt: Attempt) -> bool:
+    """Whether the task has completed, or its inputs have changed, since it declared the job."""
+    since_ms, first = reset_ms(run, attempt.job), attempt.number
+    for one in reversed(run.jobs[attempt.job].history):
+        if one.assigned_ms < since_ms or not (one.cause or one.exit_code):
+            return added.attempt < first and state.version >= Since.REPLACED_JOBS
+        first -= 1
+    return False
+
+
+def _is_replaceable(run: Run, job: Job, spec: JobSpec) -> bool:
+    """Services, gates, sub-runs and expanded foreach jobs have records that outlive a rerun."""
+    return spec.type == decode_spec(job).type == "run" and job.id not in run.foreach
+
+
+def _has_old_code(run: Run, job: Job, spec: JobSpec) -> bool:
+    """A call that got its caller's changed files has its own project, which new code does not reach."""
+    if spec.call is None or not run.replaced_code:
+        return False
+    before = decode_spec(job)
+    return before.bundle != spec.bundle and not follows_run(run, job, before)
+
+
+def _is_stale(run: Run, job: Job, task: JobId) -> bool:
+    """Whether it ran for other inputs than the task has now."""
+    return job.state.is_over and (job.started_ms or job.ended_ms) < reset_ms(run, task)
+
+
+def _runs_again(run: Run, job: Job, task: Job) -> bool:
+    """Whether it has failed, was cancelled with the task, or has ended before the task completed."""
+    if not job.state.is_over or not asks_for_worker(job):
+        return False
+    if job.added is not None and job.added.is_outdated:
+        return True
+    if _is_resumed_for(job, task) or _is_replayed(run, job, task):
+        return False
+    if job.state is JobState.CANCELLED:  # while the task ran it was meant by itself
+        return not any(one.assigned_ms <= job.ended_ms < one.ended_ms for one in task.history)
+    ends = (one.ended_ms for one in task.history if not one.cause and not one.exit_code)
+    return job.state in _FAILED or job.started_ms < max(ends, default=0)
+
+
+def _is_replayed(run: Run, job: Job, task: Job) -> bool:
+    """Whether the task had gone on after this future failed, and has only been interrupted since."""
+    progress = progress_of(run, task)
+    has_failed = job.state in _FAILED or job.state is JobState.SKIPPED
+    if progress is None or not has_failed or job.ended_ms > progress.replays_ms:
+        return False
+    return (
+        job.added is not None and attempt_of(job.added) >= progress.first_attempt and is_future(job)
+    )
+
+
+def _is_resumed_for(job: Job, task: Job) -> bool:
+    """Whether the task has only been suspended since the job ended: it is to hear how."""
+    if not task.history or task.history[-1].cause != SUSPENDED:
+        return False
+    return all(one.cause == SUSPENDED for one in task.history if one.ended_ms >= job.ended_ms)
+
+
+def _digest(spec: JobSpec, *, version: int) -> bytes:
+    """Of the declaration. The code of a call is that of its caller, which may have been mended. Equal
+    values pickle to different bytes, so of a pickled call only the id tells the arguments."""
+    if spec.call is not None and spec.call.serializer and version >= Since.UNSTABLE_PICKLES:
+        spec = msgspec.structs.replace(spec, call=spec.call.without_arguments())
+    if (call := spec.call) is not None and (call.notes or call.alias or call.returns_plain):
+        # The id tells them, and version 7 drops them.
+        call = msgspec.structs.replace(call, notes=b"", alias=(), returns_plain=False)
+        spec = msgspec.structs.replace(spec, call=call)
+    if spec.call is not None and spec.bundle:
+        spec = msgspec.structs.replace(spec, bundle=Digest(""))
+    if spec.bundle_times or spec.console or spec.program:
+        spec = msgspec.structs.replace(spec, bundle_times=Digest(""), console=b"", program="")
+    return hashlib.sha256(_encoder.encode(spec)).digest()[:_DIGEST_BYTES]

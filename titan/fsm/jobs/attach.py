@@ -1,0 +1,60 @@
+"""Jobs join a run: numbers, edges and counts. The run may be visible or still under construction.
+
+The jobs have been checked, one by one by `admission.py` and as a graph by `graph.py`. No handlers here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from titan.api.states import JobState
+from titan.fsm.budgets import debits
+from titan.fsm.files import blob_refs
+from titan.fsm.jobs import lifecycle
+from titan.fsm.rules.retry_policy import new_service
+from titan.fsm.state.features import Feature
+from titan.fsm.state.model import Job, Run, State
+from titan.ids import JobId
+
+
+def grow(state: State, run: Run, new: Sequence[Job]) -> None:
+    """Add checked jobs with their edges; they wait for those parents that have not ended.
+
+    Whoever lets a visible run grow has asked `budgets.why_not_more`: here the jobs are debited, and
+    those without room wait. A run under construction is debited as a whole when it begins.
+    """
+    connect(state, run, new)
+    if run.id in state.runs:
+        debits.debit(state, run, new)
+
+
+def connect(state: State, run: Run, new: Sequence[Job]) -> None:
+    """The same for jobs that cost nothing."""
+    seq = state.next_job_seq
+    for job in new:
+        job.seq = seq
+        seq += 1
+        run.jobs[job.id] = job
+        if job.features & Feature.SERVICE:
+            run.services[job.id] = new_service(job)
+    state.next_job_seq = seq
+    nobody_ended = len(run.counts) == (JobState.PENDING in run.counts) and not any(
+        service.released for service in run.services.values()
+    )
+    shared: dict[tuple[JobId, ...], tuple[JobId, ...]] = {}
+    for job in new:
+        if job.parents:
+            _connect(run, job, shared=shared)
+            job.waiting_for = len(job.parents) if nobody_ended else lifecycle.waiting_for(run, job)
+    blob_refs.hold(state, blob_refs.of_jobs(new))
+    if new:
+        run.counts[JobState.PENDING] = run.counts.get(JobState.PENDING, 0) + len(new)
+
+
+def _connect(run: Run, job: Job, *, shared: dict[tuple[JobId, ...], tuple[JobId, ...]]) -> None:
+    """Tie a job to its parents. Names are their own strings and equal tuples are one, to save memory."""
+    above = [run.jobs[name] for name in dict.fromkeys(job.parents)]
+    parents = tuple([parent.id for parent in above])
+    job.parents = shared.setdefault(parents, parents)
+    for parent in above:
+        lifecycle.link(parent, child=job.id)

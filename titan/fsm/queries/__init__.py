@@ -1,0 +1,1 @@
+"""Answers queries from the state, and changes nothing. `views.py` lists every query."""

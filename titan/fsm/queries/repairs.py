@@ -1,0 +1,343 @@
+"""The preview of a repair: which runs and jobs its selection names, and what would happen to each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.api.activity import SearchRuns
+from titan.api.backfills import query_by_day
+from titan.api.fanouts import CALLS
+from titan.api.filters import RUN_STATES, state_named
+from titan.api.repairs import PlanRepair, Repair, RepairRun, RepairView, RunRepair
+from titan.api.schedules import GetScheduledRuns, ScheduledRun
+from titan.api.states import RunState
+from titan.errors import LimitExceeded, NotFound, UserError
+from titan.fsm.activity.search import narrowed
+from titan.fsm.dates import needs
+from titan.fsm.dates.passed_over import passed_over
+from titan.fsm.dates.results import covered, scheduled_runs, unusual_parameters
+from titan.fsm.dates.superseded import newer_successes, successors
+from titan.fsm.jobs import foreach
+from titan.fsm.kernel.handlers import Budget
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.mutations.marking import MARKABLE
+from titan.fsm.repairs.backfills import stops
+from titan.fsm.repairs.handlers import check
+from titan.fsm.repairs.versions import is_waiting
+from titan.fsm.results.callers import tasks_above
+from titan.fsm.rules import fan_outs
+from titan.fsm.rules.origin import wanted_parameters
+from titan.fsm.state.model import Job, Run, State
+from titan.ids import JobId, RunId
+from titan.limits import BACKFILL_TIMES_MAX, REPAIR_RUNS_MAX
+from titan.spec.cron import Calendar
+from titan.spec.dates import ranges_of
+from titan.spec.edition_rules import Rule
+from titan.spec.namespaces import plain, qualified
+from titan.spec.problems import did_you_mean
+from titan.spec.timetable import date_at, times_on
+
+_SHOWN_MAX: Final = 3
+
+
+def latest_version(state: State, run: Run) -> int:
+    """Of the run's saved pipeline; 0 if it has none."""
+    saved = state.pipelines.get(qualified(run.namespace, run.pipeline)) if run.pipeline else None
+    return 0 if saved is None else saved.latest.number
+
+
+def plan_repair(state: State, query: PlanRepair) -> RepairView:
+    """Answers `PlanRepair`."""
+    repair = query.repair
+    if repair.latest and repair.action != "rerun":
+        raise UserError(f"only a rerun can take the latest version, not {repair.action}")
+    if repair.keep_completed and repair.action != "rerun":
+        raise UserError(f"only a rerun can keep completed jobs, not {repair.action}")
+    _check_pipeline(state, repair.pipeline)
+    matching = _matching(state, repair)
+    is_filtered = not repair.runs and repair.action != "cancel"
+    newer = covered(state, matching) | successors(state, matching) if is_filtered else {}
+    rest = [run for run in matching if run.id not in newer]
+    asked = dict(wanted_parameters(repair.parameters))
+    passed = passed_over(state, rest, asked=asked) if is_filtered else {}
+    runs = {run.id: run for run in rest if run.id not in passed}
+    if len(runs) > REPAIR_RUNS_MAX:
+        raise LimitExceeded(
+            f"{len(runs)} runs match; one repair takes at most {REPAIR_RUNS_MAX}",
+            hint="narrow the selection by dates or time",
+        )
+    left_out = [
+        replace(_left_out(state, run, why=f"superseded by run {by}"), superseded_by=by)
+        for run in matching
+        if (by := newer.get(run.id)) and by not in runs
+    ]
+    left_out += [_left_out(state, state.runs[name], why=one.why) for name, one in passed.items()]
+    if repair.action == "rerun" and not (repair.runs or repair.state):
+        behind = (run for run in _behind(state, repair) if run.id not in passed)
+        left_out += [_left_behind(state, run) for run in behind if run.id not in runs]
+    if is_filtered and repair.pipeline:
+        left_out += _failed_sub_runs(state, repair)
+    found = [_plan(state, run, repair) for run in runs.values()]
+    if repair.action != "cancel":
+        later = newer_successes(list(runs.values()), among=state.runs.values())
+        found = [_with_newer_success(state, plan, later.get(plan.run)) for plan in found]
+    found += [
+        RunRepair(run=name, refused="unknown_run", why=f"run {name[:200]} not found")
+        for name in dict.fromkeys(repair.runs)
+        if name not in state.runs
+    ]
+    gone = list(forgotten(state, repair))
+    found += [one for one in gone if one.refused][:REPAIR_RUNS_MAX]
+    left_out += [one for one in gone if not one.refused]
+    return RepairView(
+        action=repair.action,
+        dry_run=True,
+        runs=[one for one in found if not one.refused],
+        refused=[one for one in found if one.refused],
+        left_out=left_out[-REPAIR_RUNS_MAX:],
+        backfills=list(stops(state, repair)),
+    )
+
+
+def runs_for_plan(state: State, runs: list[Run], repair: Repair) -> list[Run]:
+    """Return those of the runs that the loops of `plan_repair` need."""
+    candidates = [
+        run
+        for run in (() if repair.runs else runs)
+        if run.state is RunState.FAILED
+        or _is_behind(state, run)
+        or _is_candidate(state, run, repair)
+    ]
+    wanted = {*repair.runs, *(run.id for run in narrowed(state, candidates, search_of(repair)))}
+    return [
+        run for run in runs if run.id in wanted or (run.trigger and run.state is RunState.COMPLETED)
+    ]
+
+
+def _with_newer_success(state: State, plan: RunRepair, newer: RunId | None) -> RunRepair:
+    if newer is None:
+        return plan
+    run = state.runs[plan.run]
+    saved = state.pipelines.get(qualified(run.namespace, run.pipeline))
+    asks = saved is not None and Rule.CONFIRMED_OLD_EVENTS.applies(saved.latest.edition)
+    return replace(plan, newer_success=newer, needs_confirmation=asks)
+
+
+def _left_out(state: State, run: Run, *, why: str) -> RunRepair:
+    values = unusual_parameters(state, run)
+    return RunRepair(run=run.id, name=run.name, date=run.date, parameters=values, why=why)
+
+
+def _failed_sub_runs(state: State, repair: Repair) -> list[RunRepair]:
+    failed = [run for run in state.runs.values() if run.parent_run and run.state is RunState.FAILED]
+    return [
+        _left_out(state, run, why=f"it is a sub-run; repair its parent, {run.parent_run}")
+        for run in narrowed(state, failed, search_of(repair))
+    ]
+
+
+def _check_pipeline(state: State, name: str) -> None:
+    """A misspelled name must not look like a pipeline without failures."""
+    if name and name not in state.pipelines and (state.namespace, name, "") not in state.named_runs:
+        known = {*map(plain, state.pipelines), *(named for _, named, _ in state.named_runs)}
+        raise NotFound(f"pipeline '{name[:200]}' not found{did_you_mean(name, sorted(known))}")
+
+
+def search_of(repair: Repair) -> SearchRuns:
+    """Its filters."""
+    return SearchRuns(
+        name=repair.pipeline,
+        state=state_named(repair.state, RUN_STATES),
+        date=repair.dates,
+        since_ms=repair.since_ms,
+        until_ms=repair.until_ms,
+        labels=repair.labels,
+        parameters=repair.parameters,
+    )
+
+
+def _behind(state: State, repair: Repair) -> list[Run]:
+    """The active runs for a date that match the filters and have an older version."""
+    runs = [run for run in state.runs.values() if _is_behind(state, run)]
+    return list(narrowed(state, runs, search_of(repair)))
+
+
+def _is_behind(state: State, run: Run) -> bool:
+    is_active = bool(run.date) and not (run.ended_ms or run.parent_run or run.services)
+    return is_active and run.pipeline_version < latest_version(state, run)
+
+
+def _left_behind(state: State, run: Run) -> RunRepair:
+    doing = "waits" if is_waiting(run) else "is active"
+    return RunRepair(
+        run=run.id,
+        name=run.name,
+        date=run.date,
+        version_before=run.pipeline_version,
+        latest_version=latest_version(state, run),
+        why=f"it {doing} with the older version {run.pipeline_version}",
+    )
+
+
+def _matching(state: State, repair: Repair) -> list[Run]:
+    """By date and then by age, which is also their order at a concurrency limit."""
+    search = search_of(repair)
+    if repair.runs:
+        runs = [state.runs[name] for name in dict.fromkeys(repair.runs) if name in state.runs]
+    elif search == SearchRuns():
+        raise UserError("specify what to repair", hint="runs, or a filter such as a pipeline")
+    else:
+        runs = [run for run in state.runs.values() if _is_candidate(state, run, repair)]
+    return sorted(narrowed(state, runs, search), key=lambda run: (run.date, run.created_ms))
+
+
+def may_match(run: Run, repair: Repair) -> bool:
+    """Whether `_is_candidate` can hold, as far as a run tells without its jobs."""
+    is_unfinished = not run.ended_ms or run.state is RunState.FAILED
+    return not run.parent_run and bool(
+        repair.state or is_unfinished or run.tolerated or run.partial
+    )
+
+
+def _is_candidate(state: State, run: Run, repair: Repair) -> bool:
+    """A sub-run is repaired through its parent, and a deploy by another deploy."""
+    if run.parent_run or run.rollout is not None:
+        return False
+    if repair.state:
+        return True
+    if repair.action == "cancel":
+        return not run.ended_ms
+    if repair.latest and _is_behind(state, run) and is_waiting(run):
+        return True
+    return run.state is RunState.FAILED or _has_tolerated(run, repair)
+
+
+def _has_tolerated(run: Run, repair: Repair) -> bool:
+    """Whether the run has completed despite a failure that the repair is about. A call whose task has
+    caught its error is none."""
+    if not (run.tolerated or run.partial) or run.state is not RunState.COMPLETED:
+        return False
+    if not (repair.jobs or repair.items):
+        return repair.action == "rerun" and (bool(run.partial) or "" in run.tolerated.values())
+    named, failed = _jobs(run, repair), {*run.tolerated, *run.tolerated.values(), *run.partial}
+    return not isinstance(named, Rejected) and not failed.isdisjoint(named)
+
+
+def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
+    latest = latest_version(state, run)
+    view = RunRepair(
+        run=run.id,
+        name=run.name,
+        date=run.date,
+        parameters=unusual_parameters(state, run),
+        is_over=run.ended_ms != 0,
+        version_before=run.pipeline_version,
+        version=run.pipeline_version,
+        latest_version=latest,
+    )
+    jobs = _jobs(run, repair)
+    if isinstance(jobs, Rejected):
+        return replace(view, refused=jobs.code, why=jobs.why)
+    command = RepairRun(
+        run=run.id,
+        action=repair.action,
+        jobs=jobs,
+        version=(latest or 1) if repair.latest else 0,  # without a pipeline, `check` says why
+        keep_completed=repair.keep_completed,
+    )
+    found = check(state, run, command, budget=Budget())
+    if isinstance(found, Rejected):
+        return replace(view, refused=found.code, why=found.why)
+    return replace(view, selected=jobs, **found.result._asdict())
+
+
+def _named(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
+    """A name may stand for the calls of a function. An unfinished task is rerun with its call."""
+    found: dict[JobId, None] = {}
+    for name in map(JobId, repair.jobs):
+        calls = [] if name in run.jobs else _calls_named(run, name)
+        makers = {(one.added.by, one.added.attempt) for one in calls if one.added}
+        if len(makers) > len({by for by, _ in makers}):  # older ones may have outdated arguments
+            some = ", ".join(one.id for one in calls[-_SHOWN_MAX:])
+            why = f"several attempts have made calls of '{name[:200]}'; name one, such as {some}"
+            return Rejected("invalid", why)
+        found |= dict.fromkeys([one.id for one in calls] or [name])
+    for name in list(found) if repair.action == "rerun" else ():
+        tasks = [task for _, task in tasks_above(run, run.jobs[name])] if name in run.jobs else []
+        while tasks and not (tasks[-1].state in MARKABLE and tasks[-1].id not in run.tolerated):
+            tasks.pop()
+        found |= dict.fromkeys(task.id for task in tasks)
+    return tuple(found)
+
+
+def _calls_named(run: Run, name: str) -> list[Job]:
+    """As the grid shows it, such as `etl.extract`, or else without the names of its callers."""
+    wanted = name.removesuffix(CALLS) + CALLS
+    groups = [(fan_outs.group_of(job), job) for job in run.jobs.values()]
+    return [job for group, job in groups if group == wanted] or [
+        job for group, job in groups if group.endswith(f".{wanted}")
+    ]
+
+
+def _jobs(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
+    """The IDs that the selection means. With items, `jobs` names the fan-outs to look in."""
+    if not repair.items:
+        return _named(run, repair)
+    found: dict[str, list[JobId]] = {item: [] for item in repair.items}
+    for job in run.jobs.values():
+        group, item = fan_outs.group_and_item(job)
+        is_listed = group not in run.foreach or not foreach.is_surplus(run, job.id, of=JobId(group))
+        is_wanted = not repair.jobs or not {group, group.removesuffix("()")}.isdisjoint(repair.jobs)
+        if group and item in found and is_listed and is_wanted:
+            found[item].append(job.id)
+    for item, names in found.items():
+        if not names:
+            return Rejected("unknown_job", f"run {run.id} has no item '{item[:200]}'")
+        if len(names) > 1 and not repair.jobs:  # in several stages: the one where it has stopped
+            found[item] = [name for name in names if run.jobs[name].state in MARKABLE][:1] or names
+    return tuple([name for names in found.values() for name in names])
+
+
+def forgotten(state: State, repair: Repair) -> Iterator[RunRepair]:
+    """A failure that only the ledger remembers is refused. Dates without any result share one entry,
+    which has no run: they may have failed too."""
+    is_narrowed = repair.runs or repair.labels or repair.parameters
+    if not repair.dates or repair.action == "cancel" or is_narrowed:
+        return
+    if repair.since_ms or repair.until_ms or repair.state.upper() not in ("", "FAILED"):
+        return
+    for name, pipeline, times in _times(state, repair):
+        remedy = f"use `titan schedules backfill {name} --dates"
+        for one in times:
+            if one.state == RunState.FAILED.value and one.run not in state.runs:
+                why = f"it has failed, and retention has removed it; {remedy} {one.date} --failed`"
+                yield RunRepair(
+                    run=one.run, name=pipeline, date=one.date, refused="unknown_run", why=why
+                )
+        if days := sorted({one.date for one in times if not one.run}):
+            dates = days[0] if len(days) == 1 else f"{days[0]}..{days[-1]}"
+            why = f"no run is kept for {len(days)} of these dates; {remedy} {dates} --missing`"
+            yield RunRepair(run=RunId(""), name=pipeline, date=dates, why=why)
+
+
+def _times(state: State, repair: Repair) -> Iterator[tuple[str, str, list[ScheduledRun]]]:
+    """What can be backfilled, with its pipeline and its past times on the dates."""
+    for schedule in state.schedules.values():
+        if repair.pipeline in ("", schedule.pipeline):
+            with suppress(ValueError):  # this master cannot fire it either
+                calendar = Calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
+                each = (at for one in ranges_of(repair.dates) for at in times_on(calendar, *one))
+                past = {at for at in islice(each, BACKFILL_TIMES_MAX) if at <= state.now_ms}
+                times = tuple((at, date_at(calendar, at)) for at in sorted(past))
+                query = GetScheduledRuns(name=schedule.name, times=times)
+                yield schedule.name, schedule.pipeline, scheduled_runs(state, query)
+    for name in map(plain, state.ledgers):
+        is_free = name not in state.schedules and repair.pipeline in ("", name)
+        if is_free and needs.starting_trigger(state, name):
+            with suppress(UserError):  # too many dates
+                yield name, name, scheduled_runs(state, query_by_day(name, repair.dates))

@@ -1,0 +1,142 @@
+"""Replicas and deploys' jobs that are not confirmed stopped. Owns `Worker.stopping` and `.unconfirmed`.
+
+A worker that is cut off keeps its processes until it returns. The masters notice that some time later, so
+a stop just before then counts too, unless the worker has reported the exit.
+`exits.py` says what waits for that.
+
+A job of a deploy may be a migration, whose effects no fence rejects. It counts as running until its worker
+reports otherwise, leaves or is confirmed off. Until then neither its retry nor what depends on it starts,
+and no other deploy of the file runs jobs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.api.states import SUSPENDED
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.replicas.deployments import is_own_job
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.features import Feature
+from titan.fsm.state.model import Attempt, Exiting, Job, Run, State, UnconfirmedJob, Worker
+from titan.ids import AttemptId, JobId, RunId
+from titan.limits import LIST_PAGE_MAX, STOP_ASSUMED_MS, STOP_UNCONFIRMED_MS
+from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
+
+_BY_ITSELF: Final = ("retracted", "left", SUSPENDED)  # the causes that come from the worker or task
+
+
+def note(turn: Turn, attempt: Attempt) -> None:
+    """The attempt of a replica or a volume's writer was closed without a report from its worker."""
+    if turn.state.version < Since.UNCONFIRMED_STOPS:
+        return
+    run = turn.state.runs[attempt.run]
+    job, service = run.jobs[attempt.job], run.services.get(attempt.job)
+    spec, stopping = decode_spec(job), turn.state.workers[attempt.worker].stopping
+    stopping[attempt.id] = Exiting(
+        run=run.id,
+        job=job.id,
+        since_ms=turn.at.now_ms,
+        stop_ms=spec.stop_timeout_ms or STOP_ASSUMED_MS,
+        service="" if service is None else qualified(run.namespace, service.of or job.id),
+        is_local=service is not None and service.ends_with_run,
+        stops_first=spec.update == "stop_first",
+        has_volumes=bool(job.features & Feature.VOLUME),
+    )
+    if len(stopping) > LIST_PAGE_MAX:
+        del stopping[min(stopping, key=lambda number: (stopping[number].stops_first, number))]
+
+
+def note_strangers(turn: Turn, worker: Worker, holds: tuple[AttemptId, ...]) -> None:
+    """The first join after a restore: any attempt that the backup lacks may be a stop-first replica."""
+    for number in holds[:LIST_PAGE_MAX]:
+        if number not in turn.state.attempts and number not in worker.stopping:
+            worker.stopping[number] = Exiting(
+                run=RunId(""), job=JobId(""), since_ms=turn.at.now_ms, stop_ms=STOP_ASSUMED_MS
+            )
+
+
+def note_exits(worker: Worker, attempts: tuple[AttemptId, ...]) -> None:
+    """The worker has reported that their processes are gone."""
+    for number in attempts:
+        worker.unconfirmed.pop(number, None)
+        worker.stopping.pop(number, None)
+
+
+def forget_heard(turn: Turn, worker: Worker) -> None:
+    """A worker that has stayed online for long enough after a stop has carried it out."""
+    if worker.online and worker.stopping:
+        since_ms = turn.at.now_ms - STOP_UNCONFIRMED_MS
+        worker.stopping = {
+            number: one
+            for number, one in worker.stopping.items()
+            if one.since_ms + one.stop_ms >= since_ms
+        }
+
+
+def replicas(state: State) -> Iterator[tuple[Run, Job, Worker]]:
+    """Those on offline workers whose jobs have ended. For readers."""
+    for worker in state.workers.values():
+        stops = () if worker.online else worker.stopping.values()
+        for run_id, name in dict.fromkeys((one.run, one.job) for one in stops):
+            run = state.runs.get(run_id)
+            if run is not None and name in run.services and run.jobs[name].state.is_over:
+                yield run, run.jobs[name], worker
+
+
+def note_job(turn: Turn, run: Run, attempt: Attempt, *, cause: str) -> None:
+    """An attempt is closed without a result. If it is of a deploy's job, wait for its exit."""
+    if run.rollout is None or cause in _BY_ITSELF or not is_own_job(run, attempt.job):
+        return
+    turn.state.workers[attempt.worker].unconfirmed[attempt.id] = UnconfirmedJob(
+        run=run.id,
+        job=attempt.job,
+        pipeline=qualified(run.namespace, run.name),
+        since_ms=turn.at.now_ms,
+        stop_ms=decode_spec(run.jobs[attempt.job]).stop_timeout_ms or STOP_ASSUMED_MS,
+    )
+    seen, queue = {attempt.job}, [attempt.job]
+    for name in queue:
+        if name not in run.services:
+            run.rollout.parked.setdefault(name, ())
+        new = [one for one in run.jobs[name].children if one not in seen]
+        seen.update(new)
+        queue += new
+
+
+def worker_joined(turn: Turn, worker: Worker) -> None:
+    """It now kills whatever is not live."""
+    worker.stopping = {
+        number: replace(one, since_ms=turn.at.now_ms)
+        for number, one in worker.stopping.items()
+        if number not in worker.live
+    }
+    for one in worker.unconfirmed.values():
+        one.since_ms = turn.at.now_ms
+
+
+def worker_stopped(worker: Worker) -> None:
+    """Nothing runs there."""
+    worker.stopping, worker.unconfirmed = {}, {}
+
+
+def all_jobs(state: State) -> Iterator[tuple[UnconfirmedJob, Worker]]:
+    """The jobs of all deploys that may still run."""
+    return (
+        (one, worker) for worker in state.workers.values() for one in worker.unconfirmed.values()
+    )
+
+
+def jobs(state: State, run: Run) -> list[tuple[UnconfirmedJob, Worker]]:
+    """Those of one deploy."""
+    return [found for found in all_jobs(state) if found[0].run == run.id]
+
+
+def why_unknown(worker: Worker) -> str:
+    """The reason of a job that fails its deploy because nothing says whether it has run."""
+    what = "has not confirmed its exit" if worker.online else "is offline"
+    return f"its outcome is unknown: worker {worker.name or worker.id} {what}"

@@ -1,0 +1,245 @@
+"""Which calls belong to their tasks: a task has gone on with the outcome, or will make the call anew.
+
+No edge says so. Such a call cannot run again by itself, because the task's result would remain that of the
+old outcome, or the call would run beside its replacement. Changes nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping
+from typing import Final
+
+from titan.api.states import SUSPENDED, JobState
+from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, WAIT_WORK
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.results.tolerance import FAILURES
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.inputs import Progress
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import Added, Step
+from titan.fsm.state.watched import read_only
+from titan.ids import JobId
+from titan.spec.tolerance import CALLER
+from titan.spec.version_gates import Since
+
+_SIGNALLED: Final = 128  # exit codes from here on
+
+
+def is_future(job: Job) -> bool:
+    """Whether a task has made the call with `submit` or `map`, and so ends after it."""
+    return job.added is not None and decode_spec(job).allow_failure == CALLER
+
+
+def has_futures(run: Run, task: Job) -> bool:
+    """Whether it has made calls, in a program that does not rely on them never running twice."""
+    progress = progress_of(run, task)
+    return progress is not None and progress.has_futures
+
+
+def has_past(state: State, run: Run, task: Job) -> bool:
+    """Whether its next attempt has to look at earlier calls or at its history."""
+    progress = progress_of(run, task)
+    if progress is not None and (progress.has_futures or progress.history):
+        return True
+    return CLEANUP_AFTER_STEPS in steps_of(state, run, task)
+
+
+def progress_of(run: Run, task: Job) -> Progress | None:
+    """Its record, if it has one."""
+    return None if run.inputs is None else run.inputs.progress.get(task.id)
+
+
+def starts_over(
+    state: State, run: Run, task: Job, *, is_rerun: bool = True, keeps_calls: bool = False
+) -> bool:
+    """Whether its next attempt makes its calls anew although its inputs are the same.
+
+    It does, unless it is written to be replayed or is told to keep its calls. Even then it does if it
+    has completed, or has failed after futures that may have undone earlier ones. After an interruption
+    it goes on instead, and finds the failures that it had seen. So does a task with steps after a failure:
+    its steps do not run again, and would no longer fit the calls.
+    """
+    progress = progress_of(run, task)
+    if progress is None or not task.history:
+        return False
+    last = task.history[-1]
+    if not (last.cause or last.exit_code):
+        return True
+    recorded = steps_of(state, run, task)
+    if progress.has_futures and any(one.work != WAIT_WORK for one in recorded.values()):
+        return CLEANUP_ALONE in recorded
+    is_replayable = task.id in state.steps.get(run.id, ()) or progress.replays
+    if not (is_replayable or keeps_calls or progress.keeps_calls or last.cause == SUSPENDED):
+        return True
+    return bool(progress.went_on_ms) and (has_raised(task) or is_rerun)
+
+
+def has_raised(task: Job) -> bool:
+    """Whether its last attempt has failed by itself."""
+    return any(not one.cause and 0 < one.exit_code < _SIGNALLED for one in task.history[-1:])
+
+
+def steps_of(state: State, run: Run, task: Job) -> Mapping[str, Step]:
+    """By key, in order, with its recorded waits."""
+    found = state.steps.get(run.id, {}).get(task.id)
+    return {} if found is None else found.made
+
+
+def why_in_steps(state: State, run: Run, job: Job) -> Rejected | None:
+    """Why the call cannot run again: a later step may hold its outcome, and would be replayed."""
+    for call, task in tasks_above(run, job) if job.state.is_over else ():
+        progress = progress_of(run, task)
+        assert progress is not None
+        is_seen = job.state is JobState.COMPLETED or job.ended_ms <= progress.went_on_ms
+        if not is_seen or is_left_behind(run, call) or starts_over(state, run, task):
+            continue
+        recorded = (one for one in steps_of(state, run, task).values() if one.work != WAIT_WORK)
+        if step := next((one for one in recorded if one.ended_ms >= job.ended_ms), None):
+            why = f"step '{step.name}' of job '{task.id}' may have used the outcome of '{job.id}'"
+            return Rejected("not_ready", f"{why}, and does not run again; start a new run")
+    return None
+
+
+def tasks_above(run: Run, job: Job) -> Iterator[tuple[Job, Job]]:
+    """The call with its task, then that task with its own and so on, as far as they have futures."""
+    while job.added is not None:
+        task = read_only(run.jobs)[job.added.by]
+        if not has_futures(run, task) or decode_spec(job).call is None:
+            return
+        yield job, task
+        job = task
+
+
+def attempt_of(added: Added) -> int:
+    """The attempt of its task that a job's outcome belongs to."""
+    return max(added.attempt, added.reopened_in)
+
+
+def is_below_submit(run: Run, job: Job) -> bool:
+    """Whether it, or a task above it, is a call from `submit` or a saved task."""
+    while True:
+        call = decode_spec(job).call
+        if is_future(job) or (call is not None and (call.returns_plain or call.takes_parameters)):
+            return True
+        if job.added is None:
+            return False
+        job = read_only(run.jobs)[job.added.by]
+
+
+def tolerated_count(run: Run) -> int:
+    """The run's tolerated failures, with those of its completed sub-runs, without replaced calls."""
+    jobs = read_only(run.jobs)
+    below = (count for name, count in run.partial.items() if name not in run.foreach)
+    return sum(not is_left_behind(run, jobs[name]) for name in run.tolerated) + sum(below)
+
+
+def is_left_behind(run: Run, job: Job) -> bool:
+    """Whether it is a call whose task has started over since."""
+    if job.added is None or run.inputs is None:
+        return False
+    progress = run.inputs.progress.get(job.added.by)
+    if progress is None or not progress.has_futures:
+        return False
+    return attempt_of(job.added) < progress.first_attempt and decode_spec(job).call is not None
+
+
+def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) -> Rejected | None:
+    """Why the job cannot run again. `rerun`: the jobs that would with it."""
+    if state.version < Since.USED_CALLS:
+        return None
+    if refusal := why_in_steps(state, run, job):
+        return refusal
+    top, is_covered, how = job, True, ""
+    while True:
+        if (caller := _user_of(run, top)) is not None:
+            how = "used the result of" if job.state is JobState.COMPLETED else "gone on without"
+            how = f"has {how} '{job.id}'"
+        elif (caller := _replacer_of(state, run, top)) is not None:
+            how = f"repeats '{job.id}' when it runs again"
+        else:
+            break
+        top, is_covered = caller, is_covered and caller.id in rerun
+    if is_covered:
+        return None
+    return Rejected("not_ready", f"job '{top.id}' {how}; {how_to_rerun(run, top)}")
+
+
+def how_to_rerun(run: Run, task: Job, *, options: str = "") -> str:
+    """The remedy in a refusal."""
+    first = "" if task.state.is_over else "once it has ended, "
+    return f"{first}use `titan rerun {run.id} --from {task.id}{options}`"
+
+
+def top_task(run: Run, job: Job) -> Job:
+    """The outermost of `tasks_above`, or else the job."""
+    return [job, *(task for _, task in tasks_above(run, job))][-1]
+
+
+def _replacer_of(state: State, run: Run, job: Job) -> Job | None:
+    """The nearest task above it that has replaced it, or is unfinished and will repeat it."""
+    for call, task in tasks_above(run, job):
+        is_between_attempts = not task.live and task.state is not JobState.COMPLETED
+        if is_left_behind(run, call) or (
+            is_between_attempts and is_made_again(state, run, job, rerun=(task.id,))
+        ):
+            return task
+    return None
+
+
+def is_made_again(
+    state: State, run: Run, job: Job, *, rerun: Container[JobId], keeps_calls: bool = False
+) -> bool:
+    """Whether a task in `rerun` gets to this call by itself: it starts over, or replays up to it."""
+    is_reached = True
+    for call, task in tasks_above(run, job):
+        is_reached = (
+            (is_reached and call.state is not JobState.COMPLETED)
+            or is_left_behind(run, call)
+            or starts_over(state, run, task, keeps_calls=keeps_calls)
+        )
+        if is_reached and task.id in rerun:
+            return True
+    return False
+
+
+def is_dropped(run: Run, job: Job) -> bool:
+    """Whether a cancelled job is a future, or a call below one, that its task has gone on without."""
+    jobs = read_only(run.jobs)
+    while job.added is not None:
+        caller = jobs[job.added.by]
+        if caller.state is not JobState.CANCELLED:
+            return (_has_outcome(run, caller) or caller.id in run.marks) and is_future(job)
+        job = caller
+    return False
+
+
+def _user_of(run: Run, job: Job) -> Job | None:
+    if job.added is None:
+        return None
+    caller = read_only(run.jobs)[job.added.by]
+    if run.tolerated.get(job.id) == caller.id:
+        return caller
+    if job.state is JobState.CANCELLED:
+        return caller if is_dropped(run, job) else None
+    # The failure of a call that is no future fails the run, although its caller may have caught it.
+    is_caught = job.state in FAILURES and job.ended_ms >= _began_ms(caller)
+    if not (is_caught or _has_outcome(run, job)) or decode_spec(job).call is None:
+        return None
+    if caller.live:  # of its other calls, it may be the one that asks for the rerun
+        return caller if is_future(job) and _has_outcome(run, job) else None
+    return caller if _has_outcome(run, caller) and job.ended_ms <= caller.ended_ms else None
+
+
+def _began_ms(task: Job) -> int:
+    """When it last started other than after a suspension. It repeats the calls that failed earlier."""
+    began_ms = 0
+    for number, one in enumerate(reversed(task.history)):
+        if number and one.cause != SUSPENDED:
+            break
+        began_ms = one.assigned_ms
+    return began_ms
+
+
+def _has_outcome(run: Run, job: Job) -> bool:
+    """Whether it has ended in a way that the run accepts."""
+    return job.state is JobState.COMPLETED or job.id in run.tolerated

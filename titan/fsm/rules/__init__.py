@@ -1,0 +1,1 @@
+"""Read-only rules about jobs and runs, which handlers, queries and the scheduler share."""

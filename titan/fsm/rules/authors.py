@@ -1,0 +1,121 @@
+"""The authors of a job: who decided what it runs, and so whose rights and name it has.
+
+The first author submitted or added the job, and the others edited its arguments, variables, parents or
+code. It has the name of the last one, and only the rights that all of them have: neither an editor nor
+the author of what was edited gains the other's. Most jobs have one author, the owner of their run, and
+store nothing. `titan/master/access/job_identity.py` turns authors into permissions.
+
+A name can be given out again, so an author is a name and a generation. Only `user_of` finds the user.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from titan.fsm.kernel.handlers import Stamp
+from titan.fsm.state.model import Attempt, Job, Run, State
+from titan.fsm.state.records import Author, Authors, Schedule
+from titan.fsm.state.security import User
+from titan.fsm.state.triggers import Trigger
+from titan.fsm.state.watched import read_only
+from titan.ids import JobId
+from titan.spec.version_gates import Since
+
+
+def named(state: State, name: str, token: str = "") -> Author:
+    """The user who has this name now."""
+    user = state.trust.users.get(name)
+    if user is not None:
+        return Author(name, token, user.generation)
+    # The request may have been admitted just before the deletion: see `former.py`.
+    keys = (key.split("/", 2) for key in reversed(state.trust.former))
+    return Author(name, token, next((int(key[1]) for key in keys if key[2:] == [name]), 0))
+
+
+def user_of(state: State, author: Author) -> User | None:
+    """None once the user is deleted, even if somebody has the name again."""
+    user = state.trust.users.get(author.name)
+    return user if user is not None and user.generation == author.generation else None
+
+
+def owner_of(work: Run | Schedule | Trigger) -> Author:
+    """Who has submitted or set it."""
+    return Author(work.owner, work.token, work.generation)
+
+
+def set_owner(work: Run | Schedule | Trigger, owner: Author) -> None:
+    """The only way to set `owner`, which means nothing without its generation."""
+    work.owner, work.token, work.generation = owner.name, owner.token, owner.generation
+
+
+def in_run(run: Run) -> Iterator[Author]:
+    """Its owner and the authors of all its jobs, with repetitions."""
+    yield owner_of(run)
+    yield from run.authors
+    for job in read_only(run.jobs).values():
+        if job.authors:
+            yield from job.authors
+
+
+def of_run(run: Run) -> Authors:
+    """The authors of the jobs that it was submitted with."""
+    return run.authors or (owner_of(run),)
+
+
+def of_job(run: Run, job: Job) -> Authors:
+    """The authors of its next attempt."""
+    return job.authors or of_run(run)
+
+
+def of_attempt(state: State, attempt: Attempt) -> Authors:
+    """Those of its job when it was assigned: later changes do not reach it."""
+    return attempt.authors or of_run(state.runs[attempt.run])
+
+
+def of_schedule(state: State, schedule: Schedule) -> Authors:
+    """Who has set it. Empty if authors are not recorded."""
+    is_known = state.version >= Since.AUTHORS and state.trust.issuer and schedule.owner
+    return (owner_of(schedule),) if is_known else ()
+
+
+def of_command(state: State, at: Stamp, *, by: str) -> Authors:
+    """Who sends it; `by` is the name that the gateway has proved. Empty if authors are not recorded."""
+    if state.version < Since.AUTHORS or not state.trust.issuer:
+        return ()
+    attempt = state.attempts.get(at.attempt)
+    if attempt is not None:
+        return of_attempt(state, attempt)
+    return (named(state, by, at.token),) if by else ()  # only a caller without TLS has no name
+
+
+def joined(before: Authors, editors: Authors) -> Authors:
+    """The authors after an edit. The first one stays first, and the last editor comes last."""
+    others = (*(one for one in before[1:] if one not in editors), *editors)
+    return (before[0], *(others[1:] if others[0] == before[0] else others))
+
+
+def sign(run: Run, new: Iterable[Job], authors: Authors) -> None:
+    """Record who adds these jobs."""
+    if authors and authors != of_run(run):
+        for job in new:
+            job.authors = authors
+
+
+def note_edit(run: Run, names: Iterable[JobId], editors: Authors) -> None:
+    """Record who changes what these jobs run."""
+    default, known = of_run(run), dict[Authors, Authors]()
+    for name in names if editors else ():
+        before = read_only(run.jobs)[name].authors or default
+        if before not in known:
+            known[before] = joined(before, editors)
+        if known[before] != before:
+            run.jobs[name].authors = known[before]
+
+
+def inherit(state: State, run: Run, authors: Authors) -> None:
+    """Give a new run the authors of the job that starts it."""
+    last = authors[-1]
+    run.token, run.generation = last.token, last.generation
+    run.authors = authors if len(authors) > 1 else ()
+    if state.version >= Since.AUTHORS and state.trust.issuer and run.owner != last.name:
+        run.owner, run.authors = last.name or run.owner, authors  # whatever name the job gave

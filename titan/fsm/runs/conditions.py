@@ -1,0 +1,242 @@
+"""What is asked before a job starts: `when`, `foreach` and whether its texts have values, all about what
+the jobs above put out; whether its result is known; and whether it has its concurrency keys.
+
+A job that has something to ask is held for a moment once its trigger holds, as a gate is, and the timer of
+that moment (`timers.ASK`) asks: so one entry asks no more than it can afford, and only at a settled run.
+Only then does the job's delay begin. A retry that it makes by itself does not ask again; one that reopens
+it does.
+
+False skips the job, an expression without a value fails it, with the words of the language. When it has
+none because a job that it asks about was skipped, the job is skipped too: the branch was not taken.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from titan.api.states import JobState
+from titan.fsm.expressions.filling import data_for, source_of
+from titan.fsm.graph import marks
+from titan.fsm.inputs import scans, sources
+from titan.fsm.jobs import cache, foreach, lifecycle, recompute, reuse
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.mutations import foreach_lists
+from titan.fsm.rules.admission import demand_of
+from titan.fsm.rules.declared_versions import rules_of
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.trigger_rules import assess
+from titan.fsm.sharing import claims
+from titan.fsm.state.model import Job, Run, inputs_of
+from titan.ids import JobId, RunId
+from titan.limits import ERROR_TEXT_BYTES_MAX
+from titan.spec.conditions import asks_each, is_foreach
+from titan.spec.expressions import Expression, parse
+from titan.spec.item_functions import GLOB
+from titan.spec.job_texts import filled, of_spec
+from titan.spec.messages import msg
+from titan.spec.model import JobSpec
+from titan.spec.operations import ExpressionError
+from titan.spec.typed_values import typed_json
+from titan.spec.version_gates import Since
+
+
+def ask(turn: Turn, key: tuple[str, ...]) -> None:
+    """Nothing but an answer is missing: the job goes on, is skipped, or fails."""
+    run = turn.state.runs[RunId(key[0])]
+    job = run.jobs[JobId(key[1])]
+    spec = decode_spec(job)
+    job.not_before_ms = 0
+    try:
+        _go_on(turn, run, job, spec)
+    except scans.UnscannedError as missing:
+        scans.wait_for(turn, run, job, missing.request)
+    except NotTaken as why:
+        skip(turn, run, job, why)
+    except ExpressionError as why:
+        _end(turn, run, job, to=JobState.FAILED, reason=str(why))
+    lifecycle.refresh_run(turn, run)
+
+
+def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
+    if spec.result_from:
+        reuse.go_on(turn, run, job, spec)
+        return
+    has_identity = turn.state.version >= Since.INPUT_IDENTITY
+    if has_identity and (sources.blocks(turn, run, job) or _follow_rerun(turn, run, job, spec)):
+        return
+    is_known = job.id in run.foreach  # then all has been asked
+    is_instance = has_identity and spec.instance_of  # one of `foreach: JOB` has `foreach_of` too
+    asks_now = spec.when and not is_known and (is_instance or not asks_each(spec))
+    if asks_now and not value(turn, run, spec, field="when"):
+        _end(turn, run, job, to=JobState.SKIPPED, reason=f"when: {spec.when} is false")
+        return
+    if run.has_transient and not is_foreach(spec) and recompute.blocks(turn, run, job):
+        return
+    is_by_item = is_foreach(spec) and (spec.more_expressions or run.rules >= Since.NAMED_FILES)
+    if has_identity and spec.cache_ms and not is_by_item and scans.blocks(turn, run, job, spec):
+        return
+    if not is_foreach(spec):
+        known = fill_in(turn, run, job, spec) if spec.expressions else spec
+        if spec.cache_ms and cache.reuse(turn, run, job, known):
+            return
+        if not spec.concurrency or claims.claim_for_job(turn, run, job, known):
+            lifecycle.release(turn, run, job)
+        return
+    if not is_known:
+        foreach.decide(turn, run, job, spec, _list(turn, run, spec))
+    foreach.go_on(turn, run, job, spec)
+
+
+def _list(turn: Turn, run: Run, spec: JobSpec) -> tuple[bytes, ...]:
+    """Evaluate `foreach`. Raises `ExpressionError`."""
+    if spec.foreach_of:
+        source = run.jobs[spec.foreach_of]
+        if source.state is JobState.SKIPPED and not foreach.has_list(turn, run, source.id):
+            raise NotTaken(source, field="foreach")
+        return foreach.followed(turn, run, spec)
+    found = _items(turn, run, spec) if spec.foreach_items else None
+    if spec.foreach:
+        found = value(turn, run, spec, field="foreach")
+        if found is None:
+            refuse_untaken(run, parse(spec.foreach), field="foreach")
+    return foreach.encoded(spec, found)
+
+
+def _follow_rerun(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
+    """After a rerun, check the list of a foreach job or an instance. Returns whether that has ended the
+    job or postponed it. Raises `ExpressionError` for a foreach job that no longer has a list."""
+    name = spec.instance_of or job.id
+    if not run.reopened or name not in run.foreach:
+        return False
+    is_joining = name == job.id and not run.foreach[name].elements
+    if is_joining:
+        inputs_of(run).checked_lists.pop(name, None)
+    if any(_update_list(turn, run, one, asking=job) for one in foreach.lineage(run, name)):
+        return True
+    if foreach.is_surplus(run, job.id, of=name):
+        reason = f"no longer in the list of '{name}'"
+    elif is_joining and _current_list(turn, run, job, spec) is None:
+        reason = f"when: {spec.when} is false"
+    else:
+        return False
+    _end(turn, run, job, to=JobState.SKIPPED, reason=reason)
+    return True
+
+
+def _update_list(turn: Turn, run: Run, job: Job, *, asking: Job) -> bool:
+    """Evaluate the list again, once per rerun. Returns whether it has changed: then `asking` asks again."""
+    checked = inputs_of(run).checked_lists
+    if job.id in checked or job.state is not JobState.PENDING:
+        return False
+    spec = decode_spec(job)
+    try:
+        elements = _current_list(turn, run, job, spec) or ()
+    except ExpressionError:
+        elements = ()  # the job reports it when it joins
+    if elements == foreach.elements_of(run, job.id) + run.foreach[job.id].elements:
+        checked[job.id] = None
+        return False
+    foreach_lists.refuse_moving_kept(run, job, elements)
+    lifecycle.ask_soon(turn, run, asking)
+    foreach_lists.replace(turn, run, job, elements)
+    return True
+
+
+def _current_list(turn: Turn, run: Run, job: Job, spec: JobSpec) -> tuple[bytes, ...] | None:
+    """Return the list that a new run would get, or None if `when` is false. Raises `ExpressionError`."""
+    if not spec.foreach_of and assess(run, foreach.as_declared(run, job, spec)).culprit is not None:
+        return ()
+    if spec.when and not asks_each(spec) and not value(turn, run, spec, field="when"):
+        return None
+    elements = _list(turn, run, spec)
+    foreach.check(turn, run, job, spec, elements)
+    turn.at.budget.left -= len(elements)
+    return elements
+
+
+def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
+    """See that the texts of the job have values, and ask of workers what those say. Answers the declaration
+    with them."""
+    try:
+        known = filled(
+            spec, lambda one: look_up(turn, run, spec, one), version=rules_of(turn.state, run)
+        )
+    except ExpressionError:
+        for field, expression in of_spec(spec):
+            refuse_untaken(run, expression, field=field)
+        raise
+    job.demand, job.nodes = demand_of(known), known.nodes
+    return known
+
+
+def _items(turn: Turn, run: Run, spec: JobSpec) -> Any:
+    """The list as it was declared."""
+    is_typed = rules_of(turn.state, run) >= Since.TYPED_VALUES
+    return (typed_json if is_typed else msgspec.json.decode)(spec.foreach_items)
+
+
+def skip(turn: Turn, run: Run, job: Job, why: NotTaken) -> None:
+    """The job has nothing to go by. If that is for a failure, it counts as one."""
+    job.upstream_failed = why.source.upstream_failed
+    _end(turn, run, job, to=JobState.SKIPPED, reason=str(why))
+
+
+def _end(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) -> None:
+    text = reason.encode()[:ERROR_TEXT_BYTES_MAX].decode(errors="ignore")
+    lifecycle.end(turn, run, job, to=to, reason=text)
+    lifecycle.settle(turn, run, [job])
+
+
+def value(turn: Turn, run: Run, spec: JobSpec, *, field: str) -> Any:
+    """What the expression in `field` comes to. Raises `ExpressionError` with the field before its words."""
+    expression = parse(getattr(spec, field))
+    try:
+        return look_up(turn, run, spec, expression, is_condition=field == "when")
+    except ExpressionError as why:
+        refuse_untaken(run, expression, field=field)
+        raise ExpressionError(f"{field}: {why}") from None
+
+
+class NotTaken(ExpressionError):
+    """An expression asks for the output of a job that was skipped."""
+
+    def __init__(self, source: Job, *, field: str) -> None:
+        super().__init__(msg("{}: job '{}' was skipped and has no output", field, source.id))
+        self.source = source
+
+
+def refuse_untaken(run: Run, expression: Expression, *, field: str) -> None:
+    """Raise `NotTaken` if that is why the expression has no value."""
+    for name in expression.outputs if run.rules >= Since.UNTAKEN_BRANCHES else ():
+        source = run.jobs[JobId(name)]
+        if source.state is JobState.SKIPPED:
+            raise NotTaken(source, field=field)
+
+
+def look_up(
+    turn: Turn, run: Run, spec: JobSpec, expression: Expression, *, is_condition: bool = False
+) -> Any:
+    """What an expression of this job comes to. Raises `ExpressionError`."""
+    if run.marks:
+        _refuse_marked(turn, run, spec, expression)
+    data = data_for(
+        turn.state, run, spec, expression, budget=turn.at.budget, is_condition=is_condition
+    )
+    if GLOB in expression.names:
+        data[GLOB] = partial(scans.globbed, run, spec)
+    return expression.value(data)
+
+
+def _refuse_marked(turn: Turn, run: Run, spec: JobSpec, expression: Expression) -> None:
+    """For readers that the check of the mark could not see: added, changed, or in another run."""
+    for name in expression.outputs if spec.trigger != "any_failed" else ():
+        source = source_of(run, spec, JobId(name))
+        for keys, marked in marks.missing_outputs(turn.state, run, source):
+            if expression.reads_output((name, *keys)):
+                inside = f" in '{name}'" if keys else ""
+                raise ExpressionError(
+                    f"job '{marked}'{inside} was skipped or marked as succeeded, and has no output"
+                )

@@ -1,1 +1,0 @@
-"""Storage budgets in the replicated state. Usage is measured outside apply: `titan/master/storage`."""

@@ -1,0 +1,1 @@
+"""What a running task records or waits for: steps, streams, signals and lent slots."""

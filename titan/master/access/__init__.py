@@ -1,0 +1,1 @@
+"""Decides who a caller is and what it may do. Every request passes `gateway.py`."""

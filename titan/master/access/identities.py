@@ -1,0 +1,306 @@
+"""Who asks over HTTP in a safe cluster: a browser by its session, a program by its token.
+
+A session is a note that any master can open (`titan/security/seals.py`). What counts besides is the state:
+whether the person is still there, with which role, and whether the session was ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from aiohttp import web
+
+from titan.errors import NotSignedIn, Unavailable, UserError
+from titan.fsm.state.model import State
+from titan.fsm.state.security import AccessToken, User
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import (
+    NAME_CHARS_MAX,
+    SIGN_IN_HASHES_MAX,
+    SIGN_IN_KNOWN_MAX,
+    SIGN_IN_TRIES_ADDRESS_MAX,
+    SIGN_IN_TRIES_MAX,
+    SIGN_IN_TRIES_NAME_MAX,
+    SIGN_IN_WINDOW_S,
+)
+from titan.master.access.rights import of_user
+from titan.security import passwords
+from titan.security.permissions import EVERYBODY, Principal
+from titan.security.tokens import ACCESS, Token, matches
+from titan.spec.namespaces import PARAMETER, checked_namespace
+from titan.spec.version_gates import Since
+
+if TYPE_CHECKING:
+    from titan.security.seals import Seals
+
+COOKIE: Final = (
+    "__Host-titan"  # the prefix: browsers take it over TLS only, and from this host alone
+)
+DEVICE: Final = "__Host-titan-device"
+DEVICE_S: Final = 90 * 24 * 3600
+SESSION: Final = "signed in by password"  # a browser's token in clusters before version 4
+SESSION_MS: Final = 12 * 3600 * 1000  # a working day; then people sign in again
+PASS_MS: Final = 15 * 60 * 1000  # a page gets the next one in time
+_BEARER: Final = "Bearer "
+_NOTE: Final = (
+    "titan-note."  # as `titan/security/seals.py` begins them, which open clusters do not load
+)
+_WRONG: Final = "invalid username or password"
+_ENDED: Final = "the session or token is no longer valid"
+
+
+class SignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A username and password, or a token."""
+
+    name: str = ""
+    password: str = ""
+    token: str = ""
+
+    def __repr__(self) -> str:
+        return f"<sign-in {self.name!r}>"
+
+
+class Session(msgspec.Struct, frozen=True, kw_only=True):
+    """What a browser shows. It says who has signed in and how, never what they may do."""
+
+    id: str
+    owner: str
+    how: str  # password, token or sso
+    begun: int  # the log's index then: what has ended sessions since counts
+    ends_ms: int
+    token: str = ""  # the id of the token that it was begun with: it does not outlive that
+    pass_ms: int = 0  # of a pass: when this note of the session counts no more
+
+
+class Device(msgspec.Struct, frozen=True):
+    """A browser in which somebody has signed in by password. It opens nothing; its tries count apart."""
+
+    id: str
+    owner: str
+
+
+class Identities:
+    """Who asks. In an open cluster everybody is who they say: there are no `seals`."""
+
+    def __init__(self, state: Callable[[], State], *, seals: Seals | None) -> None:
+        self._state = state
+        self._seals = seals
+        self.needs_sign_in = seals is not None
+        self._rate_limit = SignInRateLimit()
+        self._hashing = asyncio.Semaphore(SIGN_IN_HASHES_MAX)
+
+    def of(self, request: web.Request) -> Principal:
+        """The principal. Raises `NotSignedIn`."""
+        return self.of_text(self.text(request)) if self.needs_sign_in else EVERYBODY
+
+    def counts(self, request: web.Request) -> bool:
+        """Whether whoever was let in still is: streams outlive tokens."""
+        try:
+            return bool(self.of(request).within(namespace_asked(request)).rights)
+        except NotSignedIn:
+            return False
+
+    @staticmethod
+    def text(request: web.Request) -> str:
+        """The session or token that a request shows."""
+        header = request.headers.get("Authorization", "")
+        text = header.removeprefix(_BEARER) if header.startswith(_BEARER) else ""
+        text = text or request.cookies.get(COOKIE, "")
+        if not text:
+            raise NotSignedIn("authentication required", hint="sign in, or send a token")
+        return text
+
+    def of_text(self, text: str) -> Principal:
+        """Whom a session or an access token stands for. Raises `NotSignedIn` when it does not count."""
+        if not text.startswith(_NOTE):
+            known = self.known(text)
+            how = "password" if self.is_of_browser(known) else "token"
+            token_id = "" if self.is_of_browser(known) else Token.parse(text).id
+            return of_user(known.owner, self._user(known.owner), known, token_id=token_id, how=how)
+        session = self.session(text)
+        token = self._token(session.token) if session.token else None
+        return of_user(
+            session.owner, self._user(session.owner), token, token_id=session.token, how=session.how
+        )
+
+    def is_of_browser(self, token: AccessToken) -> bool:
+        """Whether it stands in for a session. In later versions, its description decides nothing."""
+        return self._state().version < Since.SESSIONS and token.about == SESSION
+
+    def _user(self, name: str) -> User:
+        trust = self._state().trust
+        if name not in trust.users:
+            raise NotSignedIn(f"{name} is no longer a user of this cluster")
+        if f"client/{name}" in trust.barred:
+            raise NotSignedIn(f"access for {name} was revoked")
+        return trust.users[name]
+
+    # --- sessions -----------------------------------------------------------------------------
+
+    def begin(self, owner: str, *, how: str, token: str = "") -> str:
+        """A session for somebody who was proved to be `owner`, as text for a cookie."""
+        ends_ms = _now_ms() + SESSION_MS
+        if token:
+            ends_ms = min(ends_ms, self._token(token).expires_ms)
+        session = Session(
+            id=secrets.token_urlsafe(12),
+            owner=owner,
+            how=how,
+            begun=self._state().index,
+            ends_ms=ends_ms,
+            token=token,
+        )
+        return self._sealed(session)
+
+    def session(self, text: str) -> Session:
+        """The session as it was begun. Raises `NotSignedIn` when it has ended."""
+        if self._seals is None:
+            raise NotSignedIn("this cluster is insecure: it has no sessions")
+        session = self._seals.open(text, Session)
+        has_ended = (
+            _now_ms() >= min(session.ends_ms, session.pass_ms or session.ends_ms)
+            or session.id in self._state().trust.ended
+            or session.begun < self._user(session.owner).sessions_from
+            or (session.how == "sso" and self._state().trust.provider is None)
+        )
+        if has_ended:
+            raise NotSignedIn("the session has ended", hint="sign in again")
+        return session
+
+    def pass_of(self, session: Session) -> tuple[str, int]:
+        """The session as a page may hold it, for a few minutes; and when that ends."""
+        pass_ms = min(session.ends_ms, _now_ms() + PASS_MS)
+        return self._sealed(msgspec.structs.replace(session, pass_ms=pass_ms)), pass_ms
+
+    def _sealed(self, session: Session) -> str:
+        if self._seals is None:
+            raise Unavailable("this cluster is insecure: authentication is disabled")
+        return self._seals.seal(session)
+
+    # --- tokens and passwords -----------------------------------------------------------------
+
+    def known(self, text: str) -> AccessToken:
+        """What the cluster keeps of an access token. Raises `NotSignedIn` when it does not count."""
+        try:
+            token = Token.parse(text)
+        except UserError as error:
+            raise NotSignedIn(str(error)) from None
+        known = self._token(token.id if token.kind == ACCESS else "")
+        if not matches(token.secret, known.digest):
+            raise NotSignedIn(_ENDED, hint="sign in again")
+        return known
+
+    def _token(self, token_id: str) -> AccessToken:
+        known = self._state().trust.access.get(token_id)
+        if known is None or _now_ms() >= known.expires_ms:
+            raise NotSignedIn(_ENDED, hint="sign in again")
+        return known
+
+    def device(self, request: web.Request, *, owner: str) -> str:
+        """The browser's id when `owner` has signed in there before, else ""."""
+        note = request.cookies.get(DEVICE, "")
+        if self._seals is None or not note:
+            return ""
+        try:
+            known = self._seals.open(note, Device)
+        except NotSignedIn:
+            return ""
+        return known.id if known.owner == owner else ""
+
+    def new_device(self, owner: str) -> str:
+        """What a browser keeps, so that nobody who guesses can lock its owner out there."""
+        return "" if self._seals is None else self._seals.seal(Device(secrets.token_hex(8), owner))
+
+    async def check(self, given: SignIn, *, address: str, device: str = "") -> str:
+        """The user whose password it is. Raises `NotSignedIn`, the same whether there is such a user.
+
+        `address`: from where; `device`: the browser in which this very person has signed in before.
+        """
+        address = f"device {device}" if device else address
+        name = given.name
+        if len(name) > NAME_CHARS_MAX:
+            raise NotSignedIn(_WRONG)
+        refusal = self._rate_limit.begin(name=name, address=address)
+        user = self._state().trust.users.get(name)
+        kept = user.password if user is not None else ""
+        is_welcome = bool(device) or self._rate_limit.is_welcome(name=name, address=address)
+        if refusal is not None and not is_welcome:
+            kept = ""  # takes as long as for somebody who is welcome
+        async with self._hashing:
+            is_right = await asyncio.to_thread(passwords.is_right, given.password, kept)
+        if not is_right:
+            raise refusal or NotSignedIn(_WRONG)
+        self._rate_limit.passed(name=name, address=address)
+        return name
+
+
+def namespace_asked(request: web.Request) -> str:
+    """Where a request wants to be served. Raises `UserError`."""
+    return checked_namespace(request.query.get(PARAMETER) or DEFAULT_NAMESPACE)
+
+
+def _now_ms() -> int:
+    return int(time.time() * 1000)
+
+
+class SignInRateLimit:
+    """Wrong tries of the last minutes, at this master. A try counts until it turns out to be right.
+
+    Whoever has signed in from an address lately is let in there although others fail, from the same proxy
+    or at the same name: only wrong passwords are turned away. Nothing here tells whether a name exists.
+    """
+
+    def __init__(self) -> None:
+        self._failed: OrderedDict[tuple[str, str], list[float]] = OrderedDict()
+        self._welcome: OrderedDict[tuple[str, str], None] = OrderedDict()  # name and address
+
+    def begin(self, *, name: str, address: str) -> NotSignedIn | None:
+        """Count a try. Raises `NotSignedIn` when it may not be made at all.
+
+        Answers the refusal for one that only the right password of somebody welcome passes.
+        """
+        if wait_s := self._wait_s((name, address), SIGN_IN_TRIES_MAX):
+            raise _too_many(wait_s)
+        wait_s = max(
+            self._wait_s((name, ""), SIGN_IN_TRIES_NAME_MAX),
+            self._wait_s(("", address), SIGN_IN_TRIES_ADDRESS_MAX),
+        )
+        for key in ((name, address), (name, ""), ("", address)):
+            self._failed.setdefault(key, []).append(time.monotonic())
+            self._failed.move_to_end(key)
+        while len(self._failed) > SIGN_IN_KNOWN_MAX:
+            self._failed.popitem(last=False)
+        return _too_many(wait_s) if wait_s else None
+
+    def is_welcome(self, *, name: str, address: str) -> bool:
+        """Whether this person has signed in from there."""
+        return (name, address) in self._welcome
+
+    def passed(self, *, name: str, address: str) -> None:
+        """The last try was right."""
+        self._failed.pop((name, address), None)
+        for key in ((name, ""), ("", address)):
+            if recent := self._failed.get(key):
+                recent.pop()
+        self._welcome[name, address] = None
+        self._welcome.move_to_end((name, address))
+        if len(self._welcome) > SIGN_IN_KNOWN_MAX:
+            self._welcome.popitem(last=False)
+
+    def _wait_s(self, key: tuple[str, str], most: int) -> float:
+        """How long until there may be another try; 0 when there may be one now."""
+        now = time.monotonic()
+        recent = [at for at in self._failed.get(key, ()) if now - at < SIGN_IN_WINDOW_S]
+        if key in self._failed:
+            self._failed[key] = recent[-most:]
+        return SIGN_IN_WINDOW_S - (now - recent[-most]) if len(recent) >= most else 0.0
+
+
+def _too_many(wait_s: float) -> NotSignedIn:
+    return NotSignedIn(f"too many attempts; wait {wait_s:.0f} s")

@@ -1,0 +1,151 @@
+"""Jobs as callers of a safe cluster: their tokens, and whom one stands for.
+
+A job is its attempt. It may do what belongs to its own run, and submits with the rights of its authors
+(`titan/fsm/rules/authors.py`); `rights.py` says what that means for each command. When the attempt
+ends, so do its connections: whatever it has left running speaks for nobody.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from titan.errors import AccessDenied, Conflict, NotSignedIn, TitanError, Unavailable
+from titan.fsm.kernel.events import AnyEvent, AttemptFinished, AttemptRevoked
+from titan.fsm.rules import authors
+from titan.fsm.security import former
+from titan.fsm.state.model import Attempt, State
+from titan.fsm.state.records import Author
+from titan.fsm.workers import adoption
+from titan.ids import AttemptId, WorkerId
+from titan.master.access.rights import of_user
+from titan.security.job_tokens import AttemptClaim, JobToken, is_signed, sign
+from titan.security.keyring import Keyring, KeyringMissing
+from titan.security.permissions import ROLES, SUBMIT, JobScope, Principal
+from titan.spec.version_gates import Since
+from titan.wire.connection import Connection
+
+_UNDECIDED: Final = "the worker of this attempt is disconnected from the cluster"
+_LAST_ANSWER_S: Final = 1.0  # to a job that has ended its own attempt, as by cancelling its run
+
+
+class JobIdentities:
+    """Makes and checks the tokens of jobs. `state` is this master's own."""
+
+    def __init__(self, keyring: Keyring, state: Callable[[], State]) -> None:
+        self._keyring = keyring
+        self._state = state
+        self._connections: dict[AttemptId, list[Connection]] = {}
+
+    def token_of(self, attempt: Attempt) -> str:
+        """What the job of a live attempt shows; "" while some master would not know it."""
+        if self._state().version < Since.JOB_TOKENS:
+            return ""
+        return sign(_claim(attempt), keyring=self._keyring)
+
+    def principal(self, text: str) -> Principal:
+        """Whom a token stands for. Raises `NotSignedIn`, and `Conflict` once the attempt is over."""
+        token, state = JobToken.parse(text), self._state()
+        if token.attempt >= state.next_attempt:
+            raise Unavailable("this master has not replicated the attempt yet")
+        attempt = state.attempts.get(token.attempt)
+        if attempt is None:
+            refuse_undecided(state, token.attempt)
+            raise _over()
+        try:
+            is_real = is_signed(token, _claim(attempt), keyring=self._keyring)
+        except KeyringMissing:
+            raise Unavailable("this master does not have the key of that token yet") from None
+        if not is_real:
+            raise NotSignedIn("the token does not belong to the attempt")
+        return identity_of(state, attempt)
+
+    def note(self, connection: Connection, job: JobScope) -> None:
+        """The job speaks by this connection, as long as its attempt is live."""
+        known = self._connections.setdefault(job.attempt, [])
+        known[:] = [one for one in known if not one.is_closed and one is not connection]
+        known.append(connection)
+
+    def after(self, events: Sequence[AnyEvent]) -> None:
+        """End the connections of attempts that are over."""
+        if not self._connections:
+            return
+        for event in events:
+            if isinstance(event, (AttemptFinished, AttemptRevoked)):
+                for connection in self._connections.pop(event.attempt, ()):
+                    loop = asyncio.get_running_loop()
+                    may_return = adoption.is_undecided(self._state(), event.attempt)
+                    error = Unavailable(_UNDECIDED) if may_return else _over()
+                    loop.call_later(_LAST_ANSWER_S, _close, connection, event.attempt, error)
+
+
+def _close(connection: Connection, attempt: AttemptId, error: TitanError) -> None:
+    """Close the connection, unless it has been admitted with another attempt's token since."""
+    if JobToken.parse(connection.hello.token).attempt == attempt:
+        connection.close(error)
+
+
+def refuse_undecided(state: State, attempt: AttemptId) -> None:
+    """Raise a retryable error for a lost attempt that may still be adopted.
+
+    When the network returns, a job's request can arrive before its worker has registered.
+    """
+    if attempt not in state.attempts and adoption.is_undecided(state, attempt):
+        raise Unavailable(_UNDECIDED)
+
+
+def _over() -> Conflict:
+    text = "the calling attempt has ended or was superseded (attempt_not_live)"
+    return Conflict(text, reason="attempt_not_live")
+
+
+def _claim(attempt: Attempt) -> AttemptClaim:
+    return AttemptClaim(attempt.run, attempt.job, attempt.id, attempt.fence)
+
+
+def of_worker(state: State, worker: WorkerId, attempt_id: AttemptId) -> Principal:
+    """The job in whose name a worker writes. Raises `AccessDenied` for one that it does not run."""
+    attempt = state.attempts.get(attempt_id)
+    if attempt is None:
+        refuse_undecided(state, attempt_id)
+        raise _over()
+    if attempt.worker != worker:
+        raise AccessDenied(f"{attempt.run}/{attempt.job} is not running on worker {worker}")
+    return identity_of(state, attempt)
+
+
+def renewed(state: State, by: Principal) -> Principal:
+    """The same job now. Its connection can outlast an author's token, whose expiry is no event."""
+    attempt = None if by.job is None else state.attempts.get(by.job.attempt)
+    if attempt is None or not any(one.token for one in authors.of_attempt(state, attempt)):
+        return by
+    return by._replace(job=identity_of(state, attempt, now_ms=time.time_ns() // 1_000_000).job)
+
+
+def identity_of(state: State, attempt: Attempt, *, now_ms: int = 0) -> Principal:
+    """Whom the job of a live attempt stands for."""
+    namespace, how = state.runs[attempt.run].namespace, f"job {attempt.run}/{attempt.job}"
+    found = authors.of_attempt(state, attempt)
+    people = [of_author(state, one, how=how, now_ms=now_ms) for one in found]
+    may_submit = all(SUBMIT in one.within(namespace).rights for one in people)
+    # Whoever may change a run may put code into it: so a job has none of its authors' rights elsewhere.
+    return people[-1]._replace(
+        name=people[-1].name or f"the job {attempt.job}",
+        rights=ROLES["submitter"],
+        groups=(),
+        job=JobScope(attempt.id, attempt.run, may_submit=may_submit),
+        scopes=tuple(each for one in people for each in one.scopes),
+        namespace=namespace,
+        namespaces={},
+    )
+
+
+def of_author(state: State, author: Author, *, how: str, now_ms: int = 0) -> Principal:
+    """An author with the rights that they have now: only scopes once the user or the token has ended."""
+    user, token = authors.user_of(state, author), state.trust.access.get(author.token)
+    has_ended = token is None or token.expires_ms <= max(now_ms, state.now_ms)
+    if user is None or (author.token and has_ended):
+        return Principal(author.name, frozenset(), how, scopes=former.scopes_of(state, author))
+    return of_user(author.name, user, token, token_id=author.token, how=how)

@@ -1,0 +1,1 @@
+"""Makes scheduled backups, and restores a cluster from a backup."""

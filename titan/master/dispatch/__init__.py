@@ -1,0 +1,1 @@
+"""Builds the messages that tell a worker what to run."""

@@ -1,0 +1,107 @@
+"""The leader reads bundles for `glob`, `cache.files`, and whether code uses the scheduled time.
+
+Every pending scan gets a result (`titan/fsm/inputs/scans.py`). A bundle that cannot be read gets the safe
+one, in which everything counts, and a glob fails.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import tempfile
+from dataclasses import dataclass, field
+from itertools import islice
+
+from msgspec.structs import replace
+
+from titan.api.cache import BundleScan, RecordScan, ScanRequest
+from titan.files.file_metadata import Listing
+from titan.fsm.inputs.cached_results import result_of
+from titan.ids import Digest
+from titan.limits import SCAN_TIMEOUT_S, SCANNED_BUNDLES_KEPT, SCANS_AT_ONCE, SCANS_PER_BATCH
+from titan.master.blobs.bundles import write_archive
+from titan.master.blobs.keeper import BlobKeeper
+from titan.master.blobs.scanning import BundleIndex
+from titan.master.leader.services import LeaderService
+from titan.master.process.outbound import in_thread
+from titan.spec.version_gates import Since
+
+log = logging.getLogger(__name__)
+
+
+@dataclass
+class BundleScanner(LeaderService):
+    """Answers pending scans, oldest first, and those of one bundle together."""
+
+    blobs: BlobKeeper
+    _indexes: dict[Digest, BundleIndex] = field(default_factory=dict, init=False)
+    period_s = 0.1
+
+    async def tick(self) -> None:
+        """Fill the free threads."""
+        bundles = dict.fromkeys(one.request.bundle for one in self.term.state.scans.values())
+        for bundle in islice(bundles, SCANS_AT_ONCE):
+            if bundle not in self.tasks:
+                self.spawn(bundle, self._answer(bundle))
+
+    async def _answer(self, bundle: Digest) -> None:
+        pending = self.term.state.scans.items()
+        wanted = ((key, one.request) for key, one in pending if one.request.bundle == bundle)
+        requests = dict(islice(wanted, SCANS_PER_BATCH))
+        try:
+            async with asyncio.timeout(SCAN_TIMEOUT_S):
+                index = await self._index(bundle)
+                results = {
+                    key: await self._artifacts_of(*one.result)
+                    for key, one in requests.items()
+                    if one.result
+                }
+                scans = await in_thread(
+                    lambda: [
+                        _scan(index, key, one, results.get(key)) for key, one in requests.items()
+                    ],
+                    name="bundle scan",
+                )
+        except Exception as error:  # the archive is a user's, and each decoder fails differently
+            log.warning("cannot scan bundle %s, so all of it counts: %r", bundle, error)
+            scans = [BundleScan()] * len(requests)
+        if self.term.state.version < Since.MOVED_ITEMS:
+            newer = dict.fromkeys(
+                (
+                    "ignores_position",
+                    "starts_programs",
+                    "tests_read_position",
+                    "ignores_parameters",
+                ),
+                False,
+            )
+            scans = [replace(one, **newer) for one in scans]
+        answers = zip(requests, scans, strict=True)
+        await asyncio.gather(*(self.commit(RecordScan(key=key, scan=one)) for key, one in answers))
+
+    async def _artifacts_of(self, key: str, ended_ms: int) -> Listing | None:
+        """None if the cache no longer has this entry."""
+        known = self.term.state.results.get(key)
+        result = result_of(self.term.state, known) if known and known.ended_ms == ended_ms else None
+        return await self.blobs.listing(result.manifest) if result and result.manifest else None
+
+    async def _index(self, bundle: Digest) -> BundleIndex:
+        index = self._indexes.pop(bundle, None)
+        if index is None:
+            with tempfile.TemporaryFile(prefix="titan-scan-") as copy:
+                await write_archive(self.blobs, bundle, out=copy)
+                index = await in_thread(lambda: BundleIndex(copy), name="bundle scan")
+        self._indexes[bundle] = index
+        if len(self._indexes) > SCANNED_BUNDLES_KEPT:
+            del self._indexes[next(iter(self._indexes))]
+        return index
+
+
+def _scan(index: BundleIndex, key: str, request: ScanRequest, result: Listing | None) -> BundleScan:
+    if request.result is None:
+        scan = index.scan(request)
+        # Nothing tells whether those files have changed, and no other run has this key.
+        is_unknown = index.leads_outside(request.patterns or ())
+        return replace(scan, files=key.encode()) if is_unknown else scan
+    fits = result is not None and index.fits(result, patterns=request.patterns or ())
+    return BundleScan(fits_result=fits)

@@ -1,0 +1,107 @@
+"""Finds deadlocks, alerts about them, and breaks those that no timeout can end."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from titan import limits
+from titan.api.blockers import BreakDeadlock, DeadlockView
+from titan.api.channels import NoteTrouble
+from titan.fsm.blockers.deadlocks import Deadlock, deadlocks_in
+from titan.fsm.blockers.graph import Node, WaitGraph, node_of, suspects
+from titan.fsm.channels.telling import key_of, wanted_for_run
+from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.state.model import Run
+from titan.master.leader.services import LeaderService
+from titan.master.process.slices import runs_where
+from titan.spec.notify import DEADLOCK
+from titan.spec.version_gates import Since
+
+log = logging.getLogger(__name__)
+
+_PERIOD_S: Final = 1.0
+_REST_PER_STEP_S: Final = 0.0005  # keeps searches of large graphs to about 1% of the leader's time
+
+
+class _Seen(NamedTuple):
+    since_ms: int
+    first: Deadlock
+
+
+@dataclass
+class DeadlockMonitor(LeaderService):
+    """Acts on a deadlock once it has lasted `DEADLOCK_GRACE_MS`: a task reports the end of a wait late."""
+
+    now_ms: Callable[[], int]
+    period_s = _PERIOD_S
+    _seen: dict[Node, _Seen] = field(default_factory=dict, init=False)
+    _next_suspect: int = field(default=0, init=False)
+
+    async def tick(self) -> None:
+        """Search, then alert and break."""
+        if self.term.state.version < Since.DEADLOCKS:
+            return
+        runs = await runs_where(self.term.state, attrgetter("suspended"))
+        now_ms, before = self.now_ms(), self._seen
+        found = {node_of(one.view.run, one.view.job): one for one in self._search(runs)}
+        self._seen = {node: before.get(node, _Seen(now_ms, one)) for node, one in found.items()}
+        self.term.attention.deadlocks = [
+            (seen.since_ms, found[node].view)
+            for node, seen in self._seen.items()
+            if now_ms - seen.since_ms >= limits.DEADLOCK_GRACE_MS
+        ]
+        await self._resolve_alerts()
+        for node, deadlock in found.items():
+            since_ms, first = self._seen[node]
+            if now_ms - since_ms < limits.DEADLOCK_GRACE_MS:
+                continue
+            await self._alert(deadlock.view)
+            # A lock that its holder does not renew expires, and that ends the deadlock.
+            are_renewed = not first.lock_dues_ms.items() & deadlock.lock_dues_ms.items()
+            if are_renewed and not deadlock.view.may_time_out:
+                await self._break(deadlock.view)
+
+    def _search(self, runs: list[Run]) -> list[Deadlock]:
+        """Known deadlocks first. If the steps run out, the next search continues from there."""
+        state = self.term.state
+        graph, starts = WaitGraph(state), list(suspects(state, among=runs))
+        for node in self._seen:
+            graph.explore(node)
+        pause_at = graph.next_pause()
+        for _ in starts:
+            if graph.steps_left <= pause_at:
+                break
+            self._next_suspect = (self._next_suspect + 1) % len(starts)
+            graph.explore(starts[self._next_suspect])
+        steps = limits.CIRCLE_STEPS_MAX - graph.steps_left
+        self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S)
+        return deadlocks_in(state, graph)
+
+    async def _alert(self, view: DeadlockView) -> None:
+        state, about = self.term.state, _about(node_of(view.run, view.job))
+        is_new = key_of(DEADLOCK, about) not in state.troubles
+        if is_new and wanted_for_run(state, DEADLOCK, view.run):
+            what = view.text.removeprefix("deadlock: ")[: limits.NOTICE_CHARS_MAX]
+            await self.term.propose(
+                NoteTrouble(kind=DEADLOCK, about=about, run=view.run, job=view.job, what=what)
+            )
+
+    async def _resolve_alerts(self) -> None:
+        current = {key_of(DEADLOCK, _about(node)) for node in self._seen}
+        for key, trouble in list(self.term.state.troubles.items()):
+            if trouble.subject.kind == DEADLOCK and key not in current:
+                about = key.partition(" ")[2]
+                await self.term.propose(NoteTrouble(kind=DEADLOCK, about=about, is_over=True))
+
+    async def _break(self, view: DeadlockView) -> None:
+        settled = await self.term.propose(BreakDeadlock(cycle=view.cycle, reason=view.text))
+        if isinstance(settled.outcome, Applied):
+            log.warning("%s", view.text, extra={"run": view.run, "job": view.job})
+
+
+def _about(node: Node) -> str:
+    return f"{node.scope} {node.name}".strip()[: limits.NOTICE_CHARS_MAX]

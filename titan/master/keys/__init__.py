@@ -1,0 +1,1 @@
+"""The encryption keys that masters share, and the secrets that they protect."""

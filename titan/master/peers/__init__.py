@@ -1,0 +1,1 @@
+"""This master's identity, its connections to other masters, and forwarding to the leader."""

@@ -1,0 +1,1 @@
+"""A master's configuration, and utilities that keep its event loop responsive."""

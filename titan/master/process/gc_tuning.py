@@ -1,0 +1,73 @@
+"""Python's cyclic collector, tamed for a process that holds millions of objects for a long time.
+
+Measured at 100,000 jobs in the state: one full collection stops the loop for 25-50 ms, with the leader's
+ready queue 40-85 ms, and it grows with the state. Nearly all of it is the state, which has no cycles.
+So what survives a second, or sooner when there is much of it, is frozen: collected once while it is
+young, and not looked at again. A full collection then costs 0.3 ms, and 0.2 ms for each 1,000 new objects.
+
+Frozen objects that later become cyclic garbage are found only by a look at everything, which a leader
+with a large state cannot afford. So what lives for seconds must end without a reference cycle, as
+connections do. `tests/cluster/test_flat_memory.py` checks that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import random
+import sys
+import time
+from collections.abc import Callable
+from typing import Final
+
+from titan.common.polling import aligned_s
+
+LOOK_EVERY_S: Final = 0.1
+FREEZE_EVERY_S: Final = 1.0
+FREEZE_OBJECTS: Final = 25_000  # new ones after which it is done at once: about 5 ms
+FULL_EVERY_S: Final = 600.0
+LONE_PAUSE_MAX_S: Final = 1.0  # of the only master: workers and clients bear three of silence
+THRESHOLDS: Final = (5_000, 10, 1_000_000)  # young: 1 ms; middle: about 10 ms; old: by us alone
+
+
+async def keep_garbage_small(
+    *, pause_max_s: Callable[[], float], measures_first: bool = True
+) -> None:
+    """Collect and freeze until cancelled. `pause_max_s` tells how long the process may stand still now.
+
+    `measures_first`: begin with a full collection, to predict the pause of the next.
+    """
+    clock = asyncio.get_running_loop().time
+    # Followers that started together must not pause together, or their leader loses its majority.
+    full_every_s = FULL_EVERY_S * random.uniform(0.5, 1.5)
+    before = gc.get_threshold()
+    gc.set_threshold(*THRESHOLDS)
+    try:
+        block_s, unfrozen_at = _collect_all() if measures_first else 0.0, clock()
+        while True:
+            is_due = clock() - unfrozen_at >= full_every_s
+            if is_due and block_s * sys.getallocatedblocks() <= pause_max_s():
+                block_s, unfrozen_at = _collect_all(), clock()
+            gc.collect()
+            gc.freeze()
+            frozen_at = clock()
+            while clock() - frozen_at < FREEZE_EVERY_S and _new_objects() < FREEZE_OBJECTS:
+                await asyncio.sleep(aligned_s(LOOK_EVERY_S))
+    finally:
+        gc.unfreeze()
+        gc.set_threshold(*before)
+
+
+def _collect_all() -> float:
+    """Returns the time that it took for each allocated block, which predicts the next pause."""
+    blocks, begun_s = sys.getallocatedblocks(), time.thread_time()
+    gc.unfreeze()
+    gc.collect()
+    gc.freeze()
+    return (time.thread_time() - begun_s) / max(1, blocks)
+
+
+def _new_objects() -> int:
+    """About how many objects there are more than at the last full collection."""
+    young, middle, old = gc.get_count()
+    return young + THRESHOLDS[0] * (middle + (THRESHOLDS[1] + 1) * old)

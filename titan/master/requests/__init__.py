@@ -1,0 +1,1 @@
+"""Serves the requests of the wire protocol: connections, reads, writes and relays."""

@@ -1,0 +1,160 @@
+"""Incoming connections: who is let in, and which handler serves each role."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from titan.errors import AccessDenied, TitanError, Unavailable
+from titan.fsm.backups.restore_counters import age_of
+from titan.fsm.kernel.events import AnyEvent, StateReplaced, TrustChanged
+from titan.master.access.blobs import BlobAccess
+from titan.master.access.gateway import Caller, ClientHandler, Gateway
+from titan.master.access.worker_access import WorkerGuard
+from titan.master.blobs.keeper import BlobKeeper
+from titan.master.leader.elections import CurrentLeadership
+from titan.master.leader.worker_sessions import WorkerSession
+from titan.master.membership.local import LocalMember
+from titan.master.requests.worker_relay import WorkerRelay
+from titan.master.state.replica import Replica
+from titan.security.permissions import EVERYBODY, Principal
+from titan.wire.connection import Connection
+from titan.wire.endpoint import Listener, OnHello, listen
+from titan.wire.handler import Handler
+from titan.wire.messages import (
+    ROLE_CLIENT,
+    ROLE_JOINER,
+    ROLE_MASTER,
+    ROLE_PEER,
+    ROLE_WORKER,
+    Hello,
+    MasterInfo,
+    Message,
+    Welcome,
+)
+
+if TYPE_CHECKING:
+    from titan.master.trust.tls import Security
+
+
+class _JobHandler(ClientHandler):
+    """Serves a job, and lets its process continue on the same connection as its next attempt."""
+
+    def __init__(self, gateway: Gateway, caller: Caller, *, on_hello: OnHello) -> None:
+        super().__init__(gateway, caller)
+        self._on_hello = on_hello
+
+    def on_note(self, connection: Connection, message: Message) -> None:
+        """Admit another token. No stream may stay open, because it has the earlier attempt's rights."""
+        if not (isinstance(message, Hello) and connection.is_idle):
+            super().on_note(connection, message)
+            return
+        hello = msgspec.structs.replace(connection.hello, token=message.token)
+        try:
+            _, handler = self._on_hello(connection, hello)
+        except TitanError as error:
+            connection.close(error)  # The job learns the reason when it connects again.
+        else:
+            connection.hello = hello
+            connection.start(handler)
+
+
+@dataclass(eq=False)
+class Connections:
+    """Callers are told to wait until `is_open`. `security` is None in an open cluster."""
+
+    replica: Replica
+    member: LocalMember
+    security: Security | None
+    gateway: Gateway
+    leadership: CurrentLeadership
+    blobs: BlobKeeper
+    files: BlobAccess
+    is_open: bool = False
+
+    async def listen(self, address: str) -> Listener:
+        """Open the port. Raises `OSError`."""
+        if (security := self.security) is None:
+            return await listen(address, self._on_hello)
+        listener = await listen(address, self._on_hello, tls=security.credentials.server)
+
+        def review(_index: int, events: Sequence[AnyEvent]) -> None:
+            """Whoever is shut out loses open connections too."""
+            security.jobs.after(events)
+            if any(isinstance(event, (TrustChanged, StateReplaced)) for event in events):
+                asyncio.get_running_loop().call_soon(security.review, listener.connections)
+
+        self.replica.listen(review)
+        return listener
+
+    def _on_hello(self, connection: Connection, hello: Hello) -> tuple[Welcome, Handler]:
+        if not self.is_open:
+            raise Unavailable("this master is still starting")
+        ours = self.member.identity.cluster_id
+        if hello.cluster_id and ours and hello.cluster_id != ours:
+            raise AccessDenied(
+                f"this master belongs to the cluster {ours}, the caller to {hello.cluster_id}",
+                hint="check the addresses and the caller's data directory",
+            )
+        status, members = self.member.raft.status, self.member.masters()
+        reached = {self.member.identity.address, *status.peers_up}
+        welcome = Welcome(
+            has_namespaces=True,
+            cluster_version=self.replica.state.version,
+            cluster_id=ours,
+            age=age_of(self.replica.state),
+            id=self.member.identity.member_id,
+            leader=status.leader,
+            masters=tuple(MasterInfo(id="", address=address) for address in members),
+            unreached=tuple(address for address in members if address not in reached),
+            address=self.member.identity.address,
+        )
+        if self.security is not None:
+            if hello.role == ROLE_JOINER and connection.is_encrypted:
+                return welcome, self.security.joiner()
+            principal = self._admit(self.security, connection, hello)
+            if principal.is_person:
+                authorities = self.security.authorities
+                welcome = msgspec.structs.replace(
+                    welcome, authorities=authorities, namespace=principal.home
+                )
+            handler = self._handler_for(connection, hello, principal)
+            if principal.worker and hello.role == ROLE_WORKER:
+                handler = WorkerGuard(handler, principal, self.files)
+            return welcome, handler
+        return welcome, self._handler_for(connection, hello, EVERYBODY)
+
+    def _admit(self, security: Security, connection: Connection, hello: Hello) -> Principal:
+        """A master that has restarted without a quorum does not know who may come in."""
+        forwarding = self.gateway.forwarding
+        outage = forwarding.outage() if hello.role == ROLE_CLIENT else None
+        try:
+            principal = security.admit(connection, hello)
+        except Unavailable as error:
+            raise (outage or error) from None
+        if outage and principal.is_person and not forwarding.has_caught_up:
+            raise outage
+        return principal
+
+    def _handler_for(self, connection: Connection, hello: Hello, principal: Principal) -> Handler:
+        if hello.role == ROLE_CLIENT and principal.job is not None:
+            return _JobHandler(self.gateway, Caller(principal), on_hello=self._on_hello)
+        if hello.role == ROLE_CLIENT:
+            return ClientHandler(self.gateway, Caller(principal, listens_at=hello.address))
+        if hello.role == ROLE_MASTER:
+            address = hello.address if connection.is_encrypted else None
+            return ClientHandler(self.gateway, Caller(forwarded=True, tls_address=address))
+        if hello.role == ROLE_WORKER:
+            status = self.member.raft.status
+            if hello.unreachable and hello.unreachable == status.leader in status.peers_up:
+                return WorkerRelay(
+                    status.leader, hello=hello, blobs=self.blobs, tls=self.member.tls
+                )
+            return WorkerSession(self.leadership.need().sessions, self.blobs)
+        if hello.role == ROLE_PEER:
+            return self.member.transport.accept(connection, hello)
+        raise AccessDenied(f"unknown role {hello.role!r}")

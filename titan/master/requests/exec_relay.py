@@ -1,0 +1,237 @@
+"""`titan exec` on the masters: who may open a session, its audit entry, and the relay to the worker.
+
+The master that the client reaches authorizes every channel, also one that resumes a session. The leader
+commits the audit entry before the worker hears of the command.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.api.base import Command
+from titan.api.commands import encode_command, refuse_unreadable
+from titan.api.exec import NoteExec, Reconstruct
+from titan.api.rules import Can
+from titan.errors import AccessDenied, Conflict, NotFound, NotLeader, Unavailable
+from titan.fsm.namespaces.reading import seen_from
+from titan.fsm.rules import authors, ranks
+from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import Authors
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, JobId, RunId, WorkerId
+from titan.limits import AUDIT_CHARS_MAX, WHO_CHARS_MAX
+from titan.master.access import job_identity, rights
+from titan.master.access.audit_notes import UNDECLARED
+from titan.master.access.gateway import Caller
+from titan.master.history.reading import Reading
+from titan.master.history.writing import SegmentWriter
+from titan.master.leader.elections import CurrentLeadership
+from titan.master.peers.forwarding import LeaderForwarding, pass_on
+from titan.master.state.proposer import Proposer, write_done
+from titan.master.state.replica import Replica
+from titan.security.permissions import EVERYBODY, JobScope, Principal, need
+from titan.spec.file_names import readable
+from titan.spec.scopes import EXEC, covers, scopes_in
+from titan.wire.channel import Stream
+from titan.wire.connection import Connection
+from titan.wire.messages import Exec, FetchLeftFiles, Message
+from titan.wire.refusals import refusal
+
+_QUEUE_POLL_S: Final = 0.05
+
+
+def authorize(state: State, message: Exec, by: Principal) -> Exec:
+    """Return the request in the name of its caller. Raises `AccessDenied`, `NotFound`."""
+    run, job = _job(state, message.namespace, message.run, message.job)
+    if by is EVERYBODY:
+        return replace(message, token="")
+    by = by.within(run.namespace)
+    if run.reconstructs is not None and job.id == next(iter(run.jobs)):
+        run, job = _job(state, run.namespace, *run.reconstructs)  # it has the original's secrets
+    attempt = state.attempts.get(job.live)
+    theirs = authors.of_attempt(state, attempt) if attempt else authors.of_job(run, job)
+    if by.job is None:
+        _check_person(state, run, theirs, by)
+    else:
+        scope = job_identity.renewed(state, by).job or by.job
+        _check_job(state, run, theirs, scope, reconstructs=bool(message.debug_run))
+    return replace(message, who=by.signed(message.who), owner=by.name, token=by.token)
+
+
+def _check_job(
+    state: State, run: Run, theirs: Authors, job: JobScope, *, reconstructs: bool
+) -> None:
+    """A job reaches the jobs of its own authors, and others only if each of its authors could."""
+    attempt = state.attempts.get(job.attempt)
+    if attempt is None or not rights.is_below(state, run.id, job.run):
+        raise AccessDenied("a job can exec only in its own run and in runs that it submitted")
+    own = authors.of_attempt(state, attempt)
+    if reconstructs and len(own) > 1:  # the debug run would have the rights of the last one alone
+        raise AccessDenied("a job that somebody else has edited cannot reconstruct jobs")
+    if reconstructs and not (job.may_submit and authors.user_of(state, own[0])):
+        raise AccessDenied("a job whose author may not submit cannot reconstruct jobs")
+    for author in own if set(own) != set(theirs) else ():
+        if author != theirs[0]:
+            person = job_identity.of_author(state, author, how="job").within(run.namespace)
+            need(person, Can.EXEC.right, what=Can.EXEC.about)
+            _check_person(state, run, theirs, person)
+
+
+def _check_person(state: State, run: Run, theirs: Authors, by: Principal) -> None:
+    if not covers(scopes_in(by.scopes, run.namespace), EXEC, run.name, run.labels):
+        raise AccessDenied(
+            f"{by.name} may not exec in the jobs of '{run.name}'",
+            hint=f"restricted users and tokens need the permission exec:{run.name}",
+        )
+    user = state.trust.users.get(by.name)
+    is_granted = user is not None and bool(user.may)  # by an admin, and it covers this run
+    is_own = theirs[0].name == by.name and authors.user_of(state, theirs[0]) is user
+    if not (is_own or is_granted or Can.EXEC_ANY.right in by.rights):
+        raise AccessDenied(
+            f"{by.name} may not exec in this job of run {run.id}, which somebody else submitted",
+            hint=f"this requires the role operator, or the permission exec:{run.name}",
+        )
+
+
+class ExecRelay:
+    """Serves `Exec` and `FetchLeftFiles`."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        leadership: CurrentLeadership,
+        proposer: Proposer,
+        forwarding: LeaderForwarding,
+        archive: SegmentWriter,
+    ) -> None:
+        self._archive = archive
+        self._forwarding = forwarding
+        self._replica = replica
+        self._leadership = leadership
+        self._proposer = proposer
+
+    async def exec(self, message: Exec, channel: Stream, caller: Caller) -> Message:
+        """Authorize a session here, and serve it at the leader."""
+        if not caller.forwarded:
+            await self._forwarding.catch_up()
+            reading = Reading(self._archive.store, message.namespace or DEFAULT_NAMESPACE)
+            if message.debug_run:
+                await reading.include(message.run)
+            message = authorize(reading.whole, message, caller.by)
+        return await self._forwarding.relay(
+            message, channel, self._serve, forwarded=caller.forwarded
+        )
+
+    async def _serve(self, message: Exec, channel: Stream) -> Message:
+        """Connect the channel to the worker of the attempt."""
+        if message.debug_run:
+            await self._archive.need(message.run, namespace=message.namespace or DEFAULT_NAMESPACE)
+        run, job = _job(self._replica.state, message.namespace, message.run, message.job)
+        if message.debug_run:
+            run, job = await self._reconstruct(message)
+            first = job.history[0].attempt if job.history else job.live
+            message = replace(message, attempt=first)
+        elif not message.is_resumed:
+            await self._audit(message)
+        worker = self._connection(run, job, message.attempt, what="exec")
+        is_live = message.attempt in self._replica.state.attempts
+        order = replace(message, run=run.id, job=job.id, is_live=is_live, token="")
+        return await pass_on(worker, order, channel)
+
+    async def fetch_left_files(self, message: FetchLeftFiles, channel: Stream) -> Message:
+        """Connect the channel to the worker that keeps the attempt's large undeclared files."""
+        run, job = _job(self._replica.state, message.namespace, message.run, message.job)
+        worker = self._connection(run, job, message.attempt, what="this download")
+        return await pass_on(worker, message, channel)
+
+    def _connection(self, run: Run, job: Job, attempt: AttemptId, *, what: str) -> Connection:
+        name = _worker_of(self._replica.state, run, job, attempt)
+        session = self._leadership.need().sessions.get(name)
+        if session is None or session.connection is None or not session.is_open:
+            worker = self._replica.state.workers.get(name)
+            if worker is None or worker.is_gone:
+                raise NotFound(f"the worker of job '{job.id}', {name}, is lost")
+            raise Unavailable(f"the worker of job '{job.id}', {name}, is disconnected")
+        if session.reads < Exec.since:
+            raise Conflict(
+                f"worker {name} is too old for {what}", hint="upgrade it", reason="not_yet"
+            )
+        return session.connection
+
+    async def _reconstruct(self, message: Exec) -> tuple[Run, Job]:
+        """Return the debug run and its job, once that has an attempt."""
+        command = Reconstruct(
+            run=message.run,
+            job=message.job,
+            debug_run=message.debug_run,
+            owner=message.owner,
+            token=message.token,
+        )
+        if not message.is_resumed:
+            await self._commit(command, message)
+            await self._audit(message)
+        while True:  # ends with the job's queue timeout, or the client's connection
+            self._leadership.need()
+            run = seen_from(self._replica.state, message.namespace).runs.get(message.debug_run)
+            if run is None or run.reconstructs is None:
+                raise NotFound(f"run {message.debug_run} not found")
+            job = next(iter(run.jobs.values()))
+            if job.attempts:
+                return run, job
+            if job.state.is_over:
+                raise Conflict(
+                    f"job '{job.id}' is {job.state}: {job.reason}", reason="already_over"
+                )
+            await asyncio.sleep(_QUEUE_POLL_S)
+
+    async def _audit(self, message: Exec) -> None:
+        note = NoteExec(run=message.run, job=message.job, detail=_detail(message))
+        await self._commit(note, message)
+
+    async def _commit(self, command: Command, message: Exec) -> None:
+        refuse_unreadable(command, version=self._replica.state.version)
+        settled = await self._proposer.submit_encoded(
+            encode_command(command),
+            who=message.who[:WHO_CHARS_MAX] or UNDECLARED,
+            namespace=message.namespace or DEFAULT_NAMESPACE,
+        )
+        done = write_done(settled)
+        if done.rejected == "stale_epoch":
+            raise NotLeader
+        if (error := refusal(done)) is not None:
+            raise error
+
+
+def _detail(message: Exec) -> str:
+    """The audit entry. Only the names of variables: their values may be credentials."""
+    words = [readable(os.fsdecode(word[:AUDIT_CHARS_MAX])) for word in message.argv]
+    command = shlex.join(["sh", *words] if message.is_shell else words) or "shell"
+    about = (
+        f"reconstructed as {message.debug_run}" if message.debug_run else "",
+        "terminal" if message.terminal else "",
+        f"sets {', '.join(message.env)}" if message.env else "",
+    )
+    how = "; ".join(filter(None, about))
+    text = "attach" if message.attaches else command
+    return (f"{text} ({how})" if how else text)[: AUDIT_CHARS_MAX + 1]
+
+
+def _job(state: State, namespace: str, name: RunId, job: JobId) -> tuple[Run, Job]:
+    run = state.runs.get(name)
+    if run is None or run.namespace != (namespace or DEFAULT_NAMESPACE) or job not in run.jobs:
+        raise NotFound(f"job {job} not found in run {name}")
+    return run, run.jobs[job]
+
+
+def _worker_of(state: State, run: Run, job: Job, attempt: AttemptId) -> WorkerId:
+    """Raises `NotFound` for an attempt of another job, which the caller was not authorized for."""
+    live = state.attempts.get(attempt)
+    if live is not None and (live.run, live.job) == (run.id, job.id):
+        return live.worker
+    if (record := ranks.record_of(job, attempt)) is not None:
+        return record.worker
+    raise NotFound(f"attempt {attempt} is not among the recent attempts of job {job.id}")

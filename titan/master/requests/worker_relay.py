@@ -1,0 +1,102 @@
+"""A worker that reaches this master but not the leader: everything it says and hears passes through here.
+
+One rule of a firewall on the leader's machine would else stop all work of a healthy cluster. The
+leader sees an ordinary session of the worker; files are served from here. Decides nothing and remembers
+nothing: when either connection ends so does the other, and the worker looks for a leader again.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Awaitable
+from typing import Final
+
+from msgspec.structs import replace
+
+from titan.errors import ConnectionLost
+from titan.master.blobs.keeper import BlobKeeper
+from titan.master.peers.forwarding import pass_on
+from titan.wire.channel import Channel
+from titan.wire.connection import Connection
+from titan.wire.endpoint import dial
+from titan.wire.handler import Refusing
+from titan.wire.messages import GetBlob, Hello, Message, Register
+from titan.wire.messages.transient import FetchResult
+
+DIAL_TIMEOUT_S: Final = 1.0  # the worker waits for it
+REGISTER_TIMEOUT_S: Final = 2.0
+
+
+class WorkerRelay(Refusing):
+    """The handler of the worker's connection."""
+
+    def __init__(
+        self, leader: str, *, hello: Hello, blobs: BlobKeeper, tls: ssl.SSLContext | None = None
+    ) -> None:
+        self._tls = tls
+        self._leader = leader
+        self._hello = replace(hello, unreachable="")
+        self._blobs = blobs
+        self._there: Connection | None = None
+
+    def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
+        """A worker calls once: to register."""
+        if not isinstance(message, Register) or self._there is not None:
+            return super().on_call(connection, message)
+        return self._register(connection, message)
+
+    async def _register(self, connection: Connection, message: Register) -> Message:
+        there = await dial(
+            self._leader,
+            self._hello,
+            _FromLeader(connection),
+            timeout_s=DIAL_TIMEOUT_S,
+            tls=self._tls,
+        )
+        if connection.is_closed:
+            there.close()
+            raise ConnectionLost("the worker has disconnected")
+        self._there = there
+        return await there.call(message, timeout_s=REGISTER_TIMEOUT_S)
+
+    async def on_channel(
+        self, connection: Connection, message: Message, channel: Channel
+    ) -> Message:
+        """A worker fetches files."""
+        if isinstance(message, FetchResult) and self._there is not None:
+            return await pass_on(self._there, message, channel)
+        if not isinstance(message, GetBlob):
+            return await super().on_channel(connection, message, channel)
+        return await self._blobs.get(message, channel, may_fetch=True)
+
+    def on_note(self, connection: Connection, message: Message) -> None:
+        """Results and heartbeats."""
+        if self._there is not None and not self._there.is_closed:
+            self._there.note(message)
+
+    def on_closed(self, connection: Connection) -> None:
+        """The worker is gone."""
+        if self._there is not None:
+            self._there.close()
+
+
+class _FromLeader(Refusing):
+    """What the leader says to the worker."""
+
+    def __init__(self, worker: Connection) -> None:
+        self._worker = worker
+
+    def on_note(self, connection: Connection, message: Message) -> None:
+        """Orders."""
+        if not self._worker.is_closed:
+            self._worker.note(message)
+
+    async def on_channel(
+        self, connection: Connection, message: Message, channel: Channel
+    ) -> Message:
+        """Logs, transient results and exec sessions."""
+        return await pass_on(self._worker, message, channel)
+
+    def on_closed(self, connection: Connection) -> None:
+        """The leadership is over, or the way to the leader."""
+        self._worker.close()

@@ -1,0 +1,1 @@
+"""TLS certificates, logins, and the rotation of the certificate authority."""
