@@ -150,6 +150,7 @@ nav:
           - operate/time-limits.md
           - operate/scaling.md
           - operate/upgrades.md
+          - operate/edition-3.md
       - Worker pools:
           - operate/autoscaling.md
           - operate/ssh.md
