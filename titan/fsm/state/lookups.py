@@ -16,7 +16,7 @@ from titan.fsm.state.watched import read_only
 from titan.ids import RunId
 from titan.spec.namespaces import namespace_of, plain, qualified
 
-_Row = TypeVar("_Row", Schedule, Trigger)
+_Row = TypeVar("_Row", bound=Schedule | Trigger)
 NamedRuns = dict[tuple[str, str, str], dict[RunId, None]]
 
 
@@ -61,7 +61,7 @@ class ByPipeline(Generic[_Row]):
     def __init__(
         self, rows: dict[str, _Row], index: dict[str, tuple[str, ...]], *, namespace: str
     ) -> None:
-        self._rows: dict[str, _Row] = rows
+        self._rows = rows
         self._index, self._namespace = index, namespace
 
     def of(self, pipeline: str) -> dict[str, _Row]:
