@@ -13,7 +13,7 @@ from pathlib import Path
 from types import CodeType
 from typing import Any, Final, NamedTuple
 
-from titan.calls.by_value import _read_by_class
+from titan.calls.variables import _read_by_class
 from titan.common import syntax_trees
 
 _WRITES: Final = ("STORE_GLOBAL", "DELETE_GLOBAL", "STORE_DEREF", "DELETE_DEREF")
