@@ -51,7 +51,7 @@ def _further_globals(code: CodeType, *, infers: bool) -> tuple[str, ...]:
 
 
 def _read_by_class(body: CodeType) -> tuple[str, ...]:
-    """The names that it reads before it has assigned them."""
+    """Return the names that a class body reads before it assigns them."""
     import dis
 
     names, own = [], {"__name__", "__annotations__"}
@@ -64,7 +64,7 @@ def _read_by_class(body: CodeType) -> tuple[str, ...]:
 
 
 def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
-    """The global and enclosing variables that a function uses, also in functions inside of it."""
+    """Return the global and enclosing variables that a function uses, also in functions inside of it."""
     import contextlib
     import types
 

@@ -28,7 +28,7 @@ def replace_file(
 def replacing(
     path: Path, *, durable: bool, mode: int = 0o666, concurrent: bool = False
 ) -> Iterator[io.BufferedRandom]:
-    """An empty file that becomes `path` when the context ends. An error leaves `path` as it was.
+    """Yield an empty file that becomes `path` when the context ends. An error leaves `path` as it was.
 
     The umask applies to `mode`. The file is named `<path>.part`, so that the next writer removes what a
     killed one left. `concurrent` gives it a short random name instead: for several writers at once, and

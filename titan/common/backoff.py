@@ -20,11 +20,11 @@ class Backoff(Generic[N]):
         self._factor: N = factor
 
     def delay(self, retries: int) -> N:
-        """The delay after `retries` earlier ones: `first` for 0."""
+        """Return the delay after `retries` earlier ones: `first` for 0."""
         assert retries >= 0
         grown: N = self.first * self._factor ** min(retries, 64)  # by then it has met any cap
         return min(grown, self.cap)
 
     def jittered(self, retries: int, *, draw: float) -> float:
-        """Half to all of `delay`, by a `draw` from 0 to 1, so that clients do not retry in step."""
+        """Return half to all of `delay`, by a `draw` from 0 to 1, so that clients do not retry in step."""
         return self.delay(retries) * (0.5 + draw / 2)

@@ -1,4 +1,4 @@
-"""Awaiting several things at once. The first failure cancels the rest, and is raised as it is."""
+"""Awaits several things at once. The first failure cancels the rest, and is raised as it is."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ R = TypeVar("R")
 
 
 async def together(*work: Awaitable[Any]) -> list[Any]:
-    """The results in order. Unlike `asyncio.gather`, it leaves nothing running."""
+    """Await all work and return the ordered results. Unlike `asyncio.gather`, leave nothing running."""
     tasks = [asyncio.ensure_future(one) for one in work]
     try:
         return await asyncio.gather(*tasks)
@@ -23,7 +23,7 @@ async def together(*work: Awaitable[Any]) -> list[Any]:
 
 
 async def each(items: Collection[T], work: Callable[[T], Awaitable[R]], *, at_once: int) -> list[R]:
-    """`work` for every item, with the results in order."""
+    """Run `work` on every item, `at_once` at a time, and return the results in order."""
     results: list[R | None] = [None] * len(items)
     waiting = enumerate(items)
 

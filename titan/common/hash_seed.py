@@ -7,6 +7,6 @@ SHARED = "00"  # seed 0, spelled so that it can be told from a job's own setting
 
 
 def keep_from_children() -> None:
-    """The programs that a call starts choose their own."""
+    """Unset the shared seed, so that the programs that a call starts choose their own."""
     if os.environ.get(VARIABLE) == SHARED:
         del os.environ[VARIABLE]

@@ -99,6 +99,5 @@ def _evaluated_copy(function: FunctionType) -> FunctionType:
 
 
 def cloud_dumps(value: Any) -> bytes:
-    """Pickle the value with `cloud_pickler`."""
     cloud_pickler()(file := io.BytesIO()).dump(value)
     return file.getvalue()

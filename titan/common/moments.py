@@ -24,7 +24,7 @@ _TIMESTAMP_MIN: Final = 100_000_000  # in 1973; a smaller number was meant as a 
 
 
 def timestamp_of(given: Moment, name: str, *, zone: tzinfo | None = None) -> float:
-    """Seconds since 1970. A duration means that long ago. Raises `UserError`, which starts with `name`.
+    """Convert a moment to Unix seconds, or raise a `UserError` for `name`. A duration means that long ago.
 
     A time without a zone is in `zone`, by default this machine's.
     """
@@ -42,7 +42,7 @@ def timestamp_of(given: Moment, name: str, *, zone: tzinfo | None = None) -> flo
 
 
 def timestamp_ms_of(given: Moment | None, name: str) -> int:
-    """The same in milliseconds, as filters take it: 0 for None or ""."""
+    """Convert a moment to Unix milliseconds, as filters take it. None and "" give 0."""
     return 0 if given is None or given == "" else max(1, int(timestamp_of(given, name) * 1000))
 
 
@@ -57,7 +57,7 @@ def check_moments(**given: object) -> None:
 
 
 def _read(text: str, zone: tzinfo | None) -> datetime | timedelta:
-    """Raises `ValueError`."""
+    """Parse a time or a duration, or raise `ValueError`."""
     if MONTHS.search(text):
         raise ValueError
     given = text.strip().lower()

@@ -1,4 +1,4 @@
-"""Waiting by polling, for what sends no event."""
+"""Polls for conditions that send no event."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ _outer: Final[ContextVar[Progress | None]] = ContextVar("progress", default=None
 
 
 class Progress:
-    """How far a transfer is. `total_bytes` is 0 if unknown."""
+    """Shows the progress of a transfer. `total_bytes` is 0 if unknown."""
 
     def __init__(self, label: str, *, total_bytes: int, outer: Progress | None) -> None:
         self._outer = outer
@@ -37,7 +37,7 @@ class Progress:
         self._has_terminal = False
 
     def advance(self, size_bytes: int) -> None:
-        """So many more bytes are done. Any thread may call it."""
+        """Add `size_bytes` to the progress. Any thread may call it."""
         if self._outer is not None:
             self._outer.advance(size_bytes)
             return
@@ -52,7 +52,7 @@ class Progress:
                 _write(_ERASE + self._text(now_s - self._began_s)[: _columns() - 1])
 
     def reading(self, stream: IO[bytes]) -> IO[bytes]:
-        """The stream, with its position as the progress. It can only read and seek."""
+        """Wrap the stream so that its position is the progress. The wrapper can only read and seek."""
         return cast("IO[bytes]", _Followed(stream, self._reach))
 
     def close(self) -> None:
@@ -77,14 +77,14 @@ class Progress:
 
 
 class CallProgress(Progress):
-    """How many calls have finished."""
+    """Shows how many calls have finished."""
 
     def __init__(self, label: str, *, total: int) -> None:
         super().__init__(label, total_bytes=total, outer=None)
         self._failed = 0
 
     def update(self, finished: int, *, failed: int) -> None:
-        """`finished` includes `failed`."""
+        """Set the counts of calls. `finished` includes `failed`."""
         self._failed = failed
         self._reach(finished)
 
@@ -131,12 +131,12 @@ def shown(label: str, *, total_bytes: int = 0) -> Iterator[Progress]:
 
 
 def has_terminal() -> bool:
-    """Whether progress would be shown."""
+    """Return whether progress would be shown."""
     return bool(_columns())
 
 
 def _columns() -> int:
-    """The width of the terminal; 0 if there is none that can erase a line."""
+    """Return the width of the terminal; 0 if there is none that can erase a line."""
     try:
         if not sys.stderr.isatty() or os.environ.get("TERM") == "dumb":
             return 0

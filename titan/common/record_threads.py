@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 async def in_record_thread(write: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-    """As `asyncio.to_thread`."""
+    """Run `write` in a record thread, as `asyncio.to_thread` would."""
     call = functools.partial(contextvars.copy_context().run, write, *args, **kwargs)
     return await asyncio.wrap_future(_pool(os.getpid()).submit(call))
 

@@ -14,7 +14,7 @@ expects_shared_maps: Final = ContextVar("expects_shared_maps", default=False)
 
 
 def warn_if_shared(values: Iterable[Any], *, name: str) -> None:
-    """Once for each `name` of a function that takes them."""
+    """Warn if a value is in shared memory, once for each `name` of a function."""
     if any(type(one).__name__ in KINDS and _is_shared(one) for one in values):
         _warn(name)
 
@@ -31,8 +31,8 @@ def _warn(name: str) -> None:
 
 
 def is_local_handle(value: Any) -> bool:
-    """Whether it is a pipe of `multiprocessing`, or the proxy of a manager that only this program can
-    reach. Both pickle, and lead nowhere in a call."""
+    """Return whether the value is a `multiprocessing` pipe, or the proxy of a manager that only this
+    program can reach. Both pickle, and lead nowhere in a call."""
     kind = type(value)
     if kind.__name__ == "Connection":
         return kind.__module__ == "multiprocessing.connection"
@@ -45,7 +45,7 @@ def is_local_handle(value: Any) -> bool:
 
 
 def maps_for_writing(array: Any) -> bool:
-    """Whether it is a `numpy.memmap` whose writes reach its file, or a view of one."""
+    """Return whether the array is a `numpy.memmap` whose writes reach its file, or a view of one."""
     while (base := getattr(array, "base", None)) is not None:
         if getattr(array, "mode", "") in ("r+", "w+"):
             return True
@@ -54,8 +54,7 @@ def maps_for_writing(array: Any) -> bool:
 
 
 def _is_shared(array: Any) -> bool:
-    """Whether others are meant to see its writes: as after `share_memory_()`, or over a `RawArray` or
-    `SharedMemory`."""
+    """Return whether the array is shared, as by `share_memory_()`, a `RawArray` or `SharedMemory`."""
     if hasattr(array, "is_shared"):
         return getattr(array, "is_cpu", False) is True and bool(array.is_shared())
     if maps_for_writing(array):
@@ -68,5 +67,5 @@ def _is_shared(array: Any) -> bool:
 
 
 def _is_shared_mapping(owner: Any) -> bool:
-    """Titan's own arguments are mapped copy-on-write."""
+    """Return whether `owner` is a shared `mmap`. Titan's own arguments are mapped copy-on-write."""
     return type(owner).__name__ == "mmap" and "ACCESS_COPY" not in repr(owner)

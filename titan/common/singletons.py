@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 def fork_safe_lock() -> threading.RLock:
-    """For a module's variable. It is free in a child process, which lacks the thread that held it."""
+    """Create a module-level lock that is released in a forked child, which lacks the holding thread."""
     lock: Any = threading.RLock()
     if hasattr(os, "register_at_fork"):
         os.register_at_fork(after_in_child=lock._at_fork_reinit)
@@ -36,13 +36,13 @@ class singleton(Generic[P, T]):  # noqa: N801 - a decorator
         self.cache_clear = cached.cache_clear
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Waits for a thread that is making it."""
+        """Return the shared object, waiting for any thread that is creating it."""
         with self._lock:
             return self._cached(*args, **kwargs)
 
 
 class OverlappingCall:
-    """What belongs to one of the calls that a process makes at the same time."""
+    """Holds the state of one of the calls that a process runs at the same time."""
 
     count_max: ClassVar[int] = 0  # its `calls_per_process`; 0 in any other process
 

@@ -14,7 +14,7 @@ _TRIES: Final = 8
 
 
 def parse(source: str | bytes) -> ast.Module:
-    """Raises what `ast.parse` does."""
+    """Parse the source as `ast.parse` does, with the same errors, but retry after a `SystemError`."""
     for tried in range(_TRIES):
         if pauses := tried and gc.isenabled():
             gc.disable()

@@ -1,4 +1,4 @@
-"""What the platform offers beyond POSIX, and system calls with a fallback for where they are missing.
+"""Detects platform features beyond POSIX, and wraps system calls with fallbacks.
 
 macOS lacks many of Linux's calls. Portable builds of Python, such as conda-forge's and uv's, omit a few
 that the machine has. `make test-portable` takes them away, so that a use without a fallback fails.
@@ -86,7 +86,7 @@ def sync_fully(fd: int) -> None:
 
 
 def sync_data(fd: int) -> None:
-    """Like `sync_fully`, but the file's times may be lost, which can save a write."""
+    """Sync a file like `sync_fully`, except for its timestamps, which can save a write."""
     if hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
         os.fdatasync(fd)  # noqa: TID251
     else:

@@ -19,13 +19,13 @@ listeners: Final[list[Callable[[str], object]]] = []  # get the text of each war
 
 
 class UserLog(logging.LoggerAdapter[logging.Logger]):
-    """In place of `logging.getLogger(name)`."""
+    """Takes the place of `logging.getLogger(name)`."""
 
     def __init__(self, name: str) -> None:
         super().__init__(logging.getLogger(name))
 
     def warning(self, msg: object, *args: object, **kwargs: Any) -> None:
-        """As `Logger.warning`."""
+        """Log a warning, notify the listeners, and print it if the logging setup would hide it."""
         self.logger.warning(msg, *args, **{"stacklevel": 2, **kwargs})
         for listener in listeners:
             listener(str(msg) % args if args else str(msg))
@@ -45,7 +45,7 @@ def warn(code: str, text: str, *, once: bool = True) -> None:
 
 
 def warn_caller(code: str, text: str, *, stacklevel: int = 2) -> None:
-    """Like `warn`, but as a `UserWarning`, for the warnings that released programs catch or filter."""
+    """Warn like `warn`, but with a `UserWarning`, which released programs may catch or filter."""
     if not is_silenced(code):
         warnings.warn(f"{text} [{code}]", stacklevel=stacklevel + 1)
 
@@ -72,6 +72,6 @@ def _is_hidden(logger: logging.Logger) -> bool:
 
 
 def _is_console(handler: logging.Handler) -> bool:
-    """A queue or another wrapper may lead anywhere."""
+    """Return whether the handler writes to a console. A queue or another wrapper may lead anywhere."""
     is_stream = isinstance(handler, logging.StreamHandler) or hasattr(handler, "console")
     return is_stream and not isinstance(handler, logging.FileHandler)

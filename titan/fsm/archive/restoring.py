@@ -30,7 +30,7 @@ from titan.spec.version_gates import Since
 
 
 def packed(records: Sequence[Record]) -> bytes:
-    """`RestoreRun.records`."""
+    """Encode and compress records for `RestoreRun.records`."""
     return zlib.compress(msgspec.msgpack.encode(records))
 
 
@@ -75,7 +75,7 @@ def _reopen_budgets(state: State, family: Sequence[Run]) -> None:
 
 @handles(StageRestore)
 def stage_restore(state: State, cmd: StageRestore, at: Stamp) -> Outcome:
-    """The leader restores one run at a time, so one list of parts is enough."""
+    """Stage a part of a run's records. One list suffices, as the leader restores one run at a time."""
     if cmd.part not in (0, len(state.restore_parts)):
         return Rejected("conflict", "an earlier part of the run's records is missing")
     earlier = state.restore_parts if cmd.part else {}
@@ -85,7 +85,7 @@ def stage_restore(state: State, cmd: StageRestore, at: Stamp) -> Outcome:
 
 @handles(RestoreRun)
 def restore_run(state: State, cmd: RestoreRun, at: Stamp) -> Outcome:
-    """It takes its old place among the runs."""
+    """Restore an archived run to its old position among the runs."""
     try:
         family = _unpacked(
             b"".join([*list(state.restore_parts.values())[: cmd.parts], cmd.records])
@@ -147,7 +147,7 @@ def _take(state: State, rows: Rows) -> None:
 
 
 def _put_in_order(state: State, *, since_ms: int) -> None:
-    """Moving a row changes no run, so a snapshot need not save them first."""
+    """Sort the runs created since `since_ms`. No run changes, so a snapshot need not save them first."""
     runs = cast("dict[RunId, Run]", read_only(state.runs))
     later = [run for run in runs.values() if run.created_ms >= since_ms]
     for run in sorted(later, key=segments.key_of):

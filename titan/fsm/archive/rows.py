@@ -1,4 +1,4 @@
-"""Everything that the state holds of one finished run, as records, and a state that shows it again.
+"""Converts a finished run to archive records, and builds a state that shows it again.
 
 The readers of `titan/fsm/queries/views.py` then answer for an archived run as they did while it was in
 memory.
@@ -60,7 +60,7 @@ class Rows(msgspec.Struct):
 
 
 def records_of(state: State, run: Run, *, logs: Mapping[AttemptId, TailLog]) -> Iterator[Record]:
-    """`logs`: its rows of `State.log_tail`. The state may change between two records."""
+    """Yield a run's records; the state may change in between. `logs` is its part of `State.log_tail`."""
 
     def record(section: str, data: object) -> Record:
         return Record(run.id, section, msgspec.Raw(msgspec.msgpack.encode(data)))
@@ -87,7 +87,7 @@ def records_of(state: State, run: Run, *, logs: Mapping[AttemptId, TailLog]) -> 
 
 
 def files_in(records: Iterable[Record]) -> Iterator[Digest]:
-    """The blobs that these records name."""
+    """Return the blobs that these records name."""
     for record in records:
         if record.section == "files":
             yield from msgspec.msgpack.decode(record.data, type=list[Digest])
@@ -117,24 +117,24 @@ def rows_of(records: Iterable[Record]) -> Rows:
 
 
 def outline_of(run: Run) -> Run:
-    """The run without its jobs, and without the large tables that only they give a meaning to."""
+    """Return the run without its jobs, and without the large tables that only they give a meaning to."""
     return replace(
         run, jobs={}, gates={}, foreach={}, submitted_specs=None, inputs=None, spells=None
     )
 
 
 def bare(job: Job) -> Job:
-    """The job without its definition, its edges and its result."""
+    """Return the job without its definition, its edges and its result."""
     return replace(job, spec=b"", parents=(), children=(), output=b"", output_notes=b"", call=None)
 
 
 def is_outline(run: Run) -> bool:
-    """Every run has a job."""
+    """Return whether the run is only an outline. Every full run has a job."""
     return not run.jobs
 
 
 def state_with(state: State, archived: Sequence[Rows]) -> State:
-    """A whole state that also has these runs, as its oldest. Only for readers."""
+    """Return a read-only state that also has the archived runs, as its oldest."""
     tables: dict[str, dict[Any, Any]] = {
         name: {} for name in (*_ARCHIVED, "log_tail", "log_packs", "packs_of", "dead")
     }
@@ -155,7 +155,7 @@ def state_with(state: State, archived: Sequence[Rows]) -> State:
 
 
 def dead_jobs(run: Run) -> list[Job]:
-    """In the order in which they died."""
+    """Return the run's dead jobs in the order in which they died."""
     jobs = run.jobs.values() if JobState.DEAD in run.counts else ()
     dead = (job for job in jobs if job.state is JobState.DEAD)
     return sorted(dead, key=lambda job: (job.ended_ms, job.seq))

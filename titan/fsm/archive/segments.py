@@ -33,7 +33,7 @@ from titan.ids import Digest, JobId, RunId
 
 
 def family_of(state: State, root: RunId) -> list[Run] | None:
-    """A finished top-level run and its sub-runs; None unless all of them are at rest."""
+    """Return a finished top-level run and its sub-runs; None unless all of them are at rest."""
     names = [root, *state.families.get(root, ())]
     if root not in state.over or any(name not in state.under for name in names[1:]):
         return None
@@ -44,7 +44,7 @@ def family_of(state: State, root: RunId) -> list[Run] | None:
 
 
 def stamp(state: State, family: Sequence[Run]) -> bytes:
-    """Differs after every change that a finished run can undergo.
+    """Compute a fingerprint that differs after every change that a finished run can undergo.
 
     It names its fields, because the encoding of whole records differs between releases.
     """
@@ -64,17 +64,17 @@ def stamp(state: State, family: Sequence[Run]) -> bytes:
 
 
 def key_of(run: Run) -> tuple[int, int]:
-    """Where a run with jobs stands in lists."""
+    """Return the key by which lists sort a run that has jobs."""
     return run.created_ms, next((job.seq for job in read_only(run.jobs).values()), 0)
 
 
 def group_of(root: Run) -> str:
-    """The key of a family in `Segment.files`."""
+    """Return the key of a family in `Segment.files`."""
     return root.pipeline or root.name
 
 
 def files_of(state: State, run: Run) -> Iterator[Digest]:
-    """The blobs that the run's record names, except its logs. Checkpoints are not archived."""
+    """Return the blobs that the run's record names, except its logs. Checkpoints are not archived."""
     yield from blob_refs.of_run(run)
     for manifest in state.artifacts.get(run.id, {}).values():
         yield from manifest.digests
@@ -83,7 +83,7 @@ def files_of(state: State, run: Run) -> Iterator[Digest]:
 
 
 def logs_of(state: State, run: Run) -> Iterator[Digest]:
-    """The packs with its logs."""
+    """Return the digests of the run's log packs."""
     return (state.log_packs[number].digest for number in state.packs_of.get(run.id, ()))
 
 
@@ -96,7 +96,7 @@ def _sources_of(run: Run) -> Iterator[Digest]:
 
 @handles(ArchiveRuns)
 def archive_runs(state: State, cmd: ArchiveRuns, at: Stamp) -> Outcome:
-    """All or nothing: the segment must not hold a run that is also in the state."""
+    """Move runs into a segment atomically: it must not hold a run that is also in the state."""
     if refusal := _why_not_new(state, [cmd.segment]):
         return refusal
     families: dict[RunId, list[Run]] = {}
@@ -119,7 +119,7 @@ def archive_runs(state: State, cmd: ArchiveRuns, at: Stamp) -> Outcome:
 
 
 def _keep_outcomes(state: State, leaving: Container[RunId]) -> None:
-    """Schedules go on showing how their latest runs have ended."""
+    """Copy the outcomes of departing runs to their schedules, which continue to show them."""
     for name, schedule in read_only(state.schedules).items():
         now = [(one, with_outcome(state, one)) for one in schedule.firings]
         kept = tuple([new if old.run in leaving or new.run in leaving else old for old, new in now])
@@ -163,7 +163,7 @@ def _files(state: State, families: list[list[Run]]) -> SegmentFiles:
 
 @handles(ReplaceSegment)
 def replace_segment(state: State, cmd: ReplaceSegment, at: Stamp) -> Outcome:
-    """Files that have expired meanwhile stay expired."""
+    """Replace a segment with its remainders. Files that have expired meanwhile stay expired."""
     if refusal := why_not_replaced(state, cmd):
         return refusal
     turn = Turn(state, at)
@@ -172,7 +172,7 @@ def replace_segment(state: State, cmd: ReplaceSegment, at: Stamp) -> Outcome:
 
 
 def why_not_replaced(state: State, cmd: ReplaceSegment) -> Rejected | None:
-    """Whether the state has changed since the leader read the segment."""
+    """Return a rejection if the state has changed since the leader read the segment."""
     if cmd.segment not in state.segments:
         return Rejected("conflict", "the segment is gone")
     return _why_not_new(state, [one.segment.digest for one in cmd.remainders])
@@ -203,7 +203,7 @@ def _remainder(old: Segment, new: Remainder) -> Segment:
 
 @handles(ExpireFiles)
 def expire_files(state: State, cmd: ExpireFiles, at: Stamp) -> Outcome:
-    """The records stay."""
+    """Release the files of some pipelines in a segment, and keep their records."""
     turn = Turn(state, at)
     if (segment := state.segments.get(cmd.segment)) is not None:
         left = dict(segment.files)

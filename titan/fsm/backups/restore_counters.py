@@ -19,7 +19,7 @@ MARGIN = 10**9  # above numbers that a wrong clock has drawn
 
 
 def beginning(state: State, *, now_ms: int) -> int:
-    """The number that the new age begins with: also the term and the index of the restored log."""
+    """Return the number that the new age begins with: also the term and the index of the restored log."""
     given = max(state.index, state.epoch, state.next_attempt, state.last_token, state.next_signal)
     least = max(state.now_ms * 1000, given + MARGIN)
     margins = max(0, -((now_ms * 1000 - least) // MARGIN))
@@ -29,22 +29,22 @@ def beginning(state: State, *, now_ms: int) -> int:
 
 
 def restored_ms(age: int) -> int:
-    """When the age began. Its last three digits say by how many margins it is ahead of that time."""
+    """Return when the age began. Its last three digits say by how many margins it is ahead of that time."""
     return (age - age % 1000 * MARGIN) // 1000
 
 
 def is_later(epoch: int, *, than: int) -> bool:
-    """Whether `epoch` is of a cluster that was restored after the one with the other."""
+    """Return whether `epoch` is of a cluster that was restored after the one with the other."""
     return epoch - than >= MARGIN // 2
 
 
 def age_of(state: State) -> int:
-    """The number that the state's age began with; 0 if it was never restored."""
+    """Return the number that the state's age began with; 0 if it was never restored."""
     return state.restored.age if state.restored else 0
 
 
 def ancestors_of(state: State) -> dict[int, int]:
-    """See `Restoration.ancestors`."""
+    """Return `Restoration.ancestors`, which is empty if the state was never restored."""
     return state.restored.ancestors if state.restored else {}
 
 

@@ -1,4 +1,4 @@
-"""Who did what: orders that people and their programs have given, and that took effect.
+"""The audit log records the commands of people and their programs that took effect.
 
 Noted while the order itself is applied, so that nothing more enters the log; orders about the masters are
 no commands, and the leader proposes a note of each. Each kind of object has a ring of its own: a program
@@ -45,7 +45,7 @@ def note(
     now_ms: int,
     is_step: bool = False,
 ) -> None:
-    """The order of `proposal` was applied; keep it if it is one for the audit."""
+    """Record an applied command in the audit log, if its rules call for that."""
     for step, done in outcome.steps:
         part = msgspec.structs.replace(proposal, command=step)
         note(state, part, done, index=index, now_ms=now_ms, is_step=True)
@@ -85,29 +85,29 @@ def note(
 
 
 def _bound(state: State, kind: str) -> int:
-    """Programs write thousands of keys a second, which would fill any disk in a year."""
+    """Return a ring's capacity. Key writes are not archived: thousands a second would fill any disk."""
     is_archived = state.version >= Since.ARCHIVE and plain(kind) != "key"
     return limits.AUDIT_UNARCHIVED_MAX if is_archived else AUDIT_KEPT_PER_KIND
 
 
 def fills_a_segment(state: State, kind: str) -> bool:
-    """Whether the ring has a segment's worth of entries beyond those that stay in memory."""
+    """Return whether the ring has a segment's worth of entries beyond those that stay in memory."""
     return len(state.orders.get(kind, ())) >= AUDIT_KEPT_PER_KIND + limits.AUDIT_SEGMENT_ENTRIES
 
 
 def drops_keys(ring: Sized) -> bool:
-    """Whether the ring about store keys is full, and loses an entry for each new one."""
+    """Return whether the ring about store keys is full, and loses an entry for each new one."""
     return len(ring) >= AUDIT_KEPT_PER_KIND
 
 
 def is_overflowing(ring: deque[AuditEntry]) -> bool:
-    """Whether it loses entries that should have been archived."""
+    """Return whether the ring loses entries that should have been archived."""
     return len(ring) >= limits.AUDIT_UNARCHIVED_MAX
 
 
 @handles(ArchiveOrders)
 def archive_orders(state: State, cmd: ArchiveOrders, _: Stamp) -> Outcome:
-    """The newest entry stays, because `next_order` is derived from it."""
+    """Move audit entries to a segment. The newest stays, because `next_order` is derived from it."""
     segment, ring = cmd.segment, state.orders.get(cmd.segment.kind, deque())
     old = list(takewhile(lambda order: order.number <= segment.last, ring))
     if segment.digest not in state.blobs:
@@ -128,7 +128,7 @@ def archive_orders(state: State, cmd: ArchiveOrders, _: Stamp) -> Outcome:
 
 @handles(ExpireOrders)
 def expire_orders(state: State, cmd: ExpireOrders, at: Stamp) -> Outcome:
-    """Passes over those that are gone."""
+    """Delete audit segments, ignoring those that are already gone."""
     turn = Turn(state, at)
     for segment in filter(None, [state.audit_segments.pop(one, None) for one in cmd.segments]):
         blob_refs.release(turn, [segment.digest])
@@ -145,7 +145,7 @@ def _cut(text: str) -> str:
 
 
 def take_back(state: State, orders: list[AuditEntry]) -> None:
-    """Orders out of a snapshot, in their order."""
+    """Restore audit entries from a snapshot, in their order."""
     for order in orders:
         ring = state.orders.setdefault(order.kind, deque())
         ring.append(order)
@@ -153,14 +153,12 @@ def take_back(state: State, orders: list[AuditEntry]) -> None:
 
 
 def list_orders(state: State, query: ListOrders) -> list[OrderView]:
-    """Answers `ListOrders`."""
     wanted = (order for order in _newest_first(state, query) if is_wanted(order, query))
     limit = max(1, min(query.limit, LIST_PAGE_MAX))
     return [view_of(order) for order in islice(wanted, limit)]
 
 
 def view_of(order: AuditEntry) -> OrderView:
-    """An entry as people see it."""
     return OrderView(
         number=order.number,
         index=order.index,
@@ -179,7 +177,7 @@ def _newest_first(state: State, query: ListOrders) -> Iterator[AuditEntry]:
 
 
 def is_wanted(order: AuditEntry, query: ListOrders) -> bool:
-    """Whether it passes the filters, apart from the kind."""
+    """Return whether the entry passes the query's filters, apart from the kind."""
     return (
         (not query.before or order.number < query.before)
         and query.who.lower() in order.who.lower()

@@ -92,7 +92,7 @@ def _unexpired(state: State, at: Stamp) -> dict[str, PipelineBatch]:
 
 
 def _staged(state: State, name: str, at: Stamp, *, count: int) -> tuple[bytes, ...] | Rejected:
-    """The parts of the caller's own batch, if there are exactly `count`."""
+    """Return the parts of the caller's own batch, if there are exactly `count`."""
     batch = _unexpired(state, at).get(name)
     if batch is None and not count:
         return ()

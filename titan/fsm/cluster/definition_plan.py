@@ -30,12 +30,11 @@ from titan.spec.version_gates import Since
 
 
 def plan_changes(state: State, query: PlanPipelineChanges) -> dict[str, PipelinePlan] | None:
-    """Answers `PlanPipelineChanges`."""
     return plan(state, query.steps) if state.version >= Since.PIPELINE_CHANGES else None
 
 
 def plan(state: State, steps: tuple[Step, ...]) -> dict[str, PipelinePlan]:
-    """The plan of each pipeline. `state` is the view of one namespace."""
+    """Plan the changes to each pipeline. `state` is the view of one namespace."""
     dry_run = DryRun(state, Stamp(state.index, state.now_ms, state.epoch))
     names = dict.fromkeys(map(name_of, steps))
     plans = {name: PipelinePlan(revision=revision_of(state, name)) for name in names}
@@ -56,7 +55,7 @@ def plan(state: State, steps: tuple[Step, ...]) -> dict[str, PipelinePlan]:
 
 
 def revision_of(state: State, name: str) -> str:
-    """A token that changes whenever the pipeline, the schedule of that name or its triggers are set."""
+    """Return a token that changes when the pipeline, its triggers or the schedule of that name are set."""
     saved, schedule = state.pipelines.get(name), state.schedules.get(name)
     facts = (
         saved and (saved.latest.number, saved.latest.saved_ms, saved.latest.source_file),
@@ -67,7 +66,7 @@ def revision_of(state: State, name: str) -> str:
 
 
 def why_not_declared(state: State, step: Step) -> Rejected | None:
-    """The checks that depend only on the cluster's version. They are slow, so staging does them."""
+    """Run the checks that depend only on the cluster's version. They are slow, so staging does them."""
     if isinstance(step, DeletePipeline) and step.version:
         return Rejected("invalid", "an atomic change cannot delete a single version")
     return pipelines.why_not_declared(state, step) if isinstance(step, SavePipeline) else None
@@ -106,7 +105,7 @@ class DryRun:
                 return found if isinstance(found, Rejected) else ["deleted"]
 
     def why_not_finally(self, step: Step) -> Rejected | None:
-        """The checks of a step that later steps can satisfy, once all are taken."""
+        """Run the checks that later steps can satisfy. Call this after all steps are taken."""
         return why_not_startable(self._state, step) if isinstance(step, SavePipeline) else None
 
     def _save(self, step: SavePipeline) -> list[str]:
@@ -153,7 +152,7 @@ class DryRun:
 
 
 def _origin_changes(latest: PipelineVersion, like: PipelineVersion) -> list[str]:
-    """What differs between two versions that start the same runs."""
+    """Return what differs between two versions that start the same runs."""
     old, new = latest.source, like.source
     if new is not None and old is None:
         return ["linked to the repository"]

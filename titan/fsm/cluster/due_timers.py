@@ -50,8 +50,8 @@ Key = tuple[str, ...]
 
 @handles(AdvanceTime)
 def advance_time(state: State, cmd: AdvanceTime, at: Stamp) -> Outcome:  # noqa: ARG001
-    """Go on with what is unsettled, then fire timers that are due, earliest first, each once. Answers
-    how many still counted.
+    """Resume unsettled work, then fire each due timer once, earliest first. The result is the number of
+    timers that were still valid.
 
     At most `TIMERS_PER_ENTRY_MAX`, or fewer when the entry's budget is short or `_is_enough`: then others
     are still due, and the leader proposes the next turn.
@@ -81,12 +81,12 @@ def advance_time(state: State, cmd: AdvanceTime, at: Stamp) -> Outcome:  # noqa:
 
 
 def _is_enough(turn: Turn, *, jobs_begun: int) -> bool:
-    """Whether this entry has done as much as one should, by what it told and the jobs of new sub-runs."""
+    """Return whether this log entry has reached its limit on events or on the jobs of new sub-runs."""
     return len(turn.events) >= EVENTS_PER_ADVANCE_MAX or jobs_begun >= SUBRUN_JOBS_PER_ENTRY
 
 
 def _is_parked(state: State, timer: Timer) -> bool:
-    """Whether the timer is about a job of a run that nothing may touch now: then it waits there."""
+    """Park the timer with its run if that run is locked, and return whether it was parked."""
     if timer.kind == timers.SUBRUN_LINK:
         unsettled = subrun_links.keeper(state, RunId(timer.key[0]))
         if unsettled is None:
@@ -124,8 +124,7 @@ def _is_parked(state: State, timer: Timer) -> bool:
 
 
 def _is_early(state: State, timer: Timer) -> bool:
-    """Whether the timer would start something in a run that is held or lacks its keys: then it waits
-    with it."""
+    """Park a timer that would start work in a run that is held or lacks its keys; return whether it did."""
     if timer.kind not in (timers.JOB, timers.ASK):
         return False
     run = RunId(timer.key[0])
@@ -178,7 +177,7 @@ def _claim_ends(turn: Turn, key: Key) -> None:
 
 
 def _session_idles(turn: Turn, key: Key) -> None:
-    """Using a session does not set a timer each time, so look again if it was used meanwhile.
+    """Expire an idle session, or set its timer again if it was used meanwhile, since use sets no timer.
 
     A session that seems silent is given its time once more: the log's time can leap when a master whose
     clock is ahead begins to lead, and a write may still be on its way then.

@@ -34,13 +34,13 @@ def open_epoch(state: State, cmd: OpenEpoch, at: Stamp) -> Outcome:
 
 @handles(NoteOrder)
 def note_order(state: State, cmd: NoteOrder, at: Stamp) -> Outcome:  # noqa: ARG001
-    """Changes nothing but the audit, which is kept of every order that applies."""
+    """Change nothing: the command exists only to be recorded in the audit log."""
     return Turn(state, at).done()
 
 
 @handles(NoteSpansSent)
 def note_spans_sent(state: State, cmd: NoteSpansSent, at: Stamp) -> Outcome:
-    """Changes nothing: every master keeps what is to be sent by itself."""
+    """Emit `SpansSent` and change no state, because each master tracks the unsent spans itself."""
     turn = Turn(state, at)
     turn.events.append(SpansSent(cmd.until))
     return turn.done()

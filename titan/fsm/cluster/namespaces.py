@@ -1,4 +1,4 @@
-"""Namespaces themselves: what each holds, removing an empty one, and what is true of all."""
+"""Lists namespaces and their contents, removes empty ones, and checks their invariants."""
 
 from __future__ import annotations
 
@@ -51,14 +51,14 @@ def _archived(state: State) -> Counter[str]:
 
 
 def _expired(state: State, name: str) -> list[Segment]:
-    """The namespace's segments that have outlived their files, unless somebody has asked for records."""
+    """Return the namespace's segments that have outlived their files, unless it keeps records."""
     if retention.keeps_records(state, name):
         return []
     return [one for one in state.segments.values() if one.namespace == name and not one.files]
 
 
 def holdings(state: State) -> dict[str, dict[str, int]]:
-    """Namespace → noun → how many, no zeroes."""
+    """Count the objects of each namespace by noun, omitting zeroes."""
     runs = Counter(stage.run.namespace for stage in state.stages.values())
     for (namespace, _, date), ids in state.named_runs.items():
         runs[namespace] += 0 if date else len(ids)
@@ -75,7 +75,6 @@ def holdings(state: State) -> dict[str, dict[str, int]]:
 
 
 def list_namespaces(state: State, _: ListNamespaces) -> list[NamespaceView]:
-    """All that the state has."""
     live = Counter(run.namespace for run in state.runs.values() if not run.ended_ms)
     return namespace_views(state, live=live)
 
@@ -101,7 +100,7 @@ def namespace_views(state: State, *, live: Counter[str]) -> list[NamespaceView]:
 
 @handles(RemoveNamespace)
 def remove_namespace(state: State, cmd: RemoveNamespace, at: Stamp) -> Outcome:
-    """Refused while it holds anything but expired runs, or while rights name it."""
+    """Remove a namespace, unless it holds anything but expired runs or rights still name it."""
     if cmd.name == DEFAULT_NAMESPACE:
         return Rejected("invalid", "the default namespace cannot be removed")
     if cmd.name not in state.namespaces:
@@ -141,7 +140,7 @@ def remove_namespace(state: State, cmd: RemoveNamespace, at: Stamp) -> Outcome:
 
 
 def _why_inherited(state: State, name: str) -> Rejected | None:
-    """What the next namespace of that name would get from this empty one."""
+    """Return a rejection if a later namespace of this name would inherit something from this one."""
     keys = [key for key in state.kept_folders if namespace_of(key) == name]
     if count := sum(len(folders.listed(state, key)) for key in keys):
         why = f"the namespace {name} is not empty; folders of volumes: {count}"
@@ -193,7 +192,7 @@ def references_to(state: State, name: str) -> str:
 
 
 def _may_work(state: State, worker: Worker) -> bool:
-    """In a secure cluster, one that is offline still has its certificate."""
+    """Return whether the worker may still work. In a secure cluster, it keeps its certificate offline."""
     if state.trust.issuer:
         return f"worker/{worker.id}" not in state.trust.barred
     return not worker.is_gone

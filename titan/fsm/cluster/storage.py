@@ -19,7 +19,7 @@ from titan.spec.namespaces import why_not_namespace
 
 @handles(SetStorageBudget)
 def set_budget(state: State, cmd: SetStorageBudget, _: Stamp) -> Outcome:
-    """A budget below the current usage deletes nothing."""
+    """Set a storage budget. A budget below the current usage deletes nothing."""
     if cmd.name != WHOLE_CLUSTER and (problem := why_not_namespace(cmd.name)):
         return Rejected("invalid", problem)
     for size in (cmd.memory_bytes, cmd.disk_bytes):
@@ -42,7 +42,7 @@ def set_budget(state: State, cmd: SetStorageBudget, _: Stamp) -> Outcome:
 
 @handles(SetAllowances)
 def set_allowances(state: State, cmd: SetAllowances, at: Stamp) -> Outcome:
-    """A hold is a pause that only the leader ends."""
+    """Set the storage allowances and holds of namespaces. A hold is a pause that only the leader ends."""
     turn = Turn(state, at)
     for name, allowance in cmd.allowances.items():
         if name not in state.storage and not exists(state, name):
@@ -63,7 +63,7 @@ def set_allowances(state: State, cmd: SetAllowances, at: Stamp) -> Outcome:
 
 @handles(PruneRuns)
 def prune_runs(state: State, cmd: PruneRuns, at: Stamp) -> Outcome:
-    """Live runs are never deleted."""
+    """Delete a batch of old runs. Live runs are never deleted."""
     if cmd.older_than_ms < 0:
         return Rejected("invalid", "the age of a run cannot be negative")
     turn, before, until_ms = Turn(state, at), len(state.runs), at.now_ms - cmd.older_than_ms
@@ -74,5 +74,5 @@ def prune_runs(state: State, cmd: PruneRuns, at: Stamp) -> Outcome:
 
 
 def exists(state: State, name: str) -> bool:
-    """Whether `name` is the cluster or a namespace in use."""
+    """Return whether `name` is the cluster or a namespace in use."""
     return name in (WHOLE_CLUSTER, DEFAULT_NAMESPACE) or name in state.namespaces

@@ -34,7 +34,7 @@ class Draft(msgspec.Struct):
     pads: dict[type, Any] = msgspec.field(default_factory=dict)
 
     def pad(self, kind: type[T]) -> T:
-        """The notes of one noun about what the batch does so far; `kind()` when there are none."""
+        """Return the batch's scratch record of type `kind`, creating it on first use."""
         found = self.pads.get(kind)
         if found is None:
             found = self.pads[kind] = kind()
@@ -43,7 +43,7 @@ class Draft(msgspec.Struct):
 
 
 class Batchable(NamedTuple):
-    """How one kind of effect is checked and applied; see the module."""
+    """Holds the functions that check and apply one kind of effect; see the module."""
 
     check: Callable[[Draft, Any], Any]  # a ticket of any kind, or Rejected
     apply: Callable[[Turn, Any, Any], Any]
@@ -64,7 +64,7 @@ def batchable(
 
 
 def checked(draft: Draft, command: Command) -> Any:
-    """The ticket of one more effect, or why the batch cannot have it."""
+    """Return the ticket of one more effect, or why the batch cannot have it."""
     known = BATCHABLES.get(type(command))
     if known is None:
         return Rejected("not_supported", f"{type(command).__name__} cannot be part of a batch")

@@ -1,1 +1,1 @@
-"""Which run covers each date of a pipeline, and what a date still waits for."""
+"""Tracks which run covers each date of a pipeline, and what a date still waits for."""

@@ -20,7 +20,7 @@ from titan.fsm.state.model import Run, State
 
 @handles(TakeDates)
 def take_dates(state: State, cmd: TakeDates, at: Stamp) -> Outcome:
-    """`runs` is a zlib stream of an array of runs. One that has been reopened since is passed over."""
+    """Add archived runs, a zlib-compressed array, to a ledger. Skip any that were reopened since."""
     own = state.ledgers.get(cmd.pipeline)
     if own is None or not own.unread or own.unread != cmd.unread:
         return Rejected("conflict", "the ledger has changed")

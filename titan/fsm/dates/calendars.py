@@ -36,7 +36,7 @@ _DAY_MS: Final = 86_400_000
 
 @functools.lru_cache(maxsize=65_536)
 def _next_on(cron: str, timezone: str, day: str, after_ms: int) -> int:
-    """The first scheduled time of that date after `after_ms`; 0 if there is none."""
+    """Return the first scheduled time of that date after `after_ms`; 0 if there is none."""
     calendar = calendar_of(cron, timezone)
     if calendar is None:
         return 0
@@ -63,7 +63,7 @@ def _unfinished(
     until_ms: int = coverage.LATEST_MS,
     line: Timeline | None = None,
 ) -> Iterator[tuple[int, DatedRun | None]]:
-    """Scheduled times of the date that these results leave open, in order, each with its failed run."""
+    """Yield the date's scheduled times that these results leave open, in order, with their failed runs."""
     calendar = calendar_of(schedule.spec.cron, schedule.spec.timezone)
     if calendar is not None and needs.has_timeline(state, schedule.pipeline):
         first_ms = _next(schedule, day, max(after_ms, 0))
@@ -85,7 +85,7 @@ def _unfinished(
 
 
 def backfill_times(asked: Backfill, calendar: Calendar | None) -> Iterator[int]:
-    """The times that a backfill has yet to start."""
+    """Return the times that a backfill has yet to start."""
     times = calendar.firings(asked.done_ms) if calendar else iter(())
     if asked.times_ms:
         times = iter(asked.times_ms[bisect_right(asked.times_ms, asked.done_ms) :])
@@ -93,7 +93,7 @@ def backfill_times(asked: Backfill, calendar: Calendar | None) -> Iterator[int]:
 
 
 def _is_backfilling(schedule: Schedule, day: str) -> bool:
-    """Whether a backfill has yet to start a run for the date."""
+    """Return whether a backfill has yet to start a run for the date."""
     asked = schedule.backfill
     at_ms = 0 if asked is None else _next(schedule, day, asked.done_ms)
     return bool(asked and at_ms and asked.has_time_left(at_ms, windows.last_time_on(schedule, day)))
@@ -127,7 +127,7 @@ def _lacking(
     *,
     until_ms: int = coverage.LATEST_MS,
 ) -> list[Missing]:
-    """The first failed time of the date, or else the first without a run, as a backfill finds them."""
+    """Return the date's first failed time, or else its first without a run, as a backfill finds them."""
     name, times = (
         plain(schedule.pipeline),
         [*_unfinished(state, schedule, day, results, until_ms=until_ms)],
@@ -145,8 +145,8 @@ def _gap_before(state: State, trigger: Trigger, own: DatedRun) -> list[Missing]:
 
 
 def _lacking_before(state: State, trigger: Trigger, day: str, own: DatedRun) -> list[Missing]:
-    """Of the previous date or time: what is left of partly replaced failures, and a gap in the run's
-    own schedule, which the runs of other schedules do not fill."""
+    """Return what the previous date or time lacks: the rest of partly replaced failures, and a gap in the
+    run's own schedule, which the runs of other schedules do not fill."""
     runs = needs.runs_before(state, trigger, day, own) if trigger.spec.previous_date else None
     if runs is None:
         return []
@@ -176,7 +176,7 @@ def _lacking_before(state: State, trigger: Trigger, day: str, own: DatedRun) -> 
 
 
 def _waiting(state: State, trigger: Trigger) -> Iterator[tuple[str, DateRecord, DatedRun]]:
-    """The held runs, and the results that are to be made or replaced, oldest date first."""
+    """Return the held runs, and the results that are to be made or replaced, oldest date first."""
     dates = state.ledgers[trigger.pipeline].dates
     is_scheduled = bool(needs.schedules_of(state, trigger.pipeline))
     for day in sorted(dates):
@@ -187,7 +187,7 @@ def _waiting(state: State, trigger: Trigger) -> Iterator[tuple[str, DateRecord, 
 
 
 def steps_due(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[AdvanceDate]:
-    """What the leader proposes. Nothing is released during a pause: it might be outdated by its end."""
+    """Yield the commands to propose. A pause releases no run, which might be outdated by its end."""
     namespace, saved = namespace_of(trigger.name), state.pipelines.get(trigger.pipeline)
     pauses = (
         key_of(pipeline=trigger.pipeline),
@@ -223,7 +223,7 @@ def steps_due(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[Advanc
 
 
 def date_views(state: State, trigger: Trigger) -> tuple[DateView, ...]:
-    """The oldest dates that wait, without those on which an upstream pipeline is not scheduled."""
+    """Return the oldest dates that wait, without those on which an upstream pipeline is not scheduled."""
     lines = Timelines(state)
     found = (
         _view(state, trigger, day, own, lines=lines)
@@ -327,7 +327,7 @@ def stalled(state: State, trigger: Trigger) -> Iterator[tuple[DateView, Missing]
 
 
 def view_of_run(state: State, run: Run) -> DateView | None:
-    """None unless the run is held or outdated."""
+    """Describe the date of a held or outdated run; return None for any other run."""
     found = needs.entry_of(state, run)
     if found is None or not (found[1].is_held or found[1].is_outdated):
         return None
@@ -346,7 +346,7 @@ class Overdue(NamedTuple):
 
 
 def overdue(state: State, trigger: Trigger, *, now_ms: int) -> Iterator[Overdue]:
-    """Of the recent dates that were scheduled after the deadline was set, oldest first."""
+    """Yield the recent overdue dates that were scheduled after the deadline was set, oldest first."""
     since_ms = max(trigger.deadline_set_ms, now_ms - DEADLINE_DAYS_MAX * _DAY_MS)
     schedules = needs.schedules_of(state, trigger.pipeline)
     sources = needs.sources_of(state, trigger.pipeline)
@@ -382,7 +382,7 @@ def _utc_day(at_ms: int) -> date:
 
 
 def _ready_ms(sources: list[list[Schedule]], day: str, *, since_ms: int) -> int:
-    """When the last upstream run of the date is scheduled; 0 if the date is not expected."""
+    """Return when the last upstream run of the date is scheduled; 0 if the date is not expected."""
     if not sources:
         midnight = datetime.combine(day_of(day), datetime.min.time(), UTC)
         return _ms(midnight) if midnight.date() >= _utc_day(since_ms) else 0

@@ -1,4 +1,4 @@
-"""Which run stands for each part of a date, for backfills and for dependencies by date alike.
+"""Decides which run covers each part of a date, for backfills and dependencies by date alike.
 
 After a schedule has changed, the intervals of its runs no longer match its times. A scheduled time has
 succeeded when all of its interval has. This needs no calendar, so apply can call it.
@@ -37,14 +37,14 @@ def span_of(interval: Interval | None) -> tuple[int, int] | None:
 
 
 def is_whole_day(interval: Interval | None) -> bool:
-    """Whether it is that of a daily run, at whatever hour."""
+    """Return whether the interval is that of a daily run, at whatever hour."""
     return interval is None or ms_of(interval.end) - ms_of(interval.start) >= _DAILY_MS
 
 
 def parts_of(
     date: str | None, runs: Sequence[tuple[Interval | None, str]], *, is_daily: bool
 ) -> list[Part]:
-    """All of time in order. `runs` has the interval and ending ("" if active) of each, oldest first.
+    """Split time into ordered parts. `runs` has each interval and ending ("" if active), oldest first.
 
     Older editions judge one `date` at a time. Without one, each run covers exactly its interval.
     """
@@ -66,7 +66,7 @@ def parts_of(
 
 
 def _span(date: str | None, interval: Interval | None, *, is_daily: bool) -> tuple[int, int]:
-    """Where the first interval of a date begins is a matter of the date before."""
+    """Return the span that a run covers. Where a date's first one starts is left to the date before."""
     if interval is None or (is_daily and is_whole_day(interval)):
         return EARLIEST_MS, LATEST_MS
     is_first = date is not None and interval.start[: len(date)] < date
@@ -78,13 +78,13 @@ def _verdict(ending: str) -> int:
 
 
 def between(parts: list[Part], start_ms: int, end_ms: int) -> list[Part]:
-    """Those that overlap the interval."""
+    """Return the parts that overlap the interval."""
     first = bisect_right(parts, start_ms, key=lambda one: one.end_ms)
     return parts[first : bisect_left(parts, end_ms, key=lambda one: one.start_ms)]
 
 
 def deciding(parts: Iterable[Part]) -> Part:
-    """The part that stands for them all: the first that is worst, or the last if all have succeeded."""
+    """Return the part that stands for all: the first that is worst, or the last if all have succeeded."""
     return min(
         parts,
         key=lambda one: (one.verdict, -one.end_ms if one.verdict == SUCCEEDED else one.end_ms),

@@ -1,4 +1,4 @@
-"""How each date of a pipeline stands, for dependencies by date. Owns `State.ledgers`.
+"""Tracks the status of each date of a pipeline, for dependencies by date. Owns `State.ledgers`.
 
 Only pipelines that have a date trigger, or are upstream of one, have a ledger. It outlasts their runs, so
 retention neither blocks a date nor runs it twice. Here runs are held when they begin, and results become
@@ -39,7 +39,7 @@ from titan.spec.version_gates import Since
 
 
 def follow_triggers(turn: Turn) -> None:
-    """Triggers were set or deleted: keep the ledgers that they need, and no others."""
+    """Create the ledgers that the current triggers need, and delete all others."""
     state = turn.state
     own: dict[str, str] = {}
     below: dict[str, list[str]] = defaultdict(list)
@@ -74,7 +74,7 @@ def _stop_depending(turn: Turn, ledger: Ledger) -> None:
 
 
 def _take_existing(turn: Turn, ledgers: dict[str, Ledger]) -> None:
-    """The runs that are still kept count, but start nothing."""
+    """Enter the retained runs in new ledgers, without starting anything."""
     state = turn.state
     for name, ledger in ledgers.items():
         ledger.is_partial = _ask_archive(turn, name)
@@ -104,7 +104,7 @@ def _take(state: State, run: Run, record: DateRecord, *, is_outdated: bool = Fal
 
 
 def _ask_archive(turn: Turn, pipeline: str) -> bool:
-    """Whether it may have runs of the pipeline, which the leader then sends."""
+    """Ask the leader for the pipeline's archived runs, and return whether there may be any."""
     if any(one.namespace == namespace_of(pipeline) for one in turn.state.segments.values()):
         turn.state.ledgers[pipeline].unread = turn.at.index
     return bool(turn.state.ledgers[pipeline].unread)
@@ -139,7 +139,7 @@ def take_earlier(turn: Turn, pipeline: str, date: str, runs: list[Run]) -> None:
 
 
 def follow_parameters(state: State, pipelines: Iterable[str], at: Stamp, done: Applied) -> Applied:
-    """A command has changed their defaults or schedules: kept runs may have come to count.
+    """Reassess which retained runs count, after a change to the pipelines' defaults or schedules.
 
     Call it when a deploy is complete, since the parameters in between were never the usual ones.
     """
@@ -164,20 +164,20 @@ def judge_anew(turn: Turn, pipeline: str, runs: list[Run]) -> None:
 
 
 def _ended_without_schedule(runs: Iterable[Run]) -> list[Run]:
-    """Those that no schedule started and that did something, the last to end first."""
+    """Return the ended runs that no schedule started and that did something, latest end first."""
     ended = (run for run in runs if run.ended_ms and not run.schedule)
     found = (run for run in ended if not is_dropped(run, run.state))
     return sorted(found, key=lambda run: -run.ended_ms)
 
 
 def _usual_for(state: State, run: Run) -> list[str]:
-    """The schedules whose parameters the run has; "" stands for a pipeline without any."""
+    """Return the schedules whose parameters the run has; "" stands for a pipeline without any."""
     is_scheduled = bool(needs.schedules_of(state, _pipeline(run)))
     return schedules_for(state, run) if is_scheduled else [""] * _is_usual(state, run)
 
 
 def overwritten_trials(state: State, runs: Iterable[Run]) -> set[RunId]:
-    """Those whose parameters have become the usual ones, but only after another trial had followed."""
+    """Return the runs whose parameters became the usual ones only after another trial had followed."""
     found = set()
     later: dict[tuple[str, str], list[Run]] = defaultdict(list)
     for run in _ended_without_schedule(one for one in runs if _pipeline(one) in state.pipelines):
@@ -190,7 +190,7 @@ def overwritten_trials(state: State, runs: Iterable[Run]) -> set[RunId]:
 
 
 def _is_overwritten_trial(state: State, run: Run, later: list[Run]) -> bool:
-    """Whether a value of the run has since become the default, and a later run tried another one."""
+    """Return whether a value of the run has since become the default, and a later run tried another one."""
     saved = state.pipelines[_pipeline(run)]
     own = saved.versions.get(run.pipeline_version)
     return any(
@@ -231,12 +231,12 @@ def _take_late(turn: Turn, run: Run, *, schedule: str) -> None:
 
 
 def _pipeline(run: Run) -> str:
-    """The key of the ledger that the run belongs in. A sub-run counts as part of its parent."""
+    """Return the key of the run's ledger. A sub-run counts as part of its parent."""
     return qualified(run.namespace, run.pipeline) if run.date and not run.parent_run else ""
 
 
 def counts(state: State, run: Run) -> bool:
-    """Whether the run can be its date's result. One for another region or target cannot."""
+    """Return whether the run can be its date's result. One for another region or target cannot."""
     pipeline = _pipeline(run)
     record = needs.record_of(state, pipeline, run.date) or DateRecord()
     is_own = bool(run.trigger) and run.trigger == state.ledgers.get(pipeline, Ledger()).trigger
@@ -256,12 +256,12 @@ def counts(state: State, run: Run) -> bool:
 
 
 def is_unusual(state: State, run: Run) -> bool:
-    """Whether a person chose other parameters than a schedule, a trigger or the defaults would give."""
+    """Return whether a person chose other parameters than a schedule, a trigger or the defaults give."""
     return not (run.schedule or run.trigger or _usual_for(state, run))
 
 
 def _is_usual(state: State, run: Run) -> bool:
-    """For a pipeline without a schedule. An `upstream` trigger starts it, as a schedule would."""
+    """Check an unscheduled pipeline's run for usual parameters, which an `upstream` trigger can supply."""
     pipeline = _pipeline(run)
     trigger = needs.date_trigger(state, pipeline)
     if trigger is None or not trigger.spec.upstream:
@@ -272,7 +272,7 @@ def _is_usual(state: State, run: Run) -> bool:
 
 
 def schedules_for(state: State, run: Run) -> list[str]:
-    """The schedules for which the run counts, as it does for their backfills."""
+    """Return the schedules for which the run counts, as it does for their backfills."""
     schedules = needs.schedules_of(state, _pipeline(run))
     return [name for name, one in schedules.items() if counts_for(state, one, run)]
 
@@ -285,7 +285,7 @@ def _given(one: DatedRun) -> dict[str, Scalar]:
 
 
 def run_begun(turn: Turn, run: Run) -> None:
-    """The run is new or reopened. If its pipeline depends on other dates, it is held."""
+    """Enter a new or reopened run in its ledger, and hold it if its pipeline depends on other dates."""
     state, pipeline = turn.state, _pipeline(run)
     if pipeline not in state.ledgers:
         return
@@ -318,7 +318,7 @@ def _unpark(state: State, run: Run) -> None:
 
 
 def run_ended(turn: Turn, run: Run, ended: RunState) -> None:
-    """The run has ended, or its ending was changed: what was made from its date is outdated."""
+    """Record a run's new or changed outcome, and mark what was made from its date as outdated."""
     state, pipeline = turn.state, _pipeline(run)
     if pipeline not in state.ledgers:
         if ended is RunState.COMPLETED and not run.date and not run.parent_run:
@@ -342,7 +342,7 @@ def run_ended(turn: Turn, run: Run, ended: RunState) -> None:
 
 
 def _part_redone(turn: Turn, run: Run) -> None:
-    """A sub-run has completed again after the run that it is part of: so the date's data is new."""
+    """Outdate a date's readers when a sub-run completes again after its top-level run."""
     top = read_only(turn.state.runs).get(run.root)
     if top is not None and top.state is RunState.COMPLETED:
         record = needs.record_of(turn.state, _pipeline(top), top.date) or DateRecord()
@@ -383,7 +383,7 @@ def _entry(state: State, run: Run, record: DateRecord) -> DatedRun:
 
 
 def _schedule_of(state: State, run: Run, record: DateRecord) -> str:
-    """The schedule whose run this one stands in for: with one for each region, a region at a time."""
+    """Return the schedule that the run stands in for. With one for each region, it is a single region."""
     if run.schedule:
         return run.schedule
     alike = schedules_for(state, run)
@@ -396,7 +396,7 @@ def _schedule_of(state: State, run: Run, record: DateRecord) -> str:
 def _keep_result(
     state: State, run: Run, entry: DatedRun, record: DateRecord, *, ended: RunState
 ) -> bool:
-    """Whether the run now stands for its date. One dropped before it did anything replaces none."""
+    """Store the run as its date's result and return whether it was kept. A dropped run replaces none."""
     schedules = needs.schedules_of(state, _pipeline(run))
     own = (one.schedule for one in record.results if one.run == run.id)
     names = dict.fromkeys((entry.schedule, *own, *schedules_for(state, run)))
@@ -416,7 +416,7 @@ def _keep_result(
 
 
 def is_dropped(run: Run, ended: RunState) -> bool:
-    """Whether it ended before it did anything."""
+    """Return whether the run ended before it did anything."""
     return bool(run.skipped) or (
         ended is RunState.CANCELLED
         and not any(job.attempts for job in read_only(run.jobs).values())
@@ -424,7 +424,7 @@ def is_dropped(run: Run, ended: RunState) -> bool:
 
 
 def _replaces(entry: DatedRun, other: DatedRun, schedules: Container[str]) -> bool:
-    """In whole or in part. Any run takes the place of one whose schedule is gone."""
+    """Return whether `entry` replaces any of `other`. Any run replaces one whose schedule is gone."""
     is_alike = other.schedule == entry.schedule or other.schedule not in schedules
     return is_alike and (other.run == entry.run or needs.overlap(other, entry))
 
@@ -437,7 +437,7 @@ def _scope(state: State, pipeline: str, date: str) -> str | None:
 def _with_result(
     date: str | None, results: list[DatedRun], entry: DatedRun, schedules: Container[str]
 ) -> list[DatedRun]:
-    """The results after one more has ended."""
+    """Return the results with `entry` added and those that it fully replaces removed."""
     replaced = [one for one in results if _replaces(entry, one, schedules)]
     partly = _partly_replaced(date, results, entry, replaced) if entry.schedule in schedules else []
     for one in partly:
@@ -456,7 +456,7 @@ def _with_result(
 def _partly_replaced(
     date: str | None, results: list[DatedRun], entry: DatedRun, overlapped: list[DatedRun]
 ) -> list[DatedRun]:
-    """Those of the overlapped results that still stand for a part of their interval."""
+    """Return the overlapped results that still stand for a part of their interval."""
     if all(one.interval == entry.interval for one in overlapped):
         return []
     own = [one for one in results if one.schedule == entry.schedule and one.run != entry.run]
@@ -515,7 +515,7 @@ def _forget_asked(turn: Turn, pipeline: str, date: str) -> None:
 
 
 def _expect_below(turn: Turn, pipeline: str, date: str, *, is_asked: bool = False) -> None:
-    """Downstream pipelines without a schedule are to run for the date too."""
+    """Mark the date as expected in the downstream pipelines that have no schedule."""
     state = turn.state
     for name in state.ledgers[pipeline].downstream:
         below = needs.beside(pipeline, name)
@@ -634,7 +634,7 @@ def _following(
 
 
 def _mark(turn: Turn, pipeline: str, runs: Iterable[DatedRun]) -> bool:
-    """Whether any of them was current until now."""
+    """Mark the runs as outdated, and return whether any of them was current."""
     current = [one for one in runs if _is_current(one)]
     for one in current:
         one.is_outdated, one.is_asked = True, False

@@ -1,4 +1,4 @@
-"""What a date of a pipeline still needs before it may run. Changes nothing.
+"""Finds what a date of a pipeline still needs before it may run. Changes nothing.
 
 Apply calls this, so it knows no calendar: `calendars.py` adds the scheduled times that have no run yet.
 """
@@ -26,23 +26,23 @@ NOT_SAVED: Final = "is not a saved pipeline"
 
 
 def beside(key: str, name: str) -> str:
-    """The key of a name in the namespace of another key."""
+    """Return the key of a name in the namespace of another key."""
     return qualified(namespace_of(key), name)
 
 
 def date_trigger(state: State, pipeline: str) -> Trigger | None:
-    """The date trigger of a pipeline, by its qualified name."""
+    """Return the date trigger of a pipeline, by its qualified name."""
     ledger = state.ledgers.get(pipeline)
     return None if ledger is None else state.triggers.get(beside(pipeline, ledger.trigger))
 
 
 def schedules_of(state: State, pipeline: str) -> dict[str, Schedule]:
-    """The schedules that start the pipeline, by their plain names."""
+    """Return the schedules that start the pipeline, by their plain names."""
     return {plain(key): row for key, row in lookups.schedules(state).of(pipeline).items()}
 
 
 def starting_trigger(state: State, pipeline: str) -> Trigger | None:
-    """The `upstream` trigger of a pipeline without a schedule, which starts it as a schedule would."""
+    """Return the `upstream` trigger of an unscheduled pipeline, which starts it as a schedule would."""
     trigger = date_trigger(state, pipeline)
     is_started = trigger and trigger.spec.upstream and not schedules_of(state, pipeline)
     return trigger if is_started else None
@@ -61,19 +61,19 @@ def sources_of(state: State, pipeline: str) -> list[list[Schedule]]:
 
 
 def is_expected(state: State, pipeline: str, date: str) -> bool:
-    """Whether the pipeline's trigger is to start it for a date that an upstream pipeline has."""
+    """Return whether the pipeline's trigger is to start it for a date that an upstream pipeline has."""
     trigger = starting_trigger(state, pipeline)
     names = trigger.spec.upstream if trigger else ()
     return any(record_of(state, beside(pipeline, up), date) for up in names)
 
 
 def is_asked(record: DateRecord) -> bool:
-    """Whether the trigger is to start the date for a backfill, and for no other reason."""
+    """Return whether the trigger is to start the date for a backfill, and for no other reason."""
     return any(one.is_asked for one in record.results) if record.runs else record.is_asked
 
 
 def results_for(state: State, schedule: Schedule, results: list[DatedRun]) -> list[DatedRun]:
-    """Those of a date's results that count for the schedule."""
+    """Return the results of a date that count for the schedule."""
     own = [one for one in results if one.schedule in (plain(schedule.name), "")]
     if not all(one.schedule for one in own) and len(schedules_of(state, schedule.pipeline)) > 1:
         return [one for one in own if one.schedule]  # the others are from before it had any
@@ -81,13 +81,12 @@ def results_for(state: State, schedule: Schedule, results: list[DatedRun]) -> li
 
 
 def record_of(state: State, pipeline: str, date: str) -> DateRecord | None:
-    """None if nothing is known of the date."""
     ledger = state.ledgers.get(pipeline)
     return None if ledger is None else ledger.dates.get(date)
 
 
 def entry_of(state: State, run: Run) -> tuple[Trigger, DatedRun] | None:
-    """The run's date trigger and its place in the ledger, unless a later run has taken that."""
+    """Return the run's date trigger and its place in the ledger, unless a later run has taken that."""
     pipeline = qualified(run.namespace, run.pipeline)
     trigger, record = date_trigger(state, pipeline), record_of(state, pipeline, run.date)
     if trigger is None or record is None:
@@ -130,19 +129,19 @@ def window_of(state: State, trigger: Trigger, own: DatedRun) -> tuple[int, int] 
 
 
 def overlap(one: DatedRun, other: DatedRun) -> bool:
-    """Whether two runs of one date cover some of the same time."""
+    """Return whether two runs of one date cover some of the same time."""
     if one.interval is None or other.interval is None:
         return True
     return not (precedes(one.interval, other.interval) or precedes(other.interval, one.interval))
 
 
 def precedes(one: Interval | None, other: Interval | None) -> bool:
-    """Whether the first ends before the other begins."""
+    """Return whether the first interval ends before the other begins."""
     return one is not None and other is not None and time_of(one.end) <= time_of(other.start)
 
 
 def previous_date(date: str, interval: Interval | None) -> str:
-    """That of the previous scheduled time, which may be the same. Without one, the day before."""
+    """Return the date of the previous scheduled time, which may be `date`, or else the day before."""
     if interval is not None:
         return interval.start[: len(date)]
     day = day_of(date)
@@ -150,7 +149,7 @@ def previous_date(date: str, interval: Interval | None) -> str:
 
 
 def may_get_interval(state: State, pipeline: str, date: str) -> bool:
-    """Whether a run for the date can expect an interval from upstream when it is released."""
+    """Return whether a run for the date can expect an interval from upstream when it is released."""
     trigger = date_trigger(state, pipeline)
     return trigger is not None and (
         any(schedules_of(state, beside(pipeline, up)) for up in trigger.spec.upstream)
@@ -159,8 +158,8 @@ def may_get_interval(state: State, pipeline: str, date: str) -> bool:
 
 
 def interval_for(state: State, trigger: Trigger, date: str, own: DatedRun) -> Interval | None:
-    """The run's own interval, or else that of the upstream results of the date. It ends with the first
-    upstream pipeline's, so that the next date's begins there."""
+    """Return the run's own interval, or else that of the upstream results of the date. It ends with the
+    first upstream pipeline's, so that the next date's begins there."""
     if own.interval is not None:
         return own.interval
     records = (record_of(state, beside(trigger.name, up), date) for up in trigger.spec.upstream)
@@ -180,7 +179,7 @@ def interval_for(state: State, trigger: Trigger, date: str, own: DatedRun) -> In
 
 
 def to_start(record: DateRecord, *, is_scheduled: bool) -> DatedRun | None:
-    """The outdated result to replace next, or a blank one for the date's first run."""
+    """Return the outdated result to replace next, or a blank one for the date's first run."""
     if not record.runs:
         return None if is_scheduled else DatedRun(run=RunId(""))
     outdated = (one for one in record.results if one.is_outdated)
@@ -193,7 +192,7 @@ def to_start(record: DateRecord, *, is_scheduled: bool) -> DatedRun | None:
 
 
 def missing(state: State, trigger: Trigger, date: str, own: DatedRun) -> list[Missing]:
-    """What keeps this run, or one in place of this result, from starting."""
+    """Return what keeps this run, or a replacement for this result, from starting."""
     for name in (plain(trigger.pipeline), *trigger.spec.upstream):
         if state.ledgers[beside(trigger.pipeline, name)].is_partial:
             return [Missing(name, date, "is being looked up in the archive")]
@@ -210,7 +209,7 @@ def missing(state: State, trigger: Trigger, date: str, own: DatedRun) -> list[Mi
 
 
 def missing_upstream(state: State, trigger: Trigger, date: str) -> list[Missing]:
-    """The upstream pipelines that have no current success for the date."""
+    """Return the upstream pipelines that have no current success for the date."""
     keys = (beside(trigger.name, name) for name in trigger.spec.upstream)
     return [one for key in keys for one in lacking(state, key, date)]
 
@@ -218,7 +217,7 @@ def missing_upstream(state: State, trigger: Trigger, date: str) -> list[Missing]
 def lacking(
     state: State, pipeline: str, date: str, runs: list[DatedRun] | None = None
 ) -> list[Missing]:
-    """The one reason why the runs of the date, or these among them, are not a current success."""
+    """Return the one reason why the runs of the date, or these among them, are not a current success."""
     record, name = record_of(state, pipeline, date), plain(pipeline)
     if record is None:
         why = NO_RUN if pipeline in state.pipelines else NOT_SAVED
@@ -241,12 +240,12 @@ def why_not_current(run: DatedRun) -> str:
 
 
 def is_partial_failure(one: DatedRun) -> bool:
-    """Whether later runs have redone a part of a failed interval. The calendar judges the rest."""
+    """Return whether later runs have redone a part of a failed interval. The calendar judges the rest."""
     return one.is_partly_replaced and one.state != COMPLETED
 
 
 def runs_before(state: State, trigger: Trigger, date: str, own: DatedRun) -> list[DatedRun] | None:
-    """The runs of the previous date or time; None if this is the first, which needs none."""
+    """Return the runs of the previous date or time; None if this is the first, which needs none."""
     dates = state.ledgers[trigger.pipeline].dates
     interval = interval_for(state, trigger, date, own)
     previous = previous_date(date, interval)
@@ -280,7 +279,7 @@ def _missing_before(state: State, trigger: Trigger, date: str, own: DatedRun) ->
 
 
 def held_words(state: State, run: Run) -> str:
-    """Why a held run has not started, as far as that is known without a calendar."""
+    """Return why a held run has not started, as far as that is known without a calendar."""
     trigger, own = entry_of(state, run) or (None, None)
     if trigger is None or own is None:
         return "about to start"

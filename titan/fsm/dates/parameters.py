@@ -1,4 +1,4 @@
-"""Which parameters a run passes on to a run of another version.
+"""Decides which parameters a run passes on to a run of another version.
 
 What a person gave is kept. What a default, a schedule or a date trigger supplied is supplied anew, since
 a fix may have changed it.
@@ -32,20 +32,20 @@ class Chosen(NamedTuple):
 
 
 def own_version(state: State, run: Run) -> PipelineVersion | None:
-    """The version that the run was made of, if it is still kept."""
+    """Return the version that the run was made of, if it is still kept."""
     saved = state.pipelines.get(qualified(run.namespace, run.pipeline))
     return None if saved is None else saved.versions.get(run.pipeline_version)
 
 
 def chosen_parameters(state: State, run: Run) -> Chosen:
-    """The run's parameters without its version's defaults."""
+    """Return the run's parameters without its version's defaults."""
     sources = run.sources or _guessed_sources(state, run)
     names = {*sources.given, *sources.supplied, *sources.triggered, SCHEDULED_TIME}
     return Chosen({name: one for name, one in run.parameters.items() if name in names}, sources)
 
 
 def _guessed_sources(state: State, run: Run) -> ParameterSources:
-    """For a run that has no record: a value that equals the default is taken for the default."""
+    """Infer unrecorded parameter sources: a value that equals the default counts as the default."""
     version = own_version(state, run)
     inputs = {} if version is None else version.inputs
     names = tuple(
@@ -59,14 +59,14 @@ def _guessed_sources(state: State, run: Run) -> ParameterSources:
 
 
 def note_event(run: Run, trigger: Trigger) -> None:
-    """An event of the trigger has given the run its parameters."""
+    """Record that an event of the trigger gave the run its parameters."""
     if run.sources is not None:
         name = plain(trigger.name)
         run.sources = replace(run.sources, event_trigger=name, event_with=_with_of(trigger))
 
 
 def changed_trigger(state: State, run: Run) -> str:
-    """The trigger that gave the run its parameters, if it would now take others from the same event."""
+    """Return the trigger that gave the run its parameters, if the same event would now give others."""
     if run.sources is None or not run.sources.event_trigger:
         return ""
     name = run.sources.event_trigger
@@ -79,7 +79,7 @@ def _with_of(trigger: Trigger) -> str:
 
 
 def with_given(chosen: Chosen, given: Mapping[str, Scalar]) -> Chosen:
-    """These values take the place of others."""
+    """Return the parameters with the `given` values overriding the others."""
     sources = chosen.sources
     return Chosen(
         {**chosen.values, **given},
@@ -102,7 +102,7 @@ def renewed(
     interval: Interval | None,
     triggered: Mapping[str, Scalar] | None = None,
 ) -> Chosen | Rejected:
-    """The parameters for a run of `version` in place of one that had `before`.
+    """Return the parameters for a run of `version` in place of one that had `before`.
 
     `pipeline` is qualified. `triggered`: what its date trigger supplies now, if that starts the run.
     """

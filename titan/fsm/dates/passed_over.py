@@ -31,7 +31,7 @@ from titan.spec.namespaces import qualified
 
 
 class PassedOver(NamedTuple):
-    """Why filters leave a run out."""
+    """Says why filters leave a run out."""
 
     why: str
     is_overtaken: bool = False  # a newer run has succeeded in its place, or is active
@@ -40,7 +40,7 @@ class PassedOver(NamedTuple):
 def passed_over(
     state: State, runs: Sequence[Run], *, asked: Container[str] = ()
 ) -> dict[RunId, PassedOver]:
-    """`asked`: the parameters that the filters name, which select runs with unusual values on purpose."""
+    """Find the runs that filters omit. `asked` names parameters whose unusual values they do select."""
     dated = [run for run in runs if _is_for_date(state, run)]
     alike: dict[tuple[str, str, str], list[Run]] = defaultdict(list)
     for run in lookups.runs_on_dates_of(state, dated):
@@ -62,14 +62,14 @@ def passed_over(
 
 
 def not_replayed(state: State, runs: Iterable[Run]) -> dict[RunId, PassedOver]:
-    """The same for dead letters, which sub-runs have too. A date that nothing uses means nothing here."""
+    """Apply `passed_over` to dead letters, including those of sub-runs. Ignore dates that nothing uses."""
     tops = {run.id: top_of(state, run) for run in runs}
     found = passed_over(state, [top for top in tops.values() if top.uses_dates])
     return {name: found[top.id] for name, top in tops.items() if top.id in found}
 
 
 def overtaken(state: State, runs: Sequence[Run], *, keeps_unusual: bool = False) -> set[RunId]:
-    """Those whose failures no longer matter: replaced runs, and uncounted ones whose date has run again.
+    """Return the runs whose failures no longer matter: replaced, or uncounted with their date run again.
 
     `keeps_unusual`: not those with other parameters, which may be work of their own, such as a region.
     """
@@ -85,7 +85,7 @@ def overtaken(state: State, runs: Sequence[Run], *, keeps_unusual: bool = False)
 
 
 def _is_variant(state: State, run: Run) -> bool:
-    """Its unusual values are among declared choices, such as regions, so it is work of its own."""
+    """Return whether the run is separate work: its unusual values are declared choices, such as regions."""
     names = unusual_parameters(state, run)
     saved = state.pipelines.get(qualified(run.namespace, run.pipeline))
     inputs = saved.latest.inputs if saved else {}
@@ -97,14 +97,14 @@ def _is_manual(run: Run) -> bool:
 
 
 def _is_for_date(state: State, run: Run) -> bool:
-    """The name of a command says too little."""
+    """Return whether this is a pipeline's top-level run for a date. A command's name says too little."""
     is_named = run.pipeline or run.source_file
     is_saved = qualified(run.namespace, run.name) in state.pipelines
     return bool(run.date and (is_named or is_saved)) and not (run.parent_run or run.services)
 
 
 def _judge(state: State, run: Run, others: list[Run], asked: Container[str]) -> PassedOver | None:
-    """`others`: the runs for the same time, the most recent first."""
+    """Decide whether filters omit the run. `others` are the runs for the same time, newest first."""
     uncounted, unusual = why_not_counted(state, run), unusual_parameters(state, run)
     rivals = others if uncounted else [one for one in others if _stands_in(state, one, run)]
     if not (uncounted or _is_trial(state, run)):  # a required parameter has no usual value
@@ -138,7 +138,7 @@ def _is_trial(state: State, run: Run) -> bool:
 
 
 def _stands_in(state: State, other: Run, run: Run) -> bool:
-    """Whether the other run counts wherever this one does, for all of its interval."""
+    """Return whether the other run counts wherever this one does, for all of its interval."""
     if not covers([span_of(other)], span_of(run)) or why_not_counted(state, other):
         return False
     if run.trigger:  # only the same work does, which `successors` finds

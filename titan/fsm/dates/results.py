@@ -1,4 +1,4 @@
-"""Which run is the result of a date, as backfills, repairs and people see it. `ledger.py` decides."""
+"""Reports the result of a date to backfills, repairs and people. `ledger.py` decides."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ from titan.spec.shown_values import shown_parameters
 
 
 def scheduled_runs(state: State, query: GetScheduledRuns) -> list[ScheduledRun]:
-    """Answers `GetScheduledRuns`."""
     schedule = state.schedules.get(query.name)
     if schedule is None and needs.starting_trigger(state, query.name):
         return list(_triggered_runs(state, query))
@@ -133,7 +132,7 @@ def _scheduled_run(state: State, at_ms: int, date: str, run: DatedRun | None) ->
 
 
 def _triggered_runs(state: State, query: GetScheduledRuns) -> Iterator[ScheduledRun]:
-    """A pipeline that only its `upstream` trigger starts has the dates of its upstream pipelines."""
+    """Yield the runs of a pipeline that only its `upstream` trigger starts, for the upstream dates."""
     pipeline = qualified(state.namespace, query.name)
     for at_ms, date in query.times:
         if needs.is_expected(state, pipeline, date):
@@ -144,7 +143,7 @@ def _triggered_runs(state: State, query: GetScheduledRuns) -> Iterator[Scheduled
 
 
 def _counted(state: State, schedule: Schedule, date: str, kept: list[Run]) -> list[DatedRun]:
-    """The runs in the order in which they take each other's place.
+    """Return the runs in the order in which they take each other's place.
 
     The results are the ledger's. Without one, or if it has forgotten the date, they are those that a
     new ledger would take.
@@ -186,7 +185,7 @@ def _standing(
 
 
 def why_not_counted(state: State, run: Run) -> str:
-    """Why the run cannot be the result of its date; "" if it can, or has no date."""
+    """Return why the run cannot be the result of its date; "" if it can, or has no date."""
     if not run.date or run.parent_run or run.schedule:
         return ""
     if qualified(run.namespace, run.pipeline or run.name) not in state.pipelines:
@@ -203,7 +202,7 @@ def why_not_counted(state: State, run: Run) -> str:
 
 
 def unusual_parameters(state: State, run: Run) -> dict[str, Scalar]:
-    """Those that differ from the defaults and from what the closest schedule gives, as they are shown."""
+    """Return, for display, the parameters that differ from the defaults and the closest schedule's."""
     pipeline = qualified(run.namespace, run.pipeline)
     if run.schedule or (saved := state.pipelines.get(pipeline)) is None:
         return {}

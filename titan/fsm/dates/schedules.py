@@ -1,4 +1,4 @@
-"""What schedules give a run for a date, and which runs count for them."""
+"""Computes the parameters that schedules give a date, and which runs count for them."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from titan.spec.operations import ExpressionError
 
 
 def schedules_of(state: State, pipeline: str) -> list[Schedule]:
-    """The schedule with the pipeline's name, or else all that start it. `pipeline` is qualified."""
+    """Return the schedule with the pipeline's name, or else all that start it. `pipeline` is qualified."""
     found = list(lookups.schedules(state).of(pipeline).values())
     return [one for one in found if one.name == one.pipeline] or found
 
 
 def starts(state: State, schedule: Schedule, pipeline: str) -> bool:
-    """Whether it starts that pipeline, also for a reader, who sees plain names in schedules."""
+    """Return whether the schedule starts the pipeline, also in a reader's view with its plain names."""
     return pipeline in (schedule.pipeline, qualified(state.namespace, schedule.pipeline))
 
 
@@ -37,7 +37,7 @@ def _computed(schedule: Schedule) -> dict[str, Scalar]:
 def scheduled_parameters(
     schedule: Schedule, date: str, interval: dates.Interval | None
 ) -> dict[str, Scalar] | Rejected:
-    """The parameters of a run that the schedule starts."""
+    """Return the parameters of a run that the schedule starts."""
     filled = _filled(_computed(schedule), date, interval)
     return filled if isinstance(filled, Rejected) else _declared(schedule) | filled
 
@@ -50,7 +50,7 @@ def manual_parameters(
     date: str,
     interval: dates.Interval | None,
 ) -> dict[str, Scalar] | Rejected:
-    """Those of a run that is started by hand for a date: also what its schedule computes from a date."""
+    """Return the parameters of a manual run for a date, including those that its schedule computes."""
     wanted = [
         {name: one for name, one in _computed(schedule).items() if name not in given}
         for schedule in schedules_of(state, pipeline)
@@ -72,19 +72,19 @@ def _filled(
 
 
 def state_of(run: Run) -> str:
-    """A run that a concurrency limit skipped has done nothing, whatever its state."""
+    """Return the run's state, or SKIPPED if a concurrency limit kept it from doing anything."""
     return "SKIPPED" if run.skipped else run.state.value
 
 
 def runs_of(state: State, schedule: Schedule, runs: Iterable[Run]) -> Iterator[Run]:
-    """Those that count for the schedule."""
+    """Yield the runs that count for the schedule."""
     own = (run for run in runs if run.pipeline == schedule.pipeline)
     return (run for run in own if counts_for(state, schedule, run))
 
 
 def counts_for(state: State, schedule: Schedule, run: Run) -> bool:
-    """Whether the schedule started this run of its pipeline, or the run has a date and its parameters,
-    and does not repeat a run of another schedule."""
+    """Return whether the schedule started this run of its pipeline, or the run has a date and its
+    parameters, and does not repeat a run of another schedule."""
     if run.schedule:
         return run.schedule == plain(schedule.name)
     if run.parent_run or not (run.date and _has_parameters_of(state, schedule, run)):
@@ -99,7 +99,7 @@ def counts_for(state: State, schedule: Schedule, run: Run) -> bool:
 
 
 def has_other_interval(state: State, schedule: Schedule, run: Run) -> bool:
-    """Whether the run is a manual one, which gets its interval from a schedule with other times."""
+    """Return whether the run is a manual one, which gets its interval from a schedule with other times."""
     if run.interval is None or run.schedule or (run.sources and run.sources.schedule):
         return False
     times = {(one.spec.cron, one.spec.timezone) for one in schedules_of(state, schedule.pipeline)}
@@ -107,8 +107,8 @@ def has_other_interval(state: State, schedule: Schedule, run: Run) -> bool:
 
 
 def _has_parameters_of(state: State, schedule: Schedule, run: Run) -> bool:
-    """Whether the run has what the schedule gives for its date, and overrides no default besides: a run
-    for another region or target is not the schedule's."""
+    """Return whether the run has what the schedule gives for its date, and overrides no default besides: a
+    run for another region or target is not the schedule's."""
     computed = _computed(schedule)
     given = {name: one for name, one in _declared(schedule).items() if name not in computed}
     if not isinstance(filled := _filled(computed, run.date, run.interval), Rejected):
@@ -121,7 +121,7 @@ def _has_parameters_of(state: State, schedule: Schedule, run: Run) -> bool:
 def has_parameters(
     state: State, pipeline: str, run: Run, supplied: Mapping[str, Scalar], *, exempt: Set[str]
 ) -> bool:
-    """Whether the run has these parameters, and was given no others that differ from their defaults.
+    """Return whether the run has these parameters, and was given no others that differ from their defaults.
 
     A required one has no usual value. `exempt` ones are not compared.
     """
@@ -153,5 +153,5 @@ def has_parameters(
 
 
 def recency(run: Run) -> tuple[bool, int, int]:
-    """The order in which runs take each other's place: by their ends, active ones last."""
+    """Return the sort key by which runs replace each other: by end time, with active runs last."""
     return not run.ended_ms, run.ended_ms, run.created_ms

@@ -1,4 +1,4 @@
-"""Where intervals meet after a schedule's times or time zone have changed.
+"""Joins intervals after a schedule's times or time zone have changed.
 
 The calendar only knows the present times, so the last firing and the neighbouring runs decide. Only the
 leader uses this, before it proposes a run.
@@ -60,8 +60,8 @@ def joined(
 def _joined_by_date(
     state: State, schedule: Schedule, calendar: Calendar, date: str, interval: Interval
 ) -> Interval:
-    """The calendar's interval for a whole date, from where the previous date's run ends to where the next
-    one's begins. A next date that the backfill has yet to run follows this one instead."""
+    """Return the calendar's interval for a whole date, from where the previous date's run ends to where the
+    next one's begins. A next date that the backfill has yet to run follows this one instead."""
     if not is_whole_day(interval):
         return interval
     start, end = interval.start, interval.end
@@ -80,7 +80,7 @@ def _joined_by_date(
 
 
 def _covered(state: State, schedule: Schedule, date: str) -> Interval | None:
-    """The interval of the date's latest run, if the date has one run at a time."""
+    """Return the interval of the date's latest run, if the date has one run at a time."""
     record = needs.record_of(state, schedule.pipeline, date)
     results = needs.results_for(state, schedule, record.results) if record else []
     name = plain(schedule.pipeline)

@@ -29,7 +29,7 @@ _Span = tuple[int, int] | None  # None: the whole date
 
 
 def why_closed(state: State, run: Run, *, is_rerun: bool = True) -> Rejected | None:
-    """Why nothing may start again in the run. Every command that can reopen or extend a run asks this.
+    """Return why nothing may start in the run again. Every command that reopens or extends a run asks.
 
     `is_rerun`: false for a change that repeats no job, which an active run may always have.
     """
@@ -44,7 +44,7 @@ def why_closed(state: State, run: Run, *, is_rerun: bool = True) -> Rejected | N
 
 
 def replacements(state: State, runs: Iterable[Run]) -> dict[RunId, RunId]:
-    """Those of the runs that `why_closed` refuses as replaced, each with the run in its place."""
+    """Map each run that `why_closed` refuses as replaced to the run in its place."""
     tops = {run.id: top_of(state, run) for run in runs}
     found = successors(state, list(tops.values()), only_if=_is_binding)
     return {name: found[top.id] for name, top in tops.items() if top.id in found}
@@ -64,7 +64,7 @@ def run_ended(state: State, run: Run) -> None:
 def successors(
     state: State, runs: Sequence[Run], *, only_if: Callable[[Run, Run], bool] | None = None
 ) -> dict[RunId, RunId]:
-    """Those of the runs that are superseded, each with the newest run that has taken its place."""
+    """Map each superseded run to the newest run that has taken its place."""
     found = {run.id: run.replaced_by for run in runs if run.replaced_by}
     asked = {run.id for run in runs}
     later: dict[tuple[str, str, str], list[tuple[Run, _Span]]] = defaultdict(list)
@@ -106,28 +106,28 @@ def newer_successes(runs: Sequence[Run], *, among: Iterable[Run]) -> dict[RunId,
 
 
 def top_of(state: State, run: Run) -> Run:
-    """The run itself, or the one that a sub-run is part of."""
+    """Return the top-level run of a sub-run, or else the run itself."""
     return read_only(state.runs).get(run.root, run) if run.parent_run else run
 
 
 def key_of(run: Run) -> tuple[str, str, str]:
-    """The same for the runs of one pipeline and date."""
+    """Return the key that the runs of one pipeline and date share."""
     return run.date, run.name, run.namespace
 
 
 def span_of(run: Run) -> _Span:
-    """Its interval in milliseconds."""
+    """Return the run's interval in milliseconds."""
     return (ms_of(run.interval.start), ms_of(run.interval.end)) if run.interval else None
 
 
 def begun(run: Run) -> tuple[int, bool]:
-    """When it was submitted or last reopened."""
+    """Return when the run was submitted or last reopened, and whether it was reopened."""
     return run.reopened.get(JobId(""), run.created_ms), bool(run.reopened)
 
 
 def _is_binding(run: Run, later: Run) -> bool:
-    """Every scheduled run has a date, also where that means nothing, and the name of a command says
-    too little. An active run ends before one that still waits."""
+    """Return whether `later` can close `run`. Every scheduled run has a date, also where that means
+    nothing, and the name of a command says too little. An active run ends before one that still waits."""
     return (
         (run.uses_dates or later.uses_dates)
         and bool(run.pipeline or run.source_file)
@@ -137,13 +137,12 @@ def _is_binding(run: Run, later: Run) -> bool:
 
 
 def overlaps(one: _Span, other: _Span) -> bool:
-    """Whether they share some time."""
     return one is None or other is None or (one[0] < other[1] and other[0] < one[1])
 
 
 def covers(later: list[_Span], earlier: _Span) -> bool:
-    """A fix may have moved a daily schedule's hour, and days differ in length. One hour covers no day.
-    A part of a day is covered only without a gap."""
+    """Return whether the later spans cover the earlier one. A fix may have moved a daily schedule's hour,
+    and days differ in length. One hour covers no day. A part of a day is covered only without a gap."""
     spans = sorted(one for one in later if one is not None)
     if len(spans) < len(later):
         return True
@@ -158,7 +157,7 @@ def covers(later: list[_Span], earlier: _Span) -> bool:
 
 
 def _is_same_work(state: State, run: Run, later: Run) -> bool:
-    """Defaults tell no runs apart, nor does what one schedule has supplied to both."""
+    """Return whether two runs do the same work, ignoring defaults and what one schedule gave both."""
     if not later.pipeline:  # a run of a file may be of a few jobs only
         is_full = not run.pipeline and later.jobs.keys() >= run.jobs.keys()
         return is_full and later.parameters == run.parameters
@@ -186,7 +185,7 @@ def _is_same_work(state: State, run: Run, later: Run) -> bool:
 
 
 def _parameters_now(state: State, run: Run) -> dict[str, Scalar]:
-    """What a repair with the latest version would give the run."""
+    """Return the parameters that a repair with the latest version would give the run."""
     name = qualified(run.namespace, run.pipeline)
     if (saved := state.pipelines.get(name)) is None:
         return {}

@@ -1,4 +1,4 @@
-"""Which parts of a period a schedule's runs have covered, across dates.
+"""Finds which parts of a period a schedule's runs have covered, across dates.
 
 This is the rule of edition 3, which backfills, dependencies, deadlines, repairs and the grid share.
 It needs the schedule's calendar, so apply never calls it.
@@ -73,7 +73,7 @@ class Timeline:
     """The run that stands for each stretch of time: an active one, or else the last to end."""
 
     def __init__(self, calendar: Calendar, runs: Iterable[tuple[str, DatedRun]]) -> None:
-        """`runs` come with their dates. A run without an interval stands for its whole date."""
+        """Build the timeline from (date, run) pairs. A run without an interval covers its whole date."""
         self.calendar = calendar
         self.runs: list[tuple[str, DatedRun, Interval]] = []
         for date, run in sorted(runs, key=lambda pair: _precedence(pair[1])):
@@ -180,7 +180,7 @@ class Timeline:
 
     @functools.cached_property
     def _spans(self) -> list[tuple[int, int]]:
-        """The intervals of all runs, including replaced ones, in the order of their ends."""
+        """Return the intervals of all runs, including replaced ones, in the order of their ends."""
         spans = [(coverage.EARLIEST_MS, coverage.EARLIEST_MS)]
         for _, run, interval in self.runs:
             spans += [(ms_of(interval.start), ms_of(interval.end)), *run.replaced_spans]

@@ -1,4 +1,4 @@
-"""What a scheduled run of edition 3 waits for: the upstream runs that end within its window.
+"""Finds the upstream runs that a scheduled run of edition 3 waits for: those that end in its window.
 
 The window is the run's interval, moved by the trigger's offset. This needs calendars, so the leader
 decides, and apply only records the periods that a run has read.

@@ -1,4 +1,4 @@
-"""The values of expressions: what one may look at, and a job's declaration with all of them in it.
+"""Supplies the data that expressions read, and fills their values into a job's declaration.
 
 The record of a job keeps what was declared. Values are found again from the state whenever somebody needs
 them: as the job is about to start, which fails one that has none and settles what it asks of a worker; as a
@@ -56,8 +56,7 @@ def data_for(
     budget: Budget | None = None,
     is_condition: bool = False,
 ) -> dict[str, Any]:
-    """What the expression looks at: only what it asks for is read, and noted in `budget`. Raises
-    `ExpressionError`."""
+    """Collect only the data that the expression reads, charging `budget`. Raises `ExpressionError`."""
     asked = {name: source_of(run, spec, JobId(name)) for name in expression.outputs}
     for job in asked.values():
         if large_output(state, run, job) is not None:
@@ -146,7 +145,7 @@ def _as_at_source(state: State, run: Run, job: Job | None, value: Any) -> Any:
 
 
 def source_of(run: Run, spec: JobSpec, name: JobId) -> Job:
-    """The job that is meant by a name: for an instance that goes with one of that job, this one."""
+    """Resolve a job name. An instance that is paired with an instance of that job gets that instance."""
     at, seen = spec, set()
     while at.instance_of and at.foreach_of:
         beside = JobId(f"{at.foreach_of}.{at.env.get(ITEM_INDEX, '0')}")
@@ -160,15 +159,14 @@ def source_of(run: Run, spec: JobSpec, name: JobId) -> Job:
 
 
 def _state(run: Run, job: Job) -> str:
-    """How the job stands, for whoever depends on it: one that used up its retries has failed, and a
-    service that is healthy has completed."""
+    """Return the job's state for dependents: a dead job has failed, a healthy service has completed."""
     is_itself = job.state is JobState.SKIPPED or job.id in run.tolerated
     state = job.state if is_itself else as_parent(run, job)
     return JobState.FAILED.value if state is JobState.DEAD else state.value
 
 
 def failed_instances(run: Run, name: JobId, *, with_marked: bool = False) -> list[Job]:
-    """The instances of a foreach job that have failed, or were skipped because of a failure.
+    """Return the instances of a foreach job that have failed, or were skipped because of a failure.
 
     `with_marked`: also if a person has since skipped the one that failed.
     """
@@ -183,7 +181,7 @@ def failed_instances(run: Run, name: JobId, *, with_marked: bool = False) -> lis
 
 
 def _is_given_up(run: Run, job: Job) -> bool:
-    """Whether a person has skipped the instance after it had ended, or one that it follows."""
+    """Return whether a person has skipped the instance after it had ended, or one that it follows."""
     while job.state is JobState.SKIPPED and job.id not in run.marks:
         spec = decode_spec(job)
         before = JobId(f"{spec.foreach_of}.{spec.env.get(ITEM_INDEX)}")
@@ -206,7 +204,7 @@ def _failed_items(run: Run, job: Job, budget: Budget | None) -> list[bytes]:
 
 
 def _about_run(run: Run) -> dict[str, Any]:
-    """`RUN_KEYS` of the language."""
+    """Return the values of the expression language's `RUN_KEYS`."""
     created = datetime.fromtimestamp(run.created_ms // 1000, UTC)
     return {
         "id": run.id,
@@ -223,7 +221,7 @@ def _about_run(run: Run) -> dict[str, Any]:
 
 
 def _attempt(run: Run, job: Job) -> int:
-    """One more than the job's failures. Suspension, preemption and lost workers are not failures."""
+    """Return one more than the job's failures. Suspension, preemption and lost workers are not failures."""
     if (
         run.rules < Since.ATTEMPT_COUNTS_FAILURES or job.id in run.services
     ):  # a service counts its starts
@@ -249,7 +247,7 @@ def _index_of(instance: JobSpec) -> int:
 
 
 def _about_job(run: Run, job: Job, spec: JobSpec) -> dict[str, Any]:
-    """`JOB_KEYS` of the language. A job that has yet to start is about its next attempt."""
+    """Return the values of `JOB_KEYS`. For an unstarted job, they describe its next attempt."""
     about: dict[str, Any] = {"id": job.id, "attempt": _attempt(run, job)}
     if spec.instance_of:
         about["index"] = _index_of(spec)
@@ -257,7 +255,7 @@ def _about_job(run: Run, job: Job, spec: JobSpec) -> dict[str, Any]:
 
 
 def filled_spec(state: State, run: Run, spec: JobSpec, *, for_people: bool = False) -> JobSpec:
-    """The declaration with the values of now. Raises `ExpressionError`."""
+    """Fill the current values into a job's declaration. Raises `ExpressionError`."""
     return filled(
         spec,
         lambda one: one.value(data_for(state, run, spec, one)),
@@ -275,18 +273,18 @@ def renew_demand(state: State, run: Run, job: Job) -> None:
 
 
 def _names_of(run: Run) -> dict[str, Any]:
-    """What an expression about a whole run looks at."""
+    """Return the data that an expression about a whole run can read."""
     return {"params": {k: typed(v) for k, v in run.parameters.items()}, "run": _about_run(run)}
 
 
 def filled_concurrency(run: Run) -> tuple[Concurrency, ...]:
-    """The limits of a run with values in their keys. Raises `ExpressionError`."""
+    """Fill values into the keys of the run's concurrency limits. Raises `ExpressionError`."""
     names = _names_of(run)
     return filled_keys(run.concurrency, lambda one: one.value(names))
 
 
 def filled_labels(run: Run) -> dict[str, str]:
-    """The labels of a run that is about to begin. One that cannot be filled in stays as it is."""
+    """Fill values into the labels of a new run. A label that cannot be filled in stays as it is."""
     found = dict(run.labels)
     names = _names_of(run)
     for key, text in run.labels.items():
@@ -300,7 +298,7 @@ def filled_labels(run: Run) -> dict[str, str]:
 
 
 def command_text(state: State, run: Run, job: Job) -> str:
-    """What the job runs, as one would type it; "" for what runs nothing itself."""
+    """Return what the job runs, as one would type it; "" for what runs nothing itself."""
     spec = known_spec(state, run, job)
     if spec.call is not None:
         return f"{spec.call.module}.{spec.call.name}()"
@@ -311,7 +309,7 @@ def command_text(state: State, run: Run, job: Job) -> str:
 
 
 def known_spec(state: State, run: Run, job: Job) -> JobSpec:
-    """The same for people; as it was declared while a value is missing."""
+    """Fill in a job's declaration for display, or leave it as declared while a value is missing."""
     spec = decode_spec(job)
     if not has_expressions(job):
         return spec

@@ -1,4 +1,4 @@
-"""What events of the cluster itself tell: the data that conditions and parameters are taken from."""
+"""Builds the data of cluster events, which the conditions and parameters of triggers read."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from titan.spec.typed_values import typed, typed_output
 
 
 def event_of(state: State, trigger: Trigger, subject: str) -> Event | None:
-    """The event about a run that has ended or a key that has changed; None when the run is forgotten."""
+    """Build the event about an ended run or a changed key; return None if the run has been deleted."""
     if trigger.spec.on != PIPELINE:
         return Event(_key(state, qualified(namespace_of(trigger.name), subject)))
     run = state.runs.get(RunId(subject))
@@ -24,12 +24,12 @@ def event_of(state: State, trigger: Trigger, subject: str) -> Event | None:
 
 
 def id_of(subject: str, waiting: Waiting) -> str:
-    """How the event is called, however often it is proposed."""
+    """Return the event's ID, which is the same however often the event is proposed."""
     return f"{subject}@{waiting.at}"
 
 
 def _run(state: State, run: Run) -> Event:
-    """Outputs in the order of the jobs, as far as they are no files of their own and not too large."""
+    """Build a run's event with its inline outputs, in job order and up to the size limit."""
     outputs, size = {}, 0
     unreadable: dict[tuple[str, ...], str] = {}
     for job in run.jobs.values():
@@ -46,7 +46,7 @@ def _run(state: State, run: Run) -> Event:
 
 
 def about_run(run: Run) -> dict[str, Any]:
-    """The event about a run, without its outputs."""
+    """Return the event about a run, without its outputs."""
     return {
         "run": str(run.id),
         "pipeline": run.pipeline,
@@ -60,7 +60,7 @@ def about_run(run: Run) -> dict[str, Any]:
 
 
 def _key(state: State, key: str) -> dict[str, Any]:
-    """`value` is null when the key is gone, or holds bytes; a set is a list."""
+    """Build a key's event data. `value` is null for a deleted or binary key, and a list for a set."""
     item = state.kv.get(key)
     value: Any = None
     if item is not None and item.members is not None:

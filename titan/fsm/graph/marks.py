@@ -27,7 +27,6 @@ STATE_OF: Final = {SKIP: JobState.SKIPPED, SUCCEED: JobState.COMPLETED}
 
 
 def reason_of(mark: Mark) -> str:
-    """The reason of a marked job."""
     what = "skipped" if mark.action == SKIP else "marked as succeeded"
     by = f"by {mark.by}" if mark.by else "on request"
     words = f"{f'{mark.source} was ' if mark.source else ''}{what} {by} after it was {mark.was}"
@@ -35,32 +34,32 @@ def reason_of(mark: Mark) -> str:
 
 
 def files_of(state: State, run: Run, job: Job, action: str | None) -> Manifest | None:
-    """The files that the job hands on with this mark: those that its failed attempt has left. A transient
-    result is from before the failure, and a consumer would have it recomputed."""
+    """Return the files that the job hands on with this mark: those that its failed attempt has left. A
+    transient result is from before the failure, and a consumer would have it recomputed."""
     left = state.artifacts.get(run.id, {}).get(job.id) if action == SUCCEED else None
     return None if left is None or left.transient else left
 
 
 def inherit(run: Run, job: Job, *, other: Run, source: JobId) -> str:
-    """The job takes its result from another run, in which `source` is marked. Returns its reason."""
+    """Copy the mark of `source` in another run to the job that takes its result, and return the reason."""
     mark = other.marks[source]
     run.marks[job.id] = replace(mark, source=mark.source or f"{other.id}/{source}")
     return reason_of(run.marks[job.id])
 
 
 def place_of(job: Job) -> tuple[JobId, tuple[str, ...]]:
-    """The job under whose name its output is read, and the keys below that; "" is a place in a list."""
+    """Return the job under whose name this output is read, and the keys below it; "" is a list position."""
     group = decode_spec(job).instance_of
     return (group, ("",)) if group else (job.id, ())
 
 
 def is_left_out(job: Job, action: str) -> bool:
-    """A skipped item is left out of what its fan-out gathers, so nothing misses its output."""
+    """Return whether this skips a foreach instance, whose output is then neither gathered nor missed."""
     return action == SKIP and bool(decode_spec(job).instance_of)
 
 
 def missing_outputs(state: State, run: Run, job: Job) -> Iterator[tuple[tuple[str, ...], JobId]]:
-    """The parts that the job's output lacks because of marks, each with the marked job."""
+    """Return the parts that the job's output lacks because of marks, each with the marked job."""
     jobs, mark = read_only(run.jobs), run.marks.get(job.id)
     if job.id in run.foreach:
         for one in (jobs[name] for name in run.marks if name in jobs):
@@ -82,7 +81,7 @@ def missing_outputs(state: State, run: Run, job: Job) -> Iterator[tuple[tuple[st
 
 
 def _subrun_behind(state: State, run: Run, job: Job) -> Run | None:
-    """The sub-run whose outputs the job has, also if it took them from another run."""
+    """Return the sub-run whose outputs the job has, also if it took them from another run."""
     seen = {run.id}
     while (other := state.runs.get(decode_spec(job).result_from)) and other.id not in seen:
         seen.add(other.id)

@@ -45,7 +45,7 @@ from titan.spec.messages import msg
 
 
 def why_not_now(state: State, run: Run) -> Rejected | None:
-    """Why a command that is about the whole run must wait; None when it is settled.
+    """Return why a command about the whole run must wait, or None if the run is settled.
 
     From here on nothing joins the line, so that a run where jobs end all the time is settled soon.
     """
@@ -57,7 +57,7 @@ def why_not_now(state: State, run: Run) -> Rejected | None:
 
 
 def why_not_job(state: State, run: Run, job: Job) -> Rejected | None:
-    """Why a command about one job that is ready or runs must wait; None when it need not.
+    """Return why a command about a ready or running job must wait, or None if it need not.
 
     One that waits for a parent again, though it runs, would have to know first how that parent ended.
     """
@@ -70,7 +70,7 @@ def why_not_job(state: State, run: Run, job: Job) -> Rejected | None:
 
 
 def why_not_live(state: State, number: AttemptId) -> Rejected | None:
-    """Why an attempt that asks for something was superseded, or must wait to be told whether it was."""
+    """Return a rejection if the requesting attempt was superseded, or if that is not yet known."""
     attempt = state.attempts.get(number)
     if attempt is None:
         return Rejected("attempt_not_live", msg("the requesting attempt was superseded"))
@@ -89,13 +89,13 @@ def _refusal(run: Run, unsettled: Unsettled) -> Rejected:
 
 
 def is_closed(state: State, run: RunId) -> bool:
-    """Whether no job of the run can be assigned before it is settled."""
+    """Return whether no job of the run can be assigned before it is settled."""
     unsettled = state.unsettled.get(run)
     return unsettled is not None and (unsettled.operation is not None or unsettled.is_wanted)
 
 
 def why_waits(state: State, run: Run, job: Job) -> str:
-    """What has to be carried out before the job's turn, in words; "" when it is nothing of the kind."""
+    """Describe the pending propagation that the job waits for; return "" if there is none."""
     unsettled = state.unsettled.get(run.id)
     if unsettled is None:
         return ""
@@ -106,32 +106,32 @@ def why_waits(state: State, run: Run, job: Job) -> str:
 
 
 def operation_at(state: State, run: Run) -> Operation | None:
-    """What the run is locked for."""
+    """Return the operation for which the run is locked, if any."""
     unsettled = state.unsettled.get(run.id)
     return None if unsettled is None else unsettled.operation
 
 
 def about(unsettled: Unsettled) -> str:
-    """What is going on, in words."""
+    """Describe the pending work of an unsettled run."""
     operation = unsettled.operation
     return "what follows from ended jobs" if operation is None else operation.about
 
 
 def keep_operation(turn: Turn, run: Run, operation: Operation) -> None:
-    """The operation did not come to its end in this entry. The run was settled before."""
+    """Save an unfinished operation, so that a later log entry continues it. The run must be settled."""
     assert run.id not in turn.state.unsettled
     now_ms = turn.at.now_ms
     turn.state.unsettled[run.id] = Unsettled(operation=operation, last_ms=now_ms)
 
 
 def keep_notice(turn: Turn, run: Run, notice: PendingNotice) -> None:
-    """Not all children heard of it in this entry."""
+    """Save an unfinished notification of child jobs, so that a later log entry continues it."""
     now_ms = turn.at.now_ms
     turn.state.unsettled[run.id] = Unsettled(notices=[notice], last_ms=now_ms)
 
 
 def join(turn: Turn, unsettled: Unsettled, notice: PendingNotice) -> None:
-    """Jobs have ended at a run that is not settled yet: their children hear of it later."""
+    """Queue the notification of children whose parents ended while the run was unsettled."""
     assert unsettled.operation is None
     unsettled.last_ms = turn.at.now_ms
     if notice.parents:

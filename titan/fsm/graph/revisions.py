@@ -22,18 +22,18 @@ _FIELDS_OF_7 = Revision.__struct_fields__.index("size") + 1
 
 
 def next_number(state: State, run: Run, at: Stamp) -> int:
-    """The number of the run's next revision: the log's index, or more when two share an entry."""
+    """Return the number of the run's next revision: the log's index, or more when two share an entry."""
     return max(at.index, run.revision + 1) if state.version >= Since.REVISIONS else at.index
 
 
 def who(state: State, at: Stamp, by: str) -> str:
-    """Who changes a run, for people: a task is known, everybody else says so."""
+    """Name the author of a change: the task if a task made it, or else the self-reported `by`."""
     attempt = state.attempts.get(at.attempt)
     return by if attempt is None else f"job '{attempt.job}', attempt {attempt.number}"
 
 
 def note(state: State, run: Run, revision: Revision) -> None:
-    """The run's graph has changed. `revision` tells how, and its number is the run's from now on."""
+    """Record a change to the run's graph, and make it the run's current revision."""
     run.revision = revision.number
     if state.version < Since.REVISIONS:
         return
@@ -53,7 +53,7 @@ def note(state: State, run: Run, revision: Revision) -> None:
 
 
 def _size(revision: Revision) -> int:
-    """Without the later fields while they are empty, so that older masters count the same."""
+    """Return the encoded size, without newer fields while they are empty, so that older masters agree."""
     fields = msgspec.structs.astuple(revision)
     return len(_encoder.encode(fields if any(fields[_FIELDS_OF_7:]) else fields[:_FIELDS_OF_7]))
 
@@ -68,20 +68,19 @@ def _drop_oldest(state: State, run: RunId) -> None:
 
 
 def forget(state: State, run: RunId) -> None:
-    """The run is forgotten."""
     history = state.histories.pop(run, None)
     if history is not None:
         state.history_bytes -= history.size
 
 
 def of(state: State, run: RunId) -> list[Revision]:
-    """What is known of a run's changes, oldest first."""
+    """Return the run's retained revisions, oldest first."""
     history = state.histories.get(run)
     return [] if history is None else history.revisions
 
 
 def find(state: State, run: Run, number: int) -> Revision | Rejected:
-    """The revision of that number; the newest for 0."""
+    """Find a revision by number; 0 means the newest."""
     known = of(state, run.id)
     for revision in reversed(known):
         if number in (0, revision.number):

@@ -27,26 +27,26 @@ def preserve(run: Run, job: Job) -> None:
 
 
 def submitted_jobs(state: State, run: Run) -> tuple[JobSpec, ...]:
-    """The jobs that the run started with."""
+    """Return the jobs that the run started with."""
     if not run.submitted_jobs:
         return _from_history(state, run)
     return tuple(declaration_of(run, job) for job in islice(run.jobs.values(), run.submitted_jobs))
 
 
 def declaration_of(run: Run, job: Job) -> JobSpec:
-    """The job as its pipeline declares it."""
+    """Return the job as its pipeline declares it."""
     kept = (run.submitted_specs or {}).get(job.id)
     return _declared(run, job) if kept is None else msgspec.msgpack.decode(kept, type=JobSpec)
 
 
 def redeclare(run: Run, spec: JobSpec) -> None:
-    """The run has a new pipeline file, with this declaration of a job that was preserved."""
+    """Replace a preserved job's declaration with that from the run's new pipeline file."""
     if run.submitted_specs is not None and spec.id in run.submitted_specs:
         run.submitted_specs[spec.id] = msgspec.msgpack.encode(spec)
 
 
 def _declared(run: Run, job: Job) -> JobSpec:
-    """The job without its own foreach instances among its parents."""
+    """Return the job without its own foreach instances among its parents."""
     spec, expansion = decode_spec(job), run.foreach.get(job.id)
     if expansion is not None and job.parents[-1:] == (instance_id(job.id, expansion.count - 1),):
         return msgspec.structs.replace(spec, depends_on=job.parents[: -expansion.count])
@@ -54,7 +54,7 @@ def _declared(run: Run, job: Job) -> JobSpec:
 
 
 def _from_history(state: State, run: Run) -> tuple[JobSpec, ...]:
-    """For a run from before cluster version 7: undo the revisions that are still on record."""
+    """Recover the submitted jobs of a run from before version 7 by undoing its retained revisions."""
     history = revisions.of(state, run.id)
     end = min((one.first_added for one in history if one.added), default=state.next_job_seq)
 

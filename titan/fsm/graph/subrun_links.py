@@ -1,4 +1,4 @@
-"""A sub-run and the job of its parent that it runs for: who has to be looked at, and when.
+"""Links a sub-run to its parent job, and schedules a check when either ends.
 
 Ending a sub-run ends a job elsewhere, and cancelling a job cancels runs below it. Neither happens within
 the same command: the pair is noted here as a timer that is due, so that a command never reaches further
@@ -19,26 +19,26 @@ from titan.ids import JobId, RunId, run_id_of
 
 
 def subrun_id(run: RunId, job: JobId, number: int) -> RunId:
-    """The run that is the `number`-th try of a job: the same on every master, and nobody else's."""
+    """Derive the unique ID of the sub-run for a job's `number`-th try, the same on every master."""
     digest = blake2b(f"{run}\0{job}\0{number}".encode(), digest_size=13)
     return run_id_of(int.from_bytes(digest.digest(), "big"))
 
 
 def subrun_of(run: Run, job: Job) -> RunId:
-    """The latest run for this job; "" when there is none."""
+    """Return the latest run for this job; "" when there is none."""
     if asks_for_worker(job) or not job.attempts:
         return RunId("")
     return subrun_id(run.id, job.id, job.attempts)
 
 
 def has_ended(turn: Turn, run: Run) -> None:
-    """The run is over: the job that it runs for is to end as well."""
+    """Schedule the end of the parent job of a sub-run that has ended."""
     if run.parent_run in turn.state.runs:
         call(turn, run.id, is_orphan=False)
 
 
 def is_cancelled(turn: Turn, run: Run, job: Job) -> None:
-    """The job is being cancelled: so is the run below it."""
+    """Schedule the cancellation of the sub-run of a job that is being cancelled."""
     below = subrun_of(run, job)
     if below:
         call(turn, below, is_orphan=True)
@@ -52,8 +52,8 @@ def call(turn: Turn, run: RunId, *, is_orphan: bool, why: str = "cancelled") -> 
 
 
 def keeper(state: State, run_id: RunId) -> Unsettled | None:
-    """What has to be carried out before the look: nothing may touch a run in the middle of an operation,
-    and only a settled run is cancelled."""
+    """Return the pending work that delays the check of a link: nothing may touch a run in the middle of an
+    operation, and only a settled run is cancelled."""
     run = state.runs.get(run_id)
     if run is None:
         return None

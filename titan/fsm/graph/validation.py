@@ -1,4 +1,4 @@
-"""Checking a graph of jobs as a whole, before any of it enters a run.
+"""Checks a graph of jobs as a whole, before any of it enters a run.
 
 Works on graphs of any depth: no recursion, and one pass when parents are declared before children.
 """
@@ -22,7 +22,7 @@ from titan.spec.messages import msg
 def why_not_graph(
     jobs: Sequence[Job], *, known: Mapping[JobId, Job], absent: str = "which does not exist"
 ) -> Rejected | None:
-    """Why these jobs cannot join a run that has `known` jobs: duplicates, unknown parents, a cycle.
+    """Return why these jobs cannot join a run that has `known` jobs: duplicates, unknown parents, a cycle.
 
     `absent` says in the refusal what is wrong with a parent that is nowhere.
     """
@@ -57,7 +57,7 @@ def why_not_graph(
 def why_not_asked(
     jobs: Sequence[Job], *, new: Mapping[JobId, Job], known: Mapping[JobId, Job]
 ) -> Rejected | None:
-    """Why a condition among these is about a job that it cannot know, which is any that is not above."""
+    """Return a rejection if a job's condition refers to a job that is not its ancestor."""
 
     def find(name: str) -> Job | None:
         return new.get(JobId(name)) or known.get(JobId(name))
@@ -85,7 +85,7 @@ class Vertex(NamedTuple):
 
 
 def find_cycle(jobs: Mapping[JobId, Vertex]) -> list[JobId]:
-    """One cycle, from a job along the order of execution back to it; empty when there is none.
+    """Return one cycle, from a job along the order of execution back to it; empty when there is none.
 
     Removes what has no parents left (Kahn 1962); whatever stays has a parent that stays, so walking up
     from any of it must meet itself.

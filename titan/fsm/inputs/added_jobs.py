@@ -45,7 +45,7 @@ _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
 class Asked(NamedTuple):
-    """What an attempt asks for."""
+    """Lists the jobs that an attempt adds, repeats or replaces."""
 
     new: Sequence[JobSpec]
     again: list[JobId]  # which an earlier attempt has added, and which are to run again
@@ -53,7 +53,7 @@ class Asked(NamedTuple):
 
 
 def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Asked | Rejected:
-    """Which of the jobs earlier attempts of the task have added, or why one cannot be added again."""
+    """Separate new jobs from those that earlier attempts added, or say why one cannot be added again."""
     attempt = _adding(state, run, at)
     if attempt is None or attempt.number == 1:
         return Asked(specs, [])
@@ -134,7 +134,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
 
 
 def _was_not_retried(task: Job) -> bool:
-    """Whether its last attempt has raised an error that `retry_on` does not list."""
+    """Return whether the task's last attempt raised an error that `retry_on` does not list."""
     if not (task.history and task.history[-1].cause == "call_failed"):
         return False
     call = decode_spec(task).call
@@ -176,8 +176,8 @@ def sign(
 
 
 def abandon(turn: Turn, run: Run, job: Job) -> None:
-    """The job was cancelled, is out of time or starts over. What it has added is cancelled in an entry of
-    its own, at a settled run."""
+    """Schedule the cancellation of the jobs added by a task that was cancelled, timed out or starts over.
+    That takes a log entry of its own, once the run is settled."""
     if not run.is_grown:
         return
     run.orphaned[job.id] = None
@@ -187,8 +187,8 @@ def abandon(turn: Turn, run: Run, job: Job) -> None:
 
 
 def orphans(run: Run) -> list[JobId]:
-    """The live jobs that such tasks have added, unless they were told to go on or the task runs again. Of
-    one that starts over, the futures that do not run: it waits for the others."""
+    """Return the live jobs that abandoned tasks have added, unless they are detached or the task runs
+    again. For a task that starts over, return only its pending futures: it waits for the others."""
     return [
         job.id
         for job in read_only(run.jobs).values()
@@ -204,13 +204,13 @@ def orphans(run: Run) -> list[JobId]:
 
 
 def _adding(state: State, run: Run, at: Stamp) -> Attempt | None:
-    """The attempt that lets its own run grow."""
+    """Return the requesting attempt, if it is adding jobs to its own run."""
     attempt = state.attempts.get(at.attempt) if state.version >= Since.ADDED_JOBS else None
     return attempt if attempt is not None and attempt.run == run.id else None
 
 
 def _predates_inputs(state: State, run: Run, added: Added, attempt: Attempt) -> bool:
-    """Whether the task has completed, or its inputs have changed, since it declared the job."""
+    """Return whether the task has completed, or its inputs have changed, since it declared the job."""
     since_ms, first = reset_ms(run, attempt.job), attempt.number
     for one in reversed(run.jobs[attempt.job].history):
         if one.assigned_ms < since_ms or not (one.cause or one.exit_code):
@@ -220,12 +220,12 @@ def _predates_inputs(state: State, run: Run, added: Added, attempt: Attempt) -> 
 
 
 def _is_replaceable(run: Run, job: Job, spec: JobSpec) -> bool:
-    """Services, gates, sub-runs and expanded foreach jobs have records that outlive a rerun."""
+    """Exclude services, gates, sub-runs and expanded foreach jobs, whose records outlive a rerun."""
     return spec.type == decode_spec(job).type == "run" and job.id not in run.foreach
 
 
 def _has_old_code(run: Run, job: Job, spec: JobSpec) -> bool:
-    """A call that got its caller's changed files has its own project, which new code does not reach."""
+    """Return whether new code misses a call that has its own project, with its caller's changed files."""
     if spec.call is None or not run.replaced_code:
         return False
     before = decode_spec(job)
@@ -233,12 +233,12 @@ def _has_old_code(run: Run, job: Job, spec: JobSpec) -> bool:
 
 
 def _is_stale(run: Run, job: Job, task: JobId) -> bool:
-    """Whether it ran for other inputs than the task has now."""
+    """Return whether the job ran for other inputs than the task has now."""
     return job.state.is_over and (job.started_ms or job.ended_ms) < reset_ms(run, task)
 
 
 def _runs_again(run: Run, job: Job, task: Job) -> bool:
-    """Whether it has failed, was cancelled with the task, or has ended before the task completed."""
+    """Return whether the job failed, was cancelled with the task, or ended before the task completed."""
     if not job.state.is_over or not asks_for_worker(job):
         return False
     if job.added is not None and job.added.is_outdated:
@@ -252,7 +252,7 @@ def _runs_again(run: Run, job: Job, task: Job) -> bool:
 
 
 def _is_replayed(run: Run, job: Job, task: Job) -> bool:
-    """Whether the task had gone on after this future failed, and has only been interrupted since."""
+    """Return whether the task had gone on after this future failed, and has only been interrupted since."""
     progress = progress_of(run, task)
     has_failed = job.state in _FAILED or job.state is JobState.SKIPPED
     if progress is None or not has_failed or job.ended_ms > progress.replays_ms:
@@ -263,15 +263,15 @@ def _is_replayed(run: Run, job: Job, task: Job) -> bool:
 
 
 def _is_resumed_for(job: Job, task: Job) -> bool:
-    """Whether the task has only been suspended since the job ended: it is to hear how."""
+    """Return whether the task has only been suspended since the job ended, and so awaits its outcome."""
     if not task.history or task.history[-1].cause != SUSPENDED:
         return False
     return all(one.cause == SUSPENDED for one in task.history if one.ended_ms >= job.ended_ms)
 
 
 def _digest(spec: JobSpec, *, version: int) -> bytes:
-    """Of the declaration. The code of a call is that of its caller, which may have been mended. Equal
-    values pickle to different bytes, so of a pickled call only the id tells the arguments."""
+    """Hash a declaration. A call's code is omitted: it is its caller's, which may have been fixed. Equal
+    values pickle to different bytes, so only the ID identifies a pickled call's arguments."""
     if spec.call is not None and spec.call.serializer and version >= Since.UNSTABLE_PICKLES:
         spec = msgspec.structs.replace(spec, call=spec.call.without_arguments())
     if (call := spec.call) is not None and (call.notes or call.alias or call.returns_plain):

@@ -29,7 +29,7 @@ def grow(state: State, run: Run, new: Sequence[Job]) -> None:
 
 
 def connect(state: State, run: Run, new: Sequence[Job]) -> None:
-    """The same for jobs that cost nothing."""
+    """Add jobs and their edges to the run, without charging a budget."""
     seq = state.next_job_seq
     for job in new:
         job.seq = seq

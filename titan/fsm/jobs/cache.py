@@ -124,7 +124,7 @@ def _fits_project(
 
 
 def _written_now(turn: Turn, run: Run, manifest: Manifest) -> Manifest:
-    """Hits of one millisecond are a microsecond apart, so that a chain of them stays in order."""
+    """Stamp reused files. Hits within a millisecond are a microsecond apart, to keep a chain in order."""
     if turn.state.version < Since.CHECKED_ARTIFACTS or manifest.metadata is None:
         return manifest
     now_us = turn.at.now_ms * 1000 + len(turn.state.artifacts.get(run.id, ()))
@@ -132,7 +132,7 @@ def _written_now(turn: Turn, run: Run, manifest: Manifest) -> Manifest:
 
 
 def _caller_reopened_ms(state: State, run: Run, job: Job) -> int:
-    """When a task above the call was last rerun or repaired, or 0. Its calls are what runs again."""
+    """Return when a task above the call was last rerun or repaired, or 0. Its calls are what runs again."""
     latest = 0
     while run.reopened and job.added is not None and state.version >= Since.ORDERED_CALLS:
         job = read_only(run.jobs)[job.added.by]
@@ -141,7 +141,7 @@ def _caller_reopened_ms(state: State, run: Run, job: Job) -> int:
 
 
 def _acts_on_deploy(run: Run, job: Job, spec: JobSpec) -> bool:
-    """A smoke test or a migration: no key shows the state of a deploy's services and volumes."""
+    """Return whether the job acts on a deploy's services or volumes, whose state no cache key shows."""
     return run.rollout is not None and (
         bool(spec.uses or spec.volumes)
         or any(decode_spec(one).type == "service" for one in ancestors(run, job))
@@ -149,7 +149,8 @@ def _acts_on_deploy(run: Run, job: Job, spec: JobSpec) -> bool:
 
 
 def _is_given_outside_file(state: State, run: Run, spec: JobSpec) -> bool:
-    """By a parameter: no key shows its contents. A file trigger repeats a path when those have changed."""
+    """Return whether a parameter names an outside file. No cache key shows its contents, and a file trigger
+    repeats a path when they have changed."""
     if not run.parameters or ignores_parameters(state, run, spec):
         return False
     top = read_only(state.runs).get(run.root, run)
@@ -163,9 +164,10 @@ def _is_given_outside_file(state: State, run: Run, spec: JobSpec) -> bool:
 
 
 def _must_redo(turn: Turn, run: Run, job: Job, known: KnownResult, source: CachedResult) -> bool:
-    """A date that runs again does its work again: no key shows what has become of its tables and their
-    sources. A call from `submit` that turns its arguments into a result may share it with other dates.
-    One whose argument is the date finds the result of its own."""
+    """Return whether a repeated date must ignore a cached result. A date that runs again does its work
+    again: no key shows what has become of its tables and their sources. A call from `submit` that turns its
+    arguments into a result may share it with other dates. One whose argument is the date finds the result
+    of its own."""
     is_own_date = source.date == run.date
     if not (run.repeats_date or (source.repeats_date and is_own_date)):
         return False
@@ -208,8 +210,8 @@ def remember(turn: Turn, run: Run, job: Job, *, progress: Progress | None) -> No
 
 
 def is_exception(state: State, run: Run, job: Job) -> bool:
-    """Whether a new run of this code could give the job other inputs, which its key does not show: it
-    follows a marked job or one that ran older code, also in the runs that led to this one."""
+    """Return whether a new run of this code could give the job other inputs, which its key does not show:
+    it follows a marked job or one that ran older code, also in the runs that led to this one."""
     while not (run.is_uncached or _follows_exception(state, run, job)):
         if (above := state.job(run.parent_run, run.parent_job)) is None:
             return False
@@ -226,7 +228,7 @@ def _follows_exception(state: State, run: Run, job: Job) -> bool:
 
 
 def _before(run: Run, job: Job) -> Iterator[Job]:
-    """The ancestors of the job, and those of the tasks that have added any of these."""
+    """Return the ancestors of the job, and those of the tasks that have added any of these."""
     jobs, queue, seen = read_only(run.jobs), [job], {job.id}
     for one in queue:
         tasks = (one.added.by,) if one.added and one.added.by in jobs else ()
@@ -251,8 +253,8 @@ def _store(turn: Turn, key: str, result: KnownResult) -> None:
 
 
 def _keys(turn: Turn, run: Run, job: Job, identity: Identity) -> tuple[list[str], str]:
-    """The job's own key comes first: equal calls of one pipeline, such as random samples, each keep their
-    result. A call is then looked up by its function and inputs, and an instance by its item.
+    """Return the job's cache keys. Its own comes first, so that equal calls of a pipeline, such as random
+    samples, each keep their result. Then come a call's function and inputs, or an instance's item.
 
     Also returns the one of them that is not for the job's present result, or "".
     """
@@ -272,7 +274,7 @@ def _keys(turn: Turn, run: Run, job: Job, identity: Identity) -> tuple[list[str]
 
 
 def _v5_key(state: State, run: Run, job: Job, spec: JobSpec) -> str:
-    """The incomplete key of versions 5 and 6, for replaying their logs. It is never one of `_keys`."""
+    """Compute the incomplete key of versions 5 and 6, to replay their logs. It is never one of `_keys`."""
     left = state.artifacts.get(run.id, {})
     parents = [run.jobs[name] for name in job.parents]
     takes = JobId(spec.id) if not spec.instance_of else spec.instance_of

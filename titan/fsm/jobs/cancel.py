@@ -1,4 +1,4 @@
-"""Cancelling a run, or a job with all that depends on it. What is cancelled stays so until retried.
+"""Cancels a run, or a job with all that depends on it. What is cancelled stays so until retried.
 
 Either may reach further than one entry does: then it is an operation of its run (`propagation/pending.py`).
 """

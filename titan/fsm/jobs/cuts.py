@@ -1,4 +1,4 @@
-"""What each limit has deleted from the history of a namespace. Owns `State.history_cuts`."""
+"""Records what each limit has deleted from the history of a namespace. Owns `State.history_cuts`."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ REMOVED: Final = "*"  # stands for all namespaces that have been deleted
 
 
 def of_run(limit: str, *, group: str, name: str, ended_ms: int) -> HistoryCut:
-    """Of one run or sub-run. `group` is the pipeline of its top-level run, whose limits it is under."""
+    """Describe the deletion of a run. `group` is its top-level run's pipeline, whose limits apply."""
     pipeline = _whose(limit, group)
     other = name if pipeline not in ("", name) else ""
     return HistoryCut(limit=limit, until_ms=ended_ms, runs=1, pipeline=pipeline, name=other)
 
 
 def of_segment(limit: str, segment: Segment) -> HistoryCut:
-    """Of all its runs, whatever their names."""
+    """Describe the deletion of all runs of a segment, whatever their names."""
     until_ms = max(segment.last_ms, segment.latest_ms)
     return HistoryCut(limit=limit, until_ms=until_ms, runs=segment.runs)
 
 
 def of_files(limit: str, *, group: str, ended_ms: int) -> HistoryCut:
-    """Of the files of one pipeline's runs."""
+    """Describe the deletion of the files of one pipeline's runs."""
     pipeline = _whose(limit, group)
     return HistoryCut(limit=limit, until_ms=ended_ms, pipeline=pipeline, only_files=True)
 
@@ -39,12 +39,12 @@ def _whose(limit: str, group: str) -> str:
 
 
 def concerns(cut: HistoryCut, name: str) -> bool:
-    """Whether it may have deleted a run with this name or of this pipeline; "" is any."""
+    """Return whether the cut may have deleted a run with this name or pipeline; "" matches any."""
     return cut.runs > 0 and (not name or cut.pipeline in ("", name) or cut.name == name)
 
 
 def with_cut(known: tuple[HistoryCut, ...], cut: HistoryCut) -> tuple[HistoryCut, ...]:
-    """One for each limit and name. With too many, those that were cut longest ago are joined."""
+    """Merge in a cut, keeping one per limit and name. If there are too many, join the oldest."""
     others = []
     for one in known:
         if replace(one, runs=cut.runs, until_ms=cut.until_ms) == cut:
@@ -59,7 +59,7 @@ def with_cut(known: tuple[HistoryCut, ...], cut: HistoryCut) -> tuple[HistoryCut
 
 
 def namespace_is_removed(state: State, namespace: str) -> None:
-    """Reports across namespaces still lack its runs. Its names are not kept."""
+    """Keep a removed namespace's cuts, without names: reports across namespaces still lack its runs."""
     for cut in state.history_cuts.pop(namespace, ()):
         if cut.runs:
             note(state, REMOVED, HistoryCut(limit="prune", until_ms=cut.until_ms, runs=cut.runs))

@@ -1,4 +1,4 @@
-"""Breaking a deadlock. The leader finds it; apply checks that its members still wait."""
+"""Breaks a deadlock. The leader finds it; apply checks that its members still wait."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def _still_waits(state: State, member: DeadlockMember) -> bool:
 
 
 def _doomed_claims(state: State, run: Run, cycle: tuple[DeadlockMember, ...]) -> list[KeyClaim]:
-    """If the victim's run is a member too, it must end: its other jobs that queue for the key fail."""
+    """Return the claims to fail: the victim's, and its run's others on the key if that is in the cycle."""
     victim = cycle[0]
     own = state.claimants.get((run.id, victim.job))
     if own is None or own.is_granted or own.evicted_ms:
@@ -78,7 +78,7 @@ def _doomed_claims(state: State, run: Run, cycle: tuple[DeadlockMember, ...]) ->
 
 
 def _starved(state: State, run: Run, cycle: tuple[DeadlockMember, ...]) -> list[Job]:
-    """If a service of the victim's own run is in its way, all jobs that wait for the same must end."""
+    """Return the jobs that must end because a service of their own run holds what the victim waits for."""
     victim, last = cycle[0], cycle[-1]
     if (
         state.version < Since.SERVICE_CAPACITY

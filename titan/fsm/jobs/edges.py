@@ -1,4 +1,4 @@
-"""Giving jobs of a run other parents: whether the graph would still be one, and tying the new edges.
+"""Gives jobs other parents: checks that the graph stays valid, and links the new edges.
 
 A cycle that such a change closes goes through a job that gained a parent. So the search starts at those,
 on the graph as it would be, down along children and up along parents by turns: the smaller side ends it.
@@ -30,7 +30,7 @@ _PATH_SHOWN_MAX: Final = 12
 def why_not_edges(
     run: Run, changed: Parents, *, new: Mapping[JobId, Job], budget: Budget
 ) -> Rejected | None:
-    """Why these jobs cannot have those parents. `new` are the jobs that join with the same change."""
+    """Return why the jobs cannot have these parents. `new` holds the jobs that the same change adds."""
     gaining: list[JobId] = []
     edges = 0
     for name, parents in changed.items():
@@ -103,7 +103,7 @@ def _why_cyclic(
 
 
 class _Graph:
-    """The graph as it would be."""
+    """Presents the graph as it would be after the change."""
 
     def __init__(self, run: Run, changed: Parents, *, new: Mapping[JobId, Job]) -> None:
         self._jobs = run.jobs
@@ -116,14 +116,12 @@ class _Graph:
                 self._gained.setdefault(parent, []).append(name)
 
     def above(self, name: JobId) -> Iterable[JobId]:
-        """The job's parents."""
         found = self._changed.get(name)
         if found is not None:
             return found
         return (self._new[name] if name in self._new else self._jobs[name]).parents
 
     def below(self, name: JobId) -> Iterable[JobId]:
-        """The job's children."""
         job, changed = self._jobs.get(name), self._changed
         kept = () if job is None else [each for each in job.children if each not in changed]
         gained = self._gained.get(name)
@@ -136,7 +134,7 @@ _Reached = dict[JobId, JobId]  # job → from which one it was reached first
 def _reach(
     starts: Sequence[JobId], following: Callable[[JobId], Iterable[JobId]]
 ) -> Iterator[_Reached | None]:
-    """All that can be reached, without the starts unless they are too; None while it is not done."""
+    """Yield None while searching, then all reachable jobs. A start counts only if an edge leads to it."""
     reached: _Reached = {}
     begun = dict.fromkeys(starts)
     queue, steps = list(begun), 0
@@ -161,7 +159,7 @@ def _cycle_in(
     *,
     back: Callable[[JobId], Iterable[JobId]],
 ) -> list[JobId]:
-    """A cycle through a job that gained a parent: one that can be reached from such jobs again."""
+    """Find a cycle through a job that gained a parent and is reachable from such jobs."""
     again = [name for name in gaining if name in reached]
     if not again:
         return []
@@ -205,5 +203,5 @@ def relink(run: Run, changed: Parents) -> None:
 
 
 def _keep(parent: Job, children: list[JobId]) -> None:
-    """As `jobs.link` would have made them."""
+    """Store a job's children in the form that `jobs.link` would use."""
     parent.children = children if len(children) > 1 else tuple(children)

@@ -1,4 +1,4 @@
-"""Ending the run or job that `on_limit` has turned away or displaced, once its run is settled."""
+"""Ends the run or job that `on_limit` has turned away or displaced, once its run is settled."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from titan.ids import JobId, RunId
 
 
 def evict(turn: Turn, key: tuple[str, ...]) -> None:
-    """The timer of the claim has fired. The end gives back its keys."""
+    """End the run or job whose claim's eviction timer has fired, which releases its keys."""
     claim = turn.state.claimants[RunId(key[0]), JobId(key[1])]
     run = turn.state.runs[claim.run]
     if not claim.job:

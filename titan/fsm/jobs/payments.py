@@ -1,4 +1,4 @@
-"""Paying for jobs that wait, asking people for more, and the end of a budget's time.
+"""Pays for waiting jobs from budgets, asks people for more, and enforces time limits.
 
 Nothing here happens within somebody's command: a run that waits is looked at by a timer of its own
 (`budgets.look_soon`), so that raising a limit reaches no further than one run and a bounded number of
@@ -59,7 +59,7 @@ def pay(turn: Turn, key: tuple[str, ...]) -> None:
 
 
 def _refuse(turn: Turn, run: Run) -> None:
-    """Somebody said no: what waits fails."""
+    """Fail a batch of unpaid jobs after a budget increase was refused."""
     waiting = [run.jobs[name] for name in islice(run.unpaid, PAID_PER_ENTRY)]
     for job in waiting:
         jobs.end(turn, run, job, to=JobState.FAILED, reason=run.refused)
@@ -119,7 +119,7 @@ def _put_gate(turn: Turn, run: Run, budget: RunBudget, *, why: str) -> None:
 
 
 def _gate_id(run: Run) -> JobId:
-    """`budget-gate-<run>`, with a number when it is not the first of the run."""
+    """Return `budget-gate-<run>`, with a number if it is not the run's first budget gate."""
     base = f"budget-gate-{run.id}"
     if not is_job_id(f"{base}-999999"):
         base = "budget-gate"
@@ -131,7 +131,7 @@ def _gate_id(run: Run) -> JobId:
 
 
 def gate_closed(turn: Turn, run: Run, gate: Job, answers: Mapping[str, Scalar]) -> None:
-    """People have decided at a gate of a budget, or were too slow: raise the limit, or fail what waits."""
+    """Raise the budget if its gate was approved; after a refusal or timeout, fail the waiting jobs."""
     state = turn.state
     budget = state.budgets.get(run.budget_gates[gate.id])
     if budget is None:
@@ -163,14 +163,14 @@ def _whole(answer: Scalar) -> int:
 
 
 def time_is_over(turn: Turn, key: tuple[str, ...]) -> None:
-    """The wall time of a budget has passed."""
+    """Cancel the runs under a budget whose wall time has passed."""
     budget = turn.state.budgets[key[0]]
     budget.due_ms = 0
     _cancel_all(turn, budget)
 
 
 def charge_cpu(turn: Turn, run: Run, cpu_us: int) -> None:
-    """An attempt of the run has ended. A budget that fails at its limit ends what is under it."""
+    """Charge an ended attempt's CPU time. An exhausted budget in `fail` mode cancels its runs."""
     run.cpu_us += cpu_us
     for budget in budgets.covering(turn.state, run):
         had_some = not budgets.is_out_of_cpu(budget)

@@ -1,4 +1,4 @@
-"""Recomputing transient results that were lost or freed, when a consumer is about to start.
+"""Recomputes transient results that were lost or freed, when a consumer is about to start.
 
 The consumer is blocked and only the producer is reopened. If the producer's own inputs are gone too, the
 same happens when it is about to start, and so on up the lineage. The producer keeps its output and manifest
@@ -50,7 +50,7 @@ def _why_not(run: Run, source: Job) -> str:
 
 
 def _reopen(turn: Turn, run: Run, lost: list[Job]) -> None:
-    """Children that have yet to start wait for them again. Unlike a rerun, this reopens none."""
+    """Reopen jobs with lost results. Unstarted children wait again; unlike in a rerun, none is reopened."""
     reopened = BulkReopen(turn, run)
     for source in lost:
         artifacts.drop_holder(turn.state, run.id, source.id)

@@ -126,7 +126,7 @@ def _why_shortened(
     own: NamespaceRetention,
     asked_ms: int | None,
 ) -> Rejected | None:
-    """Only an age that the command states may shorten records: removing a limit must not delete any."""
+    """Refuse to shorten records unless the command states an age: removing a limit must delete none."""
     before_ms, after_ms = ages_in(state, namespace).record_ms, _ages(policy, own).record_ms
     sized = (name for name, one in state.pipeline_retention.items() if one.bytes_max)
     if after_ms < (before_ms if asked_ms is None else min(before_ms, asked_ms)):
@@ -144,7 +144,7 @@ def _why_shortened(
 
 
 def _why_ignored(history_ms: int | None, *, keep_ms: int) -> Rejected | None:
-    """A record lasts as long as its files, so a shorter age would delete nothing."""
+    """Refuse a record age below the file age: records last as long as files, so it would delete nothing."""
     if not 0 < (history_ms or 0) < keep_ms:
         return None
     why = "retention: records cannot be deleted before their files; shorten both ages"
@@ -152,7 +152,7 @@ def _why_ignored(history_ms: int | None, *, keep_ms: int) -> Rejected | None:
 
 
 def with_archive(policy: Retention) -> Retention:
-    """The policy from version 8 on. Older states do not record who set a limit, so its value tells."""
+    """Convert a policy to version 8. Older states do not record who set a limit, so its value decides."""
     default = Retention()
     return msgspec.structs.replace(
         policy,
@@ -177,7 +177,7 @@ def _changes(
 
 @handles(SetNamespaceRetention)
 def set_namespace_retention(state: State, cmd: SetNamespaceRetention, at: Stamp) -> Outcome:
-    """The namespace must exist, or a misspelled name would pass for a limit."""
+    """Set a namespace's retention. It must exist, or a misspelled name would pass for a limit."""
     changes, rules, unlimited = _changes(cmd), state.namespace_retention, NamespaceRetention()
     if isinstance(changes, Rejected):
         return changes
@@ -199,18 +199,18 @@ def set_namespace_retention(state: State, cmd: SetNamespaceRetention, at: Stamp)
 
 
 def has_own_ages(state: State, namespace: str) -> bool:
-    """Whether `ages_in` differs from the cluster's policy."""
+    """Return whether `ages_in` differs from the cluster's policy."""
     own = state.namespace_retention.get(namespace)
     return own is not None and bool(own.keep_ms or own.history_ms)
 
 
 def ages_in(state: State, namespace: str) -> Retention:
-    """The cluster's policy with the ages of a namespace."""
+    """Return the cluster's policy with the ages of a namespace."""
     return _ages(state.retention, state.namespace_retention.get(namespace))
 
 
 def keeps_records(state: State, namespace: str) -> bool:
-    """Whether somebody has set an age for its records, so that a size limit takes only their files."""
+    """Return whether an age was set for the namespace's records, so that size limits take only files."""
     own = state.namespace_retention.get(namespace)
     return state.retention.is_history_set or bool(own and own.history_ms)
 
@@ -225,7 +225,7 @@ def _ages(policy: Retention, own: NamespaceRetention | None) -> Retention:
 
 @handles(SetPipelineRetention)
 def set_pipeline_retention(state: State, cmd: SetPipelineRetention, at: Stamp) -> Outcome:
-    """The pipeline need not be saved: the limits apply to every run of that name."""
+    """Set the retention of every run with this name, whether or not the pipeline is saved."""
     changes, rules = _changes(cmd), state.pipeline_retention
     if isinstance(changes, Rejected):
         return changes
@@ -246,7 +246,7 @@ def set_pipeline_retention(state: State, cmd: SetPipelineRetention, at: Stamp) -
 
 @handles(ExpireRuns)
 def expire_runs(state: State, cmd: ExpireRuns, at: Stamp) -> Outcome:
-    """Answers how many of the runs it is through with; the leader sends the others again."""
+    """Delete expired runs and return how many were handled; the leader sends the others again."""
     turn, room = Turn(state, at), FORGET_JOBS_PER_ENTRY
     for done, (name, ended_ms) in enumerate(cmd.runs):
         if room <= 0:
@@ -260,12 +260,12 @@ def expire_runs(state: State, cmd: ExpireRuns, at: Stamp) -> Outcome:
 
 
 def pipeline_of(run: Run) -> str:
-    """The run's key in `State.pipeline_retention`."""
+    """Return the run's key in `State.pipeline_retention`."""
     return qualified(run.namespace, run.pipeline or run.name)
 
 
 def kept_longer(state: State) -> dict[str, None]:
-    """The pipelines and namespaces whose runs do not expire by the cluster's age limit."""
+    """Return the pipelines and namespaces whose runs do not expire by the cluster's age limit."""
     rules, policy = state.pipeline_retention.items(), state.retention
     names = (
         one for one in state.namespace_retention if ages_in(state, one).record_ms > policy.record_ms
@@ -277,12 +277,12 @@ def kept_longer(state: State) -> dict[str, None]:
 
 
 def is_among(run: Run, longer: dict[str, None]) -> bool:
-    """Whether the run is one of `kept_longer`."""
+    """Return whether the run is one of `kept_longer`."""
     return pipeline_of(run) in longer or MARK + run.namespace in longer
 
 
 def resume(state: State) -> None:
-    """A leader takes over. Keep runs that expired during downtime, so that people can still see them."""
+    """Keep runs that expired during downtime when a leader takes over, so that people can see them."""
     late_ms = state.now_ms - state.forget_due_ms if state.forget_due_ms and state.over else 0
     if state.version >= Since.DOWNTIME_GRACE and late_ms >= DOWNTIME_MS_MIN:
         until_ms = state.now_ms + min(late_ms, state.retention.keep_ms, DOWNTIME_GRACE_MS_MAX)
@@ -290,7 +290,7 @@ def resume(state: State) -> None:
 
 
 def run_is_over(turn: Turn, run: Run) -> None:
-    """The run has ended, or has grown by jobs that ended at once: its time to be forgotten will come."""
+    """Schedule the expiry of a run that has ended, or has grown by jobs that ended at once."""
     state = turn.state
     if run.root in state.runs:
         _shelve(state, run, state.under)
@@ -309,12 +309,12 @@ def _shelve(state: State, run: Run, shelf: dict[RunId, int]) -> bool:
 
 
 def is_shelved(state: State, run: Run) -> bool:
-    """Whether the run is known to be over."""
+    """Return whether the run is known to be over."""
     return run.id in state.over or run.id in state.under
 
 
 def _put_in_order(state: State, run: Run) -> None:
-    """A run that was long in settling ended before others that are known to be over already."""
+    """Keep `State.over` ordered by end time, although a run that settled slowly is entered late."""
     later: list[RunId] = []
     for known in islice(reversed(state.over), 1, None):
         if state.runs[known].ended_ms <= run.ended_ms:
@@ -325,14 +325,14 @@ def _put_in_order(state: State, run: Run) -> None:
 
 
 def run_is_live(state: State, run: Run) -> bool:
-    """The run is not over. Answers whether it was."""
+    """Remove the run from the finished runs, and return whether it was among them."""
     jobs = state.over.pop(run.id, 0) or state.under.pop(run.id, 0)
     state.over_jobs -= jobs
     return jobs != 0
 
 
 def forget(turn: Turn) -> None:
-    """The timer fired: forget what is due, up to the bound, and look again later."""
+    """Delete a bounded batch of expired runs, and set the timer again."""
     state = turn.state
     if longer := kept_longer(state):
         by_ms = _forget_around(turn, longer)
@@ -352,7 +352,7 @@ def forget(turn: Turn) -> None:
 
 
 def _forget_around(turn: Turn, longer: dict[str, None]) -> int:
-    """The same, passing over the runs of these pipelines. Returns when to look again.
+    """Delete expired runs, except those of the `longer` pipelines, and return when to check again.
 
     They may fill half of the cluster's limits on runs and jobs. With more, the other runs would be
     deleted before anybody could read their results.
@@ -398,7 +398,7 @@ def prune(turn: Turn, namespace: str, *, until_ms: int) -> None:
 
 
 def prune_archive(turn: Turn, namespace: str, *, until_ms: int) -> int:
-    """Deletes a batch of the namespace's segments whose runs had all ended by then; how many runs.
+    """Delete a batch of the namespace's segments that ended by `until_ms`; return their number of runs.
 
     The leader has split the segments that also hold later runs.
     """
@@ -415,7 +415,7 @@ def prune_archive(turn: Turn, namespace: str, *, until_ms: int) -> int:
 def remove_segment(
     turn: Turn, segment: Segment, *, why: Sequence[HistoryCut], remainders: Sequence[Remainder] = ()
 ) -> None:
-    """Deletes its runs, except those that are in a remainder or in memory by now."""
+    """Delete a segment's runs, except those that are in a remainder or in memory by now."""
     del turn.state.segments[segment.digest]
     for cut in why:
         cuts.note(turn.state, segment.namespace, cut)
@@ -431,7 +431,7 @@ def remove_family(turn: Turn, root: Run) -> None:
 
 
 def _ended_first(state: State) -> list[RunId]:
-    """The runs that ended first, the next to go last. Which of those of one millisecond was through
+    """Return the runs that ended first, the next to go last. Which of those of one millisecond was through
     before the others depends on how many entries each took: so their names decide."""
     ended_ms = state.runs[next(iter(state.over))].ended_ms
     alike = takewhile(lambda name: state.runs[name].ended_ms == ended_ms, state.over)
@@ -439,13 +439,13 @@ def _ended_first(state: State) -> list[RunId]:
 
 
 def _is_called(state: State, root: Run) -> bool:
-    """Whether a sub-run of it is about to be ended, which may take some entries."""
+    """Return whether one of the run's sub-runs is about to be ended, which may take several entries."""
     family = state.families.get(root.id, ())
     return any(name in state.kin or name in state.unsettled for name in family)
 
 
 def _cause(state: State) -> str:
-    """Why the timer deletes a run now."""
+    """Return why the timer deletes a run now."""
     if not _is_crowded(state):
         return "cluster.age"
     is_many = len(state.over) > state.retention.runs_max and not state.retention.archives_runs
@@ -492,7 +492,7 @@ def _forget_one(turn: Turn, run: Run, *, root: Run, limit: str) -> int:
 
 
 def _release(turn: Turn, run: Run) -> None:
-    """What only this run needs may go: bundles, files, checkpoints, logs."""
+    """Release the run's bundles, files, checkpoints, steps and logs."""
     blob_refs.release(turn, blob_refs.of_run(run))
     artifacts.run_is_forgotten(turn, run.id)
     checkpoints.run_is_forgotten(turn, run.id)
@@ -520,7 +520,7 @@ def _look_again(turn: Turn, *, by_ms: int = 0) -> None:
 
 
 def is_shared(state: State) -> bool:
-    """Whether the leader divides the cluster's limits among namespaces."""
+    """Return whether the leader divides the cluster's limits among namespaces."""
     return bool(state.namespaces) and state.version >= Since.FAIR_RETENTION
 
 
@@ -534,12 +534,12 @@ def _is_crowded(state: State) -> bool:
 
 
 def _due_ms(state: State) -> int:
-    """When to look at the run that ended first; 0 when there are too many."""
+    """Return when to look at the run that ended first; 0 when there are too many."""
     return 0 if _is_crowded(state) else _look_at_ms(state, state.runs[next(iter(state.over))])
 
 
 def _look_at_ms(state: State, run: Run) -> int:
-    """A time that has come only if the run is to be deleted.
+    """Return when to check the run. That time has passed only if the run is to be deleted.
 
     While it waits for the archive the timer keeps firing, because `resume` tells downtime by its delay.
     """

@@ -1,4 +1,4 @@
-"""Running a job that ended again, and with it everything below that was made of it. History is kept.
+"""Reruns a job that has ended, with the descendants that used it. History is kept.
 
 `RetryJob` of a job that went well runs that one alone, and what ended because of it; everything else takes
 all descendants along: those that completed, and those that run now, which start over.
@@ -86,8 +86,8 @@ def _revision(turn: Turn, run: Run, cmd: RetryJob) -> Revision:
 
 
 def _first(state: State, run: Run, job: Job, instances: list[JobId]) -> Job:
-    """What is reopened at once, so that people see that it was: the job, or the first instance of a
-    foreach job that waits for its instances and is below them."""
+    """Return the job to reopen at once, so that people see the retry: the job itself, or the first instance
+    of a foreach job that waits for its instances."""
     if state.version >= Since.INPUT_IDENTITY:  # one may be running by a retry of its own
         instances = [name for name in instances if run.jobs[name].state.is_over]
     return run.jobs[instances[0]] if instances and instances[0] in job.parents else job
@@ -96,8 +96,8 @@ def _first(state: State, run: Run, job: Job, instances: list[JobId]) -> Job:
 def _work(
     turn: Turn, run: Run, job: Job, instances: list[JobId], *, first: Job, is_whole: bool
 ) -> Retrying:
-    """What is reopened by itself is the job, and instances of a foreach job: those that did not complete,
-    or all of them when all did."""
+    """Plan a retry from its roots: the job, and the instances of a foreach job that did not complete, or
+    all of them if all did."""
     roots = list(dict.fromkeys((first.id, *instances)))
     above = dict.fromkeys(roots, 0)
     work = Retrying(turn.at.now_ms, job.id, found=roots[:], above=above, ordered=roots)
@@ -155,7 +155,7 @@ def go_on_with_retry(turn: Turn, run: Run, work: Retrying, *, steps: int) -> boo
 
 
 class _Piece:
-    """What one entry does of a retry. A step is an edge, or a job."""
+    """Performs one log entry's share of a retry. A step is an edge, or a job."""
 
     def __init__(self, turn: Turn, run: Run, work: Retrying, *, steps: int) -> None:
         self.reopened = BulkReopen(turn, run)
@@ -172,7 +172,7 @@ class _Piece:
             self._free.append(job)
 
     def go_on(self) -> bool:
-        """As far as the steps allow; whether all is done."""
+        """Continue the retry as far as the steps allow, and return whether it is complete."""
         steps = self._steps
         self._find()
         self._decide()
@@ -183,7 +183,7 @@ class _Piece:
         return self._work.is_sorted and not self._work.others
 
     def _next_children(self, job: Job) -> tuple[list[Job], bool]:
-        """The next children of a job that the steps allow to look at, and whether they are the last."""
+        """Return as many further children as the steps allow, and whether they are the last."""
         work, known = self._work, self._run.jobs
         first = work.child
         last = min(len(job.children), first + max(self._steps, 1))
@@ -193,7 +193,7 @@ class _Piece:
         return [known[name] for name in job.children[first:last]], is_last
 
     def _find(self) -> None:
-        """All descendants that may run again, and how many edges each has from others of them.
+        """Find all descendants that may run again, and count each one's edges from the others.
 
         A mutation may have put one instance below another: then it is not reopened by itself.
         """
@@ -250,20 +250,20 @@ class _Piece:
             self._work.others[job.id] = None
 
     def _is_touched(self, job: Job) -> bool:
-        """Whether something that the job was made of is made anew, or it was asked for itself."""
+        """Return whether an input of the job is being remade, or the retry targets the job itself."""
         known = self._run.jobs
         if any(not as_parent(self._run, known[name]).is_over for name in job.parents):
             return True
         return decode_spec(job).instance_of == self._work.root or self._reads_reopened(job)
 
     def _reads_reopened(self, job: Job) -> bool:
-        """Whether it reads an ancestor that runs again, although the jobs between them may not."""
+        """Return whether the job reads an ancestor that runs again, although jobs between them may not."""
         if self._turn.state.version < Since.INPUT_IDENTITY:
             return False
         return any(name in self._run.reopened for name in sources.unfinished(self._run, job))
 
     def _pass_on(self, children: list[Job]) -> None:
-        """Their parent is decided."""
+        """Count one parent of each child as decided, and queue the children that have none left."""
         work, above = self._work, self._work.above
         for child in children:
             count = above.get(child.id, 0)
@@ -275,7 +275,7 @@ class _Piece:
                 work.others[child.id] = None
 
     def _parents_to_wait_for(self, job: Job) -> int | None:
-        """How many parents the job waits for; 0 when its trigger holds, None when it never can."""
+        """Return how many parents the job waits for; 0 when its trigger holds, None when it never can."""
         if job.trigger == "all_success":  # nearly all jobs, and there may be 100,000 of them
             waiting, known = 0, self._run.jobs
             for name in job.parents:
@@ -289,7 +289,7 @@ class _Piece:
         return None if found.verdict is TriggerVerdict.NEVER else found.waiting_for
 
     def _recount_others(self) -> None:
-        """The other children of reopened jobs wait for them again."""
+        """Make the other children of reopened jobs wait for them again."""
         work = self._work
         if not work.is_sorted:
             return
@@ -305,7 +305,7 @@ class _Piece:
             del work.others[name]
 
     def _wait_again(self, child: Job) -> None:
-        """One that was about to start is withdrawn, and one that runs starts over."""
+        """Make a child wait again: withdraw it if it was about to start, and restart it if it runs."""
         waiting = lifecycle.waiting_for(self._run, child)
         was_pending = child.state is JobState.PENDING
         if waiting and self._work.is_whole:
@@ -317,7 +317,7 @@ class _Piece:
             self._ask_again(child)
 
     def _ask_again(self, child: Job) -> None:
-        """Its parents have ended, but what it has read of an ancestor is out of date."""
+        """Reevaluate a child whose parents have ended but whose data from an ancestor is outdated."""
         if child.unpaid or assess(self._run, child).culprit is not None:
             return
         if child.state is JobState.PENDING:

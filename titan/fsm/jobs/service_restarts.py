@@ -30,12 +30,12 @@ _HOPELESS = ("start_failed", "port_in_use")  # unless it was healthy before: the
 
 
 def service_of(run: Run, job: Job) -> Service | None:
-    """The job's record as a service; None for all other jobs."""
+    """Return the job's record as a service; None for all other jobs."""
     return run.services.get(job.id) if run.services else None
 
 
 def gives_up_on_port(state: State, run: Run, job: Job) -> str:
-    """Why a service that was never healthy must fail for its fixed port instead of waiting, or ""."""
+    """Return why a service that was never healthy must fail rather than wait for its fixed port, or ""."""
     service = service_of(run, job)
     if service is None or not service.port or service.released:
         return ""
@@ -43,7 +43,7 @@ def gives_up_on_port(state: State, run: Run, job: Job) -> str:
 
 
 def fail_unplaced(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
-    """A ready service ends without having been assigned."""
+    """Fail a ready service that was never assigned."""
     reason += deployments.who_stays(turn.state, run, job)
     lifecycle.withdraw(turn, run, job)
     lifecycle.end(turn, run, job, to=JobState.FAILED, reason=reason)
@@ -52,13 +52,13 @@ def fail_unplaced(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
 
 
 def place(state: State, run: Run, job: Job, worker: Worker) -> int | Rejected:
-    """The port that the job would listen at on the worker; 0 for a job that is no service."""
+    """Return the port that the job would listen at on the worker; 0 for a job that is no service."""
     service = service_of(run, job)
     return 0 if service is None else ports.choose(state, worker, run, job)
 
 
 def begin(turn: Turn, run: Run, job: Job, *, attempt: Attempt, worker: Worker) -> None:
-    """A new attempt was assigned."""
+    """Occupy the port and reset the health of a service whose new attempt was assigned."""
     service = service_of(run, job)
     if service is None:
         return
@@ -70,7 +70,7 @@ def begin(turn: Turn, run: Run, job: Job, *, attempt: Attempt, worker: Worker) -
 
 
 def restart_proofs(turn: Turn, worker: Worker) -> None:
-    """The worker is back. For deploys, the time without its reports does not count as healthy."""
+    """Restart deploys' health periods on a returning worker: time without reports is not healthy time."""
     for attempt in filter(None, map(turn.state.attempts.get, worker.live)):
         run = turn.state.runs[attempt.run]
         if attempt.job in run.services and deployments.is_on_trial(turn.state, run, attempt.job):
@@ -78,7 +78,7 @@ def restart_proofs(turn: Turn, worker: Worker) -> None:
 
 
 def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ran_ms: int) -> None:
-    """Nobody ordered it: start again later, or give up."""
+    """Schedule a restart, or give up, after a service's attempt ended unexpectedly."""
     service = run.services[job.id]
     was_healthy = service.health == HEALTHY
     down(turn, service, detail=reason)
@@ -105,7 +105,7 @@ def attempt_ended(turn: Turn, run: Run, job: Job, *, cause: str, reason: str, ra
 
 
 def _why_give_up(state: State, run: Run, job: Job, service: Service, *, cause: str) -> str | None:
-    """What to add to the reason when it must not be started again; None when it is."""
+    """Return the suffix for the reason of a service that must not restart, or None if it restarts."""
     if cause == "port_in_use" and not service.port:
         return None
     if cause in _HOPELESS and not service.released:
@@ -120,14 +120,14 @@ def _why_give_up(state: State, run: Run, job: Job, service: Service, *, cause: s
 
 
 def down(turn: Turn, service: Service, *, detail: str) -> None:
-    """No attempt of it is live any more."""
+    """Record that the service no longer has a live attempt."""
     note_outage(turn, service)
     service.health, service.detail = STARTING, detail
     service.health_ms = turn.at.now_ms
 
 
 def note_outage(turn: Turn, service: Service) -> None:
-    """It is about to be down. An outage lasts through the starts that fail."""
+    """Record the start of an outage. An outage lasts through the starts that fail."""
     is_new = service.health == HEALTHY or not service.down_ms
     if is_new and turn.state.version >= Since.OUTAGE_AGES:
         service.down_ms = turn.at.now_ms
@@ -140,14 +140,14 @@ def note_outage(turn: Turn, service: Service) -> None:
 
 
 def left_worker(turn: Turn, service: Service, worker: WorkerId) -> None:
-    """Its attempt there has ended. A draining worker may have waited for that."""
+    """Record that the service has left the worker, whose drain may have waited for that."""
     if service.leaving_ms:
         service.leaving_ms = 0
         turn.events.append(WorkerChanged(worker))
 
 
 def current_health(state: State, job: Job, service: Service) -> str:
-    """As `shown_health`, unless the last report is from a worker that has been cut off since."""
+    """Return `shown_health`, or "disconnected" if the reporting worker has since been cut off."""
     worker = state.workers[job.worker] if job.live else None
     if worker is not None and not worker.online:
         is_restarting = (
@@ -159,7 +159,7 @@ def current_health(state: State, job: Job, service: Service) -> str:
 
 
 def shown_health(service: Service) -> str:
-    """The health in one word for people."""
+    """Return the service's health as one word for display."""
     if service.health == STARTING and service.quick_failures >= CRASH_LOOP_FAILURES:
         return CRASH_LOOP
     return service.health

@@ -1,4 +1,4 @@
-"""What the processes of a run have held and used, and when. Owns `Run.spells` and `AttemptRecord.held`."""
+"""Records what a run's processes held and used, and when. Owns `Run.spells` and `AttemptRecord.held`."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ ALWAYS: Final = range(2**63 - 1)
 
 
 def held_by(state: State, job: Job, *, worker: WorkerId) -> tuple[int, ...]:
-    """`AttemptRecord.held`: the job's demand can change before its next attempt."""
+    """Compute `AttemptRecord.held`, which is stored because the demand can change between attempts."""
     return _held(job, state.workers[worker]) if state.version >= Since.USAGE else ()
 
 
 def _held(job: Job, worker: Worker | None) -> tuple[int, int]:
-    """A slot counts as a CPU, unless the job asks for CPUs. Overlapping calls get equal parts."""
+    """Return the CPUs and GPUs held. CPUs default to slots, and overlapping calls get equal parts."""
     asked, offered = dict(job.demand.resources), worker.resources if worker else {}
     card_mb = offered.get(MEMORY, 0) // (offered.get(GPUS) or 1)
     cpus = asked.get("cpu_milli") or asked.get("slots", 0) * WHOLE
@@ -40,7 +40,7 @@ def _held(job: Job, worker: Worker | None) -> tuple[int, int]:
 
 
 def keep_dropped(state: State, run: Run, job: Job) -> None:
-    """The job is about to drop its oldest attempt. Those that began in the same hour are added up."""
+    """Keep the usage of the job's oldest attempt before it is dropped, summed by starting hour."""
     spell = _of_record(run, job, job.history[0]) if state.version >= Since.USAGE else None
     if spell is None:
         return
@@ -53,7 +53,7 @@ def keep_dropped(state: State, run: Run, job: Job) -> None:
 
 
 def keep_start(state: State, run: Run, *, now_ms: int) -> None:
-    """A sub-run starts. Its job has no attempt records, and knows only its latest start."""
+    """Record a sub-run's start. Its job has no attempt records, and knows only its latest start."""
     if state.version >= Since.USAGE and not run.spells:
         run.spells = {0: Spell(now_ms, now_ms, 0, 0, 0)}  # in no hour, so that none is added to it
 
@@ -69,7 +69,7 @@ def _joined(one: Spell, other: Spell) -> Spell:
 
 
 def _of_record(run: Run, job: Job, record: AttemptRecord) -> Spell | None:
-    """An attempt whose worker has not measured it, such as a lost one, counts from its assignment."""
+    """Return an attempt's usage. An unmeasured one, such as a lost one, counts from its assignment."""
     if record.cause == RETRACTED:
         return None
     length_ms = record.ended_ms - record.assigned_ms
@@ -86,7 +86,7 @@ def _of_record(run: Run, job: Job, record: AttemptRecord) -> Spell | None:
 
 
 def running(state: State, *, now_ms: int) -> dict[AttemptId, Spell]:
-    """The live attempts until now, without those that wait on their worker for a slot."""
+    """Return the usage of live attempts so far, except those that wait on their worker for a slot."""
     found = {}
     for worker in state.workers.values():
         free = worker.slots - len(worker.shared)
@@ -118,7 +118,7 @@ class Meter(msgspec.Struct, array_like=True):
     def measure(
         self, run: Run, *, period: range, live: dict[AttemptId, Spell] | None = None
     ) -> Iterator[None]:
-        """In steps, between which the state may change. `live` is from `running`."""
+        """Add up the run's usage in steps, between which the state may change. `live` is from `running`."""
         self._add(list((run.spells or {}).values()), period)
         jobs = list(read_only(run.jobs).values())
         for start in range(0, len(jobs), _JOBS_PER_STEP):
@@ -151,7 +151,7 @@ def _spells(run: Run, jobs: list[Job], live: dict[AttemptId, Spell]) -> Iterator
 
 
 def _part(spell: Spell, amount: int, period: range) -> int:
-    """Rounded so that the parts of adjacent periods add up to the whole."""
+    """Prorate `amount` to the period, rounding so that adjacent periods add up to the whole."""
     length_ms = spell.end_ms - spell.start_ms
     until_ms = min(period.stop, spell.end_ms) - spell.start_ms
     since_ms = max(period.start, spell.start_ms) - spell.start_ms

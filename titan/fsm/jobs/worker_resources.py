@@ -1,4 +1,4 @@
-"""What live attempts take of their worker besides slots, which they may also wait for there."""
+"""Counts the worker resources that live attempts take, except slots, for which they may queue there."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def vacate(worker: Worker, job: Job, attempt: Attempt) -> None:
 
 
 def count_anew(state: State, worker: Worker) -> None:
-    """What attempts take may depend on what their worker offers, which has changed."""
+    """Recount what attempts take of a worker, which may depend on the resources that it now offers."""
     worker.used, worker.lenders, worker.shared = {}, {}, {}
     for number in worker.live:
         attempt = state.attempts[number]

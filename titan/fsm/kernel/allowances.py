@@ -12,7 +12,7 @@ from titan.spec.namespaces import qualified
 
 
 def why_not_expand(state: State, namespace: str, *, size: int) -> Rejected | None:
-    """Why the namespace cannot grow by `size` bytes."""
+    """Return why the namespace cannot grow by `size` bytes."""
     for name in (namespace, WHOLE_CLUSTER):
         account = state.storage.get(name)
         if account is None or account.expanded_bytes_max is None:

@@ -39,7 +39,7 @@ def without_message(command: Command, outcome: Outcome) -> bytes:
 
 
 def restarted(state: State) -> bytes:
-    """The start of the chain of version 7.
+    """Return the start of the chain of version 7.
 
     The older chain depends on the Python that replays it, so it cannot be continued. Counters and table
     sizes take its place, and still expose masters that accepted different commands.

@@ -1,4 +1,4 @@
-"""What happens inside the cluster, kept for triggers that wait for it: runs that end, keys that change.
+"""Queues cluster events, such as ended runs and changed keys, for the triggers that wait for them.
 
 Noted while it is applied, so no failover loses any. The leader then looks at it, asks the condition of the
 trigger and proposes `TakeEvent` (`titan/master/duties/event_triggers.py`): so expressions over large
@@ -22,13 +22,13 @@ INSIDE = (PIPELINE, KEY)
 
 
 def run_ended(turn: Turn, run: Run) -> None:
-    """A run has come to its end."""
+    """Queue the end of a run for the triggers that follow it."""
     for trigger in followers(turn.state, run):
         _keep(turn, trigger, run.id, hops=run.hops)
 
 
 def followers(state: State, run: Run) -> Iterator[Trigger]:
-    """The triggers that hear of its end: a saved pipeline may start others, but not itself."""
+    """Yield the triggers that follow the run's end. A saved pipeline may start others, but not itself."""
     if run.pipeline and not run.parent_run:
         for trigger in _for(state, PIPELINE, run.pipeline, namespace=run.namespace):
             if plain(trigger.pipeline) != run.pipeline:
@@ -36,7 +36,7 @@ def followers(state: State, run: Run) -> Iterator[Trigger]:
 
 
 def key_changed(turn: Turn, key: str) -> None:
-    """A key was written, deleted, or has expired."""
+    """Queue an event for the triggers on a key that was written, deleted or has expired."""
     if turn.state.listening.get(KEY):
         for trigger in _for(turn.state, KEY, plain(key), namespace=namespace_of(key)):
             _keep(turn, trigger, plain(key), hops=_hops_of_writer(turn))

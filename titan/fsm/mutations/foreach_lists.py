@@ -1,4 +1,4 @@
-"""Updating the instances of a foreach job after a rerun has changed its list.
+"""Updates the instances of a foreach job after a rerun has changed its list.
 
 Jobs are never removed from a run. An instance gets the new item at its index; instances beyond a shorter
 list are skipped; a longer list adds instances in the usual way (`titan/fsm/jobs/foreach.py`).

@@ -30,7 +30,7 @@ _PASSES_ON: Final = (
 
 
 def why_not_around(state: State, draft: Draft, at: Stamp, *, by: str) -> Rejected | None:
-    """Why `by`, or the job that asks, may not make this change."""
+    """Return why `by`, or the job that asks, may not make this change."""
     if state.version < Since.GATE_BYPASS_CHECK or not state.trust.issuer:
         return None
     if not draft.parents and at.budget.search_left <= 0:  # in the next entry it is done
@@ -73,7 +73,7 @@ class _Search:
         self.refusal: Rejected | None = None  # it was too much to look at
 
     def gates(self) -> Iterator[tuple[JobId, Job]]:
-        """Each shut gate that the change leads around, with the job that it holds."""
+        """Yield each closed gate that the change bypasses, with the job that it holds."""
         draft = self._draft
         skipped = [*draft.having("skip"), *draft.having("remove")]
         for name in skipped:
@@ -91,7 +91,7 @@ class _Search:
     def _along(
         self, starts: Iterable[JobId], following: Callable[[Job], Iterable[JobId]]
     ) -> Iterator[tuple[JobId, Job]]:
-        """All jobs that are reached, each with the start it was reached from."""
+        """Yield all reachable jobs, each with the start from which it was reached."""
         origin = {name: name for name in starts}
         queue = list(origin)
         for name in queue:

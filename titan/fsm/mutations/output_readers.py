@@ -1,4 +1,4 @@
-"""Which `pipeline:` triggers read the output of a job. A marked job has none to give them."""
+"""Finds the `pipeline:` triggers that read a job's output. A marked job has none to give them."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from titan.spec.operations import ExpressionError
 
 
 def needs_output(trigger: Trigger, run: Run, path: Sequence[str]) -> bool:
-    """Whether the trigger reads this part of `event.outputs` when the run completes."""
+    """Return whether the trigger reads this part of `event.outputs` when the run completes."""
     spec, wanted = trigger.spec, ("outputs", *path)
     when = parse(spec.when, OF_EVENTS) if spec.when else None
     if when is not None and when.reads("event", wanted):
@@ -34,7 +34,7 @@ def needs_output(trigger: Trigger, run: Run, path: Sequence[str]) -> bool:
 
 
 def why_unserved(state: State, trigger: Trigger, run: Run) -> str:
-    """Why the run's event cannot be judged; "" if it can. For triggers that came after a mark."""
+    """Return why a trigger that was set after a mark cannot evaluate the run's event, or ""."""
     jobs = read_only(run.jobs)
     marked = [jobs[name] for name in run.marks if name in jobs]
     names = (name for job in marked for name in (job.id, marks.place_of(job)[0]))

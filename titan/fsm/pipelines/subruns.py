@@ -55,7 +55,7 @@ _END: Final = {
 
 
 def start(turn: Turn, run: Run, job: Job) -> None:
-    """The trigger holds and the delay is over: make the run, or fail the job with what is wrong."""
+    """Start the sub-run of a job whose trigger holds and whose delay is over, or fail the job."""
     if turn.state.version >= Since.INPUT_IDENTITY and (
         sources.blocks(turn, run, job) or _adopt(turn, run, job)
     ):
@@ -128,7 +128,7 @@ def _launch(turn: Turn, run: Run, job: Job) -> str:
 
 
 def _decided_at(turn: Turn, run: Run, called: PipelineVersion) -> int:
-    """The log index before which the authors of a run could have seen the pipeline that it calls."""
+    """Return the log index before which the authors of a run could have seen the pipeline that it calls."""
     own = pipelines.find_version(
         turn.state, qualified(run.namespace, plain(run.pipeline)), run.pipeline_version
     )
@@ -138,7 +138,7 @@ def _decided_at(turn: Turn, run: Run, called: PipelineVersion) -> int:
 
 
 def _path(turn: Turn, run: Run, last: str) -> str:
-    """The names of the runs from the one above the lowest few down to the one that cannot be."""
+    """Format the names of the nearest enclosing runs, down to the sub-run that cannot start."""
     names = [last]
     above: Run | None = run
     while above is not None and len(names) <= _NAMES_SHOWN:
@@ -152,7 +152,7 @@ def _path(turn: Turn, run: Run, last: str) -> str:
 
 
 def follow_subrun_link(turn: Turn, key: tuple[str, ...]) -> None:
-    """A sub-run ended, or its parent's job was cancelled: bring both into agreement."""
+    """Reconcile a sub-run and its parent job after the run ended or the job was cancelled."""
     state = turn.state
     called = state.kin.pop(RunId(key[0]))
     child = state.runs.get(RunId(key[0]))
@@ -172,7 +172,7 @@ def follow_subrun_link(turn: Turn, key: tuple[str, ...]) -> None:
 
 
 def _note_rerun(turn: Turn, run: Run, job: Job, child: Run) -> None:
-    """The sub-run was rerun by itself. Nothing starts in its parent unasked; the job says what to do."""
+    """Tell users how to continue after a sub-run was rerun alone. Nothing starts in its parent unasked."""
     if not _has_completed(child) or subrun_links.subrun_of(run, job) != child.id:
         return
     if job.state is JobState.FAILED and job.started_ms:
@@ -247,7 +247,7 @@ def _first_failure(child: Run) -> str:
 
 
 def outputs_of(run: Run, *, version: int, rules: int) -> tuple[bytes, int]:
-    """The outputs of the run's completed leaves by id, as JSON, and how many had no room."""
+    """Return the outputs of the run's completed leaves by id, as JSON, and how many had no room."""
     parts: list[bytes] = []
     size, left_out = 2, 0
     for job in _leaves(run):

@@ -1,4 +1,4 @@
-"""Reading locks and signals; part of `titan/fsm/queries/views.py`."""
+"""Answers the queries about locks and signals for `views.py`."""
 
 from __future__ import annotations
 

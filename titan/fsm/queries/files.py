@@ -1,4 +1,4 @@
-"""What people see of files: artifact keys and what jobs leave. See `titan/fsm/queries/views.py`."""
+"""Answers the queries about artifact keys and the output files of jobs for `views.py`."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ from titan.limits import LIST_PAGE_MAX
 
 
 def get_artifact(state: State, query: GetArtifact) -> ArtifactView | None:
-    """One key."""
     found = state.artifact_keys.get(query.key)
     return None if found is None else _view(query.key, found)
 
 
 def list_artifacts(state: State, query: ListArtifacts) -> list[ArtifactView]:
-    """A page of keys."""
     wanted = (
         key for key in state.artifact_keys if key.startswith(query.prefix) and key > query.after
     )
@@ -42,7 +40,7 @@ def _view(key: str, found: ArtifactKey) -> ArtifactView:
 
 
 def get_outputs(state: State, query: GetOutputs) -> list[OutputsView]:
-    """What one job leaves, or a page of those that leave anything. Raises `NotFound`."""
+    """Return one job's output files, or a page of the jobs that have any. Raises `NotFound`."""
     run = state.runs.get(query.run)
     if run is None:
         raise NotFound(f"run {query.run} not found")

@@ -39,7 +39,7 @@ _FIRST: Final = {
 
 
 def overview(state: State) -> Overview:
-    """All but what is asked about one run."""
+    """Build the overview, except for the part about a single run."""
     online = [worker for worker in state.workers.values() if worker.online]
     return Overview(
         workers_online=len(online),
@@ -54,7 +54,7 @@ def overview(state: State) -> Overview:
 
 
 def jobs_of(state: State, name: RunId) -> tuple[JobView, ...]:
-    """The jobs of a run that one would look at first."""
+    """Return the jobs of a run that the overview shows first."""
     run = state.runs.get(name)
     if run is None:
         return ()
@@ -66,7 +66,7 @@ def jobs_of(state: State, name: RunId) -> tuple[JobView, ...]:
 
 
 def _runs(state: State) -> Iterator[Run]:
-    """The newest that go on, then the newest of the others."""
+    """Return the live runs and then the finished ones, each newest first."""
     live = (run for run in reversed(state.runs.values()) if not run.ended_ms)
     over = (run for run in reversed(state.runs.values()) if run.ended_ms)
     return chain(live, over)

@@ -46,13 +46,12 @@ _SHOWN_MAX: Final = 3
 
 
 def latest_version(state: State, run: Run) -> int:
-    """Of the run's saved pipeline; 0 if it has none."""
+    """Return the latest version of the run's saved pipeline, or 0 if it has none."""
     saved = state.pipelines.get(qualified(run.namespace, run.pipeline)) if run.pipeline else None
     return 0 if saved is None else saved.latest.number
 
 
 def plan_repair(state: State, query: PlanRepair) -> RepairView:
-    """Answers `PlanRepair`."""
     repair = query.repair
     if repair.latest and repair.action != "rerun":
         raise UserError(f"only a rerun can take the latest version, not {repair.action}")
@@ -142,14 +141,14 @@ def _failed_sub_runs(state: State, repair: Repair) -> list[RunRepair]:
 
 
 def _check_pipeline(state: State, name: str) -> None:
-    """A misspelled name must not look like a pipeline without failures."""
+    """Raise `NotFound` for an unknown name, which must not look like a pipeline without failures."""
     if name and name not in state.pipelines and (state.namespace, name, "") not in state.named_runs:
         known = {*map(plain, state.pipelines), *(named for _, named, _ in state.named_runs)}
         raise NotFound(f"pipeline '{name[:200]}' not found{did_you_mean(name, sorted(known))}")
 
 
 def search_of(repair: Repair) -> SearchRuns:
-    """Its filters."""
+    """Convert the repair's filters to a run search."""
     return SearchRuns(
         name=repair.pipeline,
         state=state_named(repair.state, RUN_STATES),
@@ -162,7 +161,7 @@ def search_of(repair: Repair) -> SearchRuns:
 
 
 def _behind(state: State, repair: Repair) -> list[Run]:
-    """The active runs for a date that match the filters and have an older version."""
+    """Return the active runs for a date that match the filters and have an older version."""
     runs = [run for run in state.runs.values() if _is_behind(state, run)]
     return list(narrowed(state, runs, search_of(repair)))
 
@@ -185,7 +184,7 @@ def _left_behind(state: State, run: Run) -> RunRepair:
 
 
 def _matching(state: State, repair: Repair) -> list[Run]:
-    """By date and then by age, which is also their order at a concurrency limit."""
+    """Return the selected runs by date and then age, which is also their order at a concurrency limit."""
     search = search_of(repair)
     if repair.runs:
         runs = [state.runs[name] for name in dict.fromkeys(repair.runs) if name in state.runs]
@@ -197,7 +196,7 @@ def _matching(state: State, repair: Repair) -> list[Run]:
 
 
 def may_match(run: Run, repair: Repair) -> bool:
-    """Whether `_is_candidate` can hold, as far as a run tells without its jobs."""
+    """Return whether `_is_candidate` can hold, judging by the run without its jobs."""
     is_unfinished = not run.ended_ms or run.state is RunState.FAILED
     return not run.parent_run and bool(
         repair.state or is_unfinished or run.tolerated or run.partial
@@ -205,7 +204,7 @@ def may_match(run: Run, repair: Repair) -> bool:
 
 
 def _is_candidate(state: State, run: Run, repair: Repair) -> bool:
-    """A sub-run is repaired through its parent, and a deploy by another deploy."""
+    """Return whether filters may select the run. Parents repair sub-runs; new deploys repair deploys."""
     if run.parent_run or run.rollout is not None:
         return False
     if repair.state:
@@ -218,8 +217,8 @@ def _is_candidate(state: State, run: Run, repair: Repair) -> bool:
 
 
 def _has_tolerated(run: Run, repair: Repair) -> bool:
-    """Whether the run has completed despite a failure that the repair is about. A call whose task has
-    caught its error is none."""
+    """Return whether the run has completed despite a failure that the repair targets. A call whose task
+    caught its error does not count."""
     if not (run.tolerated or run.partial) or run.state is not RunState.COMPLETED:
         return False
     if not (repair.jobs or repair.items):
@@ -257,7 +256,7 @@ def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
 
 
 def _named(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
-    """A name may stand for the calls of a function. An unfinished task is rerun with its call."""
+    """Resolve names of jobs or of functions to job IDs. An unfinished task is rerun with its call."""
     found: dict[JobId, None] = {}
     for name in map(JobId, repair.jobs):
         calls = [] if name in run.jobs else _calls_named(run, name)
@@ -276,7 +275,7 @@ def _named(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
 
 
 def _calls_named(run: Run, name: str) -> list[Job]:
-    """As the grid shows it, such as `etl.extract`, or else without the names of its callers."""
+    """Find calls by their name in the grid, such as `etl.extract`, or else without their callers' names."""
     wanted = name.removesuffix(CALLS) + CALLS
     groups = [(fan_outs.group_of(job), job) for job in run.jobs.values()]
     return [job for group, job in groups if group == wanted] or [
@@ -285,7 +284,7 @@ def _calls_named(run: Run, name: str) -> list[Job]:
 
 
 def _jobs(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
-    """The IDs that the selection means. With items, `jobs` names the fan-outs to look in."""
+    """Return the IDs that the selection means. With items, `jobs` names the fan-outs to look in."""
     if not repair.items:
         return _named(run, repair)
     found: dict[str, list[JobId]] = {item: [] for item in repair.items}
@@ -304,8 +303,8 @@ def _jobs(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
 
 
 def forgotten(state: State, repair: Repair) -> Iterator[RunRepair]:
-    """A failure that only the ledger remembers is refused. Dates without any result share one entry,
-    which has no run: they may have failed too."""
+    """Yield a refusal for each failure that only the ledger remembers. Dates without any result share one
+    entry, which has no run: they may have failed too."""
     is_narrowed = repair.runs or repair.labels or repair.parameters
     if not repair.dates or repair.action == "cancel" or is_narrowed:
         return
@@ -326,7 +325,7 @@ def forgotten(state: State, repair: Repair) -> Iterator[RunRepair]:
 
 
 def _times(state: State, repair: Repair) -> Iterator[tuple[str, str, list[ScheduledRun]]]:
-    """What can be backfilled, with its pipeline and its past times on the dates."""
+    """Yield each name that can be backfilled, with its pipeline and its past times on the dates."""
     for schedule in state.schedules.values():
         if repair.pipeline in ("", schedule.pipeline):
             with suppress(ValueError):  # this master cannot fire it either

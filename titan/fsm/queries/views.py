@@ -1,4 +1,4 @@
-"""Reading the state: the answer to every query, in the shapes of `titan/api`.
+"""Answers every query from the state, with the types of `titan/api`.
 
 Changes nothing. Times are as committed; what a view says is true at `State.index`.
 """
@@ -158,19 +158,18 @@ def read(state: State, query: Query) -> Any:
 
 
 def read_part(state: State, query: Query, *, bytes_max: int) -> Part:
-    """The rows of a list query that fit into a size. Raises as `read` does."""
+    """Return the rows of a list query that fit into a size. Raises as `read` does."""
     # Views of keys copy their values, so only those that fit are made.
     rows = _kv_rows(state, query) if isinstance(query, KvList) else read(state, query)
     return first_part(rows, bytes_max=bytes_max)
 
 
 def reason(state: State, job: Job, *, run: Run) -> str:
-    """Why a job waits or how it ended, in words for people; "" when it needs none."""
+    """Return why a job waits or how it ended, in words for people; "" when it needs none."""
     return Reasons(state).of(run, job)
 
 
 def run_view(state: State, run: Run) -> RunView:
-    """A run as people see it."""
     pause = "" if run.ended_ms else pause_over(state, run)
     parameters, is_cut = shown_parameters(run.parameters) if run.parameters else ({}, False)
     origin, origin_name = origin_of(run)
@@ -227,7 +226,7 @@ def run_view(state: State, run: Run) -> RunView:
 
 
 def job_view(run: Run, job: Job, *, reasons: Reasons) -> JobView:
-    """A job as people see it. Views made together share `reasons`."""
+    """Build a job's view. Views made together share `reasons`."""
     attempt = reasons.state.attempts.get(job.live)
     says = attempt if attempt is not None and attempt.progress_ppm >= 0 else None
     group, item = fan_outs.group_and_item(job)
@@ -262,7 +261,7 @@ def job_view(run: Run, job: Job, *, reasons: Reasons) -> JobView:
 
 
 def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) -> WorkerView:
-    """A worker as people see it; `held_max` of its jobs are named."""
+    """Build a worker's view, naming at most `held_max` of its jobs."""
     held = islice(filter(None, map(state.attempts.get, worker.live)), held_max)
     return WorkerView(
         id=worker.id,
@@ -290,7 +289,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
 
 
 def _resources_used(worker: Worker) -> dict[str, int]:
-    """Jobs that are queued on the worker do not use their CPUs yet."""
+    """Return the resources in use. Jobs that are queued on the worker do not use their CPUs yet."""
     used = dict(sorted(worker.used.items()))
     if "cpu_milli" in used and worker.busy > worker.slots:
         used["cpu_milli"] = min(used["cpu_milli"], worker.resources.get("cpu_milli", 0))
@@ -311,7 +310,7 @@ def _release(version: str) -> tuple[int, ...]:
 
 
 def kv_view(key: str, item: KvItem) -> KvView:
-    """A key as people see it. What is not text after all is shown as bytes."""
+    """Build a key's view. A value that is not valid text is shown as bytes."""
     value: str | bytes | None = item.value
     members = None
     if item.members is not None:
@@ -366,7 +365,7 @@ def _list_runs(state: State, query: ListRuns) -> list[RunView]:
 
 
 def listed_runs(state: State, query: ListRuns, runs: Iterable[Run]) -> Iterator[Run]:
-    """Those of the runs that pass the query's filters, apart from its agent run."""
+    """Yield the runs that pass the query's filters, apart from its agent run."""
     labels = wanted_labels(query.labels)
     return (
         run
@@ -416,7 +415,7 @@ def _get_job(state: State, query: GetJob) -> JobView:
 
 
 def _newest(state: State, run_id: str, job_id: str) -> tuple[Run, Job]:
-    """The job of that run; without one, of the newest run that has it."""
+    """Find the job in the given run, or without `run_id` in the newest run that has it."""
     if run_id:
         run = _run(state, run_id)
         return run, _job(run, job_id)

@@ -24,7 +24,7 @@ _NOW: Final = 1 << 62  # when a proposed attempt begins
 
 
 class Kept(NamedTuple):
-    """What a replica has left on a worker, and of its team's quota."""
+    """Describes the worker capacity and team quota that a replica has vacated."""
 
     owner: JobKey
     worker: WorkerId
@@ -40,7 +40,7 @@ class _Vacancy(NamedTuple):
 
 
 def kept_by(state: State, run: Run, *, proposed: Mapping[JobKey, WorkerId]) -> Iterator[Kept]:
-    """For the run's services. While one is being replaced, the old run answers for both versions."""
+    """Yield the capacity that the run's services keep. In a rollout, the old run covers both versions."""
     for name in {name_of(run, job): None for job in run.services}:
         versions = versions_of(state, run, name)
         if versions is None:
@@ -52,7 +52,7 @@ def kept_by(state: State, run: Run, *, proposed: Mapping[JobKey, WorkerId]) -> I
 
 
 def versions_of(state: State, run: Run, name: JobId) -> tuple[Run, Run] | None:
-    """The old and the new run, if this is one of them and the service is being replaced or restored."""
+    """Return the old and the new run of a service being replaced or restored, if `run` is one of them."""
     known = state.services.get(key_of(run, name))
     if known is None or not known.current:
         return None
@@ -71,12 +71,12 @@ def versions_of(state: State, run: Run, name: JobId) -> tuple[Run, Run] | None:
 
 
 def is_between_attempts(job: Job) -> bool:
-    """Whether it has run, and will run again without being reopened or waiting for a parent."""
+    """Return whether the job has run, and will again without being reopened or waiting for a parent."""
     return job.state is JobState.PENDING and bool(job.started_ms) and not job.waiting_for
 
 
 def ends_with_run(run: Run, job: JobId) -> bool:
-    """Whether the job is a replica of a service with `lifetime: run`."""
+    """Return whether the job is a replica of a service with `lifetime: run`."""
     service = run.services.get(name_of(run, job))
     return service is not None and service.ends_with_run
 
@@ -84,7 +84,7 @@ def ends_with_run(run: Run, job: JobId) -> bool:
 def _in_rollout(
     state: State, old: Run, new: Run, *, name: JobId, proposed: Mapping[JobKey, WorkerId]
 ) -> Iterator[Kept]:
-    """Both versions share what either has vacated, for as long as a replica or a job is still to start."""
+    """Yield vacated capacity, which both versions share while a replica or a job has yet to start."""
     is_back = new.rollout is not None and bool(new.rollout.failure)
     staying, leaving = (old, new) if is_back else (new, old)
     replicas = [*all_replicas(staying, name), *all_replicas(leaving, name)]
@@ -132,7 +132,7 @@ def _in_rollout(
 
 
 def _added_by_scaling(state: State, deploy: Run) -> list[JobKey]:
-    """The replicas of unchanged services that wait for room because the deploy has scaled them."""
+    """Return the replicas of unchanged services that wait for room because the deploy has scaled them."""
     scalings = {} if deploy.rollout is None else deploy.rollout.scalings
     return [
         _key(one)
@@ -146,7 +146,7 @@ def _added_by_scaling(state: State, deploy: Run) -> list[JobKey]:
 def _vacancies(
     replicas: list[Replica], *, since_ms: int, proposed: Mapping[JobKey, WorkerId]
 ) -> list[_Vacancy]:
-    """The places that attempts have left and no later one has taken, oldest first."""
+    """Return the places that attempts have left and no later one has taken, oldest first."""
     events: list[tuple[int, int, WorkerId, Replica]] = []
     for one in replicas:
         job = one.job

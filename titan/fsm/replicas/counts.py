@@ -26,28 +26,28 @@ class Replica(NamedTuple):
 
     @property
     def is_declared(self) -> bool:
-        """Whether it is the job that the user wrote."""
+        """Return whether this replica is the job that the user declared."""
         return not self.service.of
 
     @property
     def is_healthy(self) -> bool:
-        """Whether it runs and passes its health check."""
+        """Return whether the replica runs and passes its health check."""
         return self.service.health == HEALTHY
 
     @property
     def is_serving(self) -> bool:
-        """Whether it may get new connections."""
+        """Return whether the replica may get new connections."""
         return self.is_healthy and not self.service.out_ms
 
 
 def name_of(run: Run, job: JobId) -> JobId:
-    """The service that a job is a replica of. Any other job's own id."""
+    """Return the service that a job is a replica of, or else the job's own ID."""
     service = run.services.get(job)
     return service.of if service is not None and service.of else job
 
 
 def all_replicas(run: Run, name: JobId) -> list[Replica]:
-    """The replicas of a service, also the ended ones, oldest first."""
+    """Return the replicas of a service, also the ended ones, oldest first."""
     return [
         Replica(run, run.jobs[job], service)
         for job, service in run.services.items()
@@ -56,35 +56,35 @@ def all_replicas(run: Run, name: JobId) -> list[Replica]:
 
 
 def live_replicas(run: Run, name: JobId) -> list[Replica]:
-    """The replicas that have not ended, oldest first."""
+    """Return the replicas that have not ended, oldest first."""
     return [one for one in all_replicas(run, name) if not one.job.state.is_over]
 
 
 def failed_replicas(run: Run, name: JobId) -> int:
-    """How many have used up their restarts, or can never start. They are not replaced."""
+    """Count the replicas that used up their restarts or can never start. They are not replaced."""
     states = (one.job.state for one in all_replicas(run, name))
     return sum(state in (JobState.FAILED, JobState.SKIPPED) for state in states)
 
 
 def siblings(run: Run, job: Job) -> set[tuple[RunId, JobId]]:
-    """The other replicas of a job's service."""
+    """Return the other replicas of a job's service."""
     found = live_replicas(run, name_of(run, job.id))
     return {(run.id, one.job.id) for one in found if one.job.id != job.id}
 
 
 def is_running(run: Run, name: JobId) -> bool:
-    """Whether the run has a version of the service that has not ended."""
+    """Return whether the run has a version of the service that has not ended."""
     return name in run.services and not run.jobs[name].state.is_over
 
 
 def wanted(service: Service) -> int:
-    """How many replicas a declared service should have."""
+    """Return how many replicas a declared service should have."""
     scale = service.scale
     return 1 if scale is None else max(scale.min, min(scale.max, service.count))
 
 
 def rolling_names(state: State, run: Run) -> list[JobId]:
-    """The services that the run is rolling out, or rolling back."""
+    """Return the services that the run is rolling out, or rolling back."""
     names = () if run.rollout is None else run.rollout.revisions
     return [
         name
@@ -95,7 +95,7 @@ def rolling_names(state: State, run: Run) -> list[JobId]:
 
 
 def was_replaced(state: State, run: Run, name: JobId) -> bool:
-    """Whether a run's service has ended because a newer version took over."""
+    """Return whether a run's service has ended because a newer version took over."""
     if name not in run.services:
         return False
     if state.version < Since.REPLACED_SERVICES:  # these versions have nothing but the reason
@@ -104,7 +104,7 @@ def was_replaced(state: State, run: Run, name: JobId) -> bool:
 
 
 def record_replaced(state: State) -> None:
-    """The cluster is about to be of the version that has `Service.is_replaced`."""
+    """Fill in `Service.is_replaced` just before the cluster reaches the version that has it."""
     for run in list(read_only(state.runs).values()):
         for name, service in list(run.services.items()):
             if not service.of and was_replaced(state, run, name):

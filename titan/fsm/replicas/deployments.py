@@ -22,35 +22,35 @@ from titan.spec.version_gates import Since
 
 
 def key_of(run: Run, name: JobId) -> str:
-    """Where the deployment of a service of the run is kept."""
+    """Return the service's key in `State.services`."""
     return qualified(run.namespace, name)
 
 
 def is_candidate(state: State, run: Run, job: Job) -> bool:
-    """Whether the service is to replace another version, or to become the first, once it is healthy."""
+    """Return whether the service is to become the deployed version, first or not, once it is healthy."""
     known = state.services.get(key_of(run, name_of(run, job.id)))
     return known is not None and known.candidate == run.id
 
 
 def current_run(state: State, namespace: str, name: JobId) -> Run | None:
-    """The deployed version of a service."""
+    """Return the deployed version of a service."""
     known = state.services.get(qualified(namespace, name))
     return state.runs[known.current] if known is not None and known.current else None
 
 
 def is_held(state: State, job: Job) -> bool:
-    """Whether a rollout has stopped the replica until further notice."""
+    """Return whether a rollout has stopped the replica until further notice."""
     return job.not_before_ms > state.now_ms + DURATION_MS_MAX // 2
 
 
 def is_open(run: Run) -> bool:
-    """Whether the run is a deploy that has no verdict yet."""
+    """Return whether the run is a deploy that has no verdict yet."""
     return run.rollout is not None and run.rollout.phase == OPEN
 
 
 def why_final(state: State, run: Run) -> Rejected | None:
-    """Why nothing may start again in the run of a failed or replaced deploy: it would run outside any
-    rollout, beside the deployed version."""
+    """Return why nothing may start again in the run of a failed or replaced deploy: it would run outside
+    any rollout, beside the deployed version."""
     rollout = run.rollout
     if state.version < Since.FINAL_DEPLOYS:
         return None
@@ -73,7 +73,7 @@ def _is_superseded(state: State, run: Run, name: JobId) -> bool:
 
 
 def removing(state: State, run: Run, name: JobId) -> Run | None:
-    """The deploy that ends this service when it succeeds."""
+    """Return the deploy that ends this service when it succeeds."""
     for one in state.deploys:
         rollout = state.runs[one].rollout
         if rollout is not None and not rollout.failure and rollout.removed.get(name) == run.id:
@@ -82,12 +82,12 @@ def removing(state: State, run: Run, name: JobId) -> Run | None:
 
 
 def scale_jobs(run: Run) -> list[JobId]:
-    """The jobs that stand for a deploy's changes of the number of replicas."""
+    """Return the jobs that stand for a deploy's changes of the number of replicas."""
     return [] if run.rollout is None else [one.job for one in run.rollout.scalings.values()]
 
 
 def scaling_deploy(state: State, namespace: str, name: JobId) -> Run | None:
-    """The deploy without a verdict that changes the number of the service's replicas."""
+    """Return the deploy without a verdict that changes the number of the service's replicas."""
     for run in (state.runs[one] for one in state.deploys):
         if run.namespace == namespace and run.rollout is not None and name in run.rollout.scalings:
             return run
@@ -95,12 +95,12 @@ def scaling_deploy(state: State, namespace: str, name: JobId) -> Run | None:
 
 
 def is_on_trial(state: State, run: Run, job: JobId) -> bool:
-    """Whether the verdict of a deploy depends on this replica."""
+    """Return whether the verdict of a deploy depends on this replica."""
     return is_open(run) or scaling_deploy(state, run.namespace, name_of(run, job)) is not None
 
 
 def is_own_job(run: Run, job: JobId) -> bool:
-    """Whether it is a job of a file whose deploy has no verdict yet, such as a migration."""
+    """Return whether the job, such as a migration, is from a file whose deploy has no verdict yet."""
     if run.rollout is None or not is_open(run):
         return False
     return job not in run.services and job not in run.rollout.prepares
@@ -165,7 +165,7 @@ def declared_job(run: Run, job: Job) -> JobId:
 
 
 def failed_job(state: State, run: Run) -> Job | None:
-    """The job of an open deploy that has failed or was cancelled first. A test database counts as one.
+    """Return an open deploy's first failed or cancelled job. A test database counts as a job.
 
     In edition 1, a failure counts only if the job needs a service or a service needs it.
     """
@@ -191,7 +191,7 @@ def failed_job(state: State, run: Run) -> Job | None:
 
 
 def _is_cancelled_by_user(run: Run, job: Job) -> bool:
-    """Instances and calls are also cancelled by `fail_fast` and by the failure of their caller."""
+    """Exclude instances and calls, which `fail_fast` and the failure of their caller also cancel."""
     return job.state is JobState.CANCELLED and declared_job(run, job) == job.id
 
 
@@ -203,7 +203,7 @@ def fail_rollout(turn: Turn, run: Run, job: JobId, *, reason: str) -> None:
 
 
 def who_stays(state: State, run: Run, job: Job) -> str:
-    """What to add to the reason why a candidate failed: which version goes on, if there is one."""
+    """Return the suffix for a failed candidate's reason that names the version that stays, if any."""
     known = state.services.get(key_of(run, job.id))
     if known is None or known.candidate != run.id or not known.current:
         return ""
@@ -211,7 +211,7 @@ def who_stays(state: State, run: Run, job: Job) -> str:
 
 
 def not_proven(turn: Turn, run: Run, job: Job) -> None:
-    """The service is not healthy any more: a candidate has to prove itself again, if there is time."""
+    """Make a candidate that is no longer healthy prove itself again, if there is time."""
     known = turn.state.services.get(key_of(run, job.id))
     if known is not None and known.candidate == run.id and known.proven_ms:
         known.proven_ms = 0
@@ -219,8 +219,8 @@ def not_proven(turn: Turn, run: Run, job: Job) -> None:
 
 
 def follow_ends(turn: Turn, run: Run) -> None:
-    """Services of the run may have ended: the names forget them, and a version that made room for one
-    that came to nothing comes back."""
+    """Remove the run's ended services from their deployments, and bring back any version that made room for
+    a failed candidate."""
     if not turn.state.services:
         return
     for name in run.services:
@@ -241,7 +241,7 @@ def follow_ends(turn: Turn, run: Run) -> None:
 
 
 def held_until_ms(known: Deployment) -> int:
-    """Until when the version before waits that made room: just after the candidate's time is up."""
+    """Return when a version that made room stops waiting: just after the candidate's deadline."""
     return known.deadline_ms + 1
 
 

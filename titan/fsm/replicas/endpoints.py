@@ -1,4 +1,4 @@
-"""Where connections to a service may go: its healthy replicas that are in rotation. Changes nothing."""
+"""Finds a service's endpoints: its healthy replicas that are in rotation. Changes nothing."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ class Endpoint(NamedTuple):
 
     @property
     def address(self) -> str:
-        """host:port."""
+        """Format the endpoint as `host:port`."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 def endpoints(state: State, run: Run, name: JobId) -> list[Endpoint]:
-    """The endpoints of a run's service. During a rollout they can be of two versions."""
+    """Return the endpoints of a run's service. During a rollout they can be of two versions."""
     return [
         _endpoint(replica)
         for version in versions(state, run, name)
@@ -47,13 +47,13 @@ def _endpoint(replica: Replica) -> Endpoint:
 
 
 def named_endpoints(state: State, namespace: str, name: JobId) -> list[Endpoint]:
-    """The endpoints of the service that a name resolves to."""
+    """Return the endpoints of the service that a name resolves to."""
     run = resolve(state, namespace, name)
     return [] if run is None else endpoints(state, run, name)
 
 
 def versions(state: State, run: Run, name: JobId) -> list[Run]:
-    """The runs that serve for a run's service: its own, unless it is or was deployed."""
+    """Return the runs that serve for a run's service: its own, unless it is or was deployed."""
     known = state.services.get(key_of(run, name))
     if known is None or not _is_version(state, run, name, known):
         return [run] if is_running(run, name) else []
@@ -63,7 +63,7 @@ def versions(state: State, run: Run, name: JobId) -> list[Run]:
 
 
 def _is_version(state: State, run: Run, name: JobId, known: Deployment) -> bool:
-    """A run's private service that has merely ended must not lead to the deployed one."""
+    """Return whether the run was ever deployed: an ended private service must not lead to a deployment."""
     if is_running(run, name):
         return run.id in (known.current, known.candidate)
     if run.rollout is not None and name in run.rollout.revisions:
@@ -72,7 +72,7 @@ def _is_version(state: State, run: Run, name: JobId, known: Deployment) -> bool:
 
 
 def resolve(state: State, namespace: str, name: JobId) -> Run | None:
-    """The run that a name stands for: the deployed version, or else the newest that has the service."""
+    """Resolve a service's name to its deployed run, or else to the newest run that has the service."""
     known = state.services.get(qualified(namespace, name))
     if known is not None:
         return state.runs[known.current or known.candidate]
@@ -84,7 +84,7 @@ def resolve(state: State, namespace: str, name: JobId) -> Run | None:
 
 
 def deployed_by(state: State, run: Run) -> tuple[JobId, ...]:
-    """The services whose deploy the run is or was; none for a run that merely has services. For readers."""
+    """Return, for readers, the services that the run deploys or deployed, not those that it merely has."""
     if run.rollout is not None:
         return tuple(run.rollout.revisions or run.rollout.scales)
     known = {name: state.services.get(name) for name in run.services}

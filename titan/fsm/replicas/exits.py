@@ -1,4 +1,4 @@
-"""What waits for the processes in `Worker.stopping` to exit, however their attempts ended. Pure.
+"""Finds what waits for the processes in `Worker.stopping` to exit, however their attempts ended. Pure.
 
 A volume's next writer needs no rule here: it runs on the same worker, which hands the folder over.
 """
@@ -15,7 +15,7 @@ from titan.spec.version_gates import Since
 
 
 def why_waits(state: State, run: Run, job: Job) -> str:
-    """The process that a replica or a deploy's job must not start beside, in words, or ""."""
+    """Describe the process that a replica or a deploy's job must not start beside, or return ""."""
     if not run.services or state.version < Since.UNCONFIRMED_STOPS:
         return ""
     service = run.services.get(job.id)
@@ -43,7 +43,7 @@ def why_waits(state: State, run: Run, job: Job) -> str:
 
 
 def why_cut_off(state: State, key: str, *, stops_first: bool, but: RunId) -> str:
-    """Another version of the service that may still run on an offline worker, in words, or "".
+    """Describe another version of the service that may still run on an offline worker, or return "".
 
     The same version may replace it, or losing a machine would stop the service until a user acts. A
     volume has its own rule, and its own way to accept the risk.
@@ -73,7 +73,6 @@ def _excludes(one: Exiting, run: Run, job: Job, *, stops_first: bool) -> bool:
 
 
 def list_exits(state: State, query: ListExits) -> list[ExitView]:
-    """Answers `ListExits`."""
     return [
         ExitView(attempt=number, job=one.job, worker=worker.name or worker.id, stop_ms=one.stop_ms)
         for worker in state.workers.values()

@@ -23,13 +23,13 @@ from titan.spec.version_gates import Since
 
 
 def holder(state: State, machine: str, port: int) -> Attempt | None:
-    """Whose port it is now."""
+    """Return the attempt that holds the port, if any."""
     number = state.ports.get(machine, {}).get(port)
     return None if number is None else state.attempts.get(number)
 
 
 def choose(state: State, worker: Worker, run: Run, job: Job) -> int | Rejected:
-    """The port that a service, or the first rank of a job, would get on the worker.
+    """Return the port that a service, or the first rank of a job, would get on the worker.
 
     One that may choose keeps the port it had on the same machine, if it is free.
     """
@@ -62,7 +62,7 @@ def choose(state: State, worker: Worker, run: Run, job: Job) -> int | Rejected:
 
 
 def _why_not_known(state: State, taken: Mapping[int, AttemptId]) -> Rejected | None:
-    """Why it must be waited for which ports are taken: some of their holders are being cancelled."""
+    """Return a rejection while the taken ports are uncertain, as some holders are being cancelled."""
     if not state.unsettled:
         return None
     for number in taken.values():
@@ -80,8 +80,8 @@ def _held(state: State, worker: Worker, port: int) -> str:
 
 
 def refusal_everywhere(state: State, service: Service, run: Run, job: Job) -> str:
-    """Why a fixed port is to be had nowhere, naming a holder; "" when some worker may have it, or when
-    the holder is a replica of the service itself, or of one that the same rollout replaces."""
+    """Return why a fixed port is to be had nowhere, naming a holder; "" when some worker may have it, or
+    when the holder is a replica of the service itself, or of one that the same rollout replaces."""
     why = ""
     for worker in state.workers.values():
         if not _may_take(worker, run, job):
@@ -106,7 +106,7 @@ def refusal_everywhere(state: State, service: Service, run: Run, job: Job) -> st
 
 
 def wait_everywhere(state: State, service: Service, run: Run, job: Job) -> str:
-    """Why the port is withheld wherever no service holds it, or ""."""
+    """Return why the port is withheld wherever no service holds it, or ""."""
     found = [
         routes.withholders(state, run, job.id, target=worker, port=service.port)
         for worker in state.workers.values()
@@ -116,7 +116,7 @@ def wait_everywhere(state: State, service: Service, run: Run, job: Job) -> str:
 
 
 def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) -> bool:
-    """Whether a worker of another machine could take the job and has the port."""
+    """Return whether a worker of another machine could take the job and has the port."""
     return any(
         worker.machine != machine
         and _may_take(worker, run, job)
@@ -127,7 +127,7 @@ def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) ->
 
 
 def has_other_worker(state: State, attempt: Attempt) -> bool:
-    """Whether an open worker could run the service of an attempt whose own worker is draining."""
+    """Return whether an open worker could run the service of an attempt whose own worker is draining."""
     run = state.runs[attempt.run]
     if state.version >= Since.KEPT_FOLDERS and is_exclusive(decode_spec(run.jobs[attempt.job])):
         return False  # its volume is here
@@ -153,7 +153,7 @@ def occupy(state: State, attempt: Attempt) -> None:
 
 
 def vacate(state: State, attempt: Attempt) -> None:
-    """The attempt is not live any more."""
+    """Release the port of an attempt that has ended."""
     if attempt.port:
         held = state.ports[attempt.machine]
         del held[attempt.port]

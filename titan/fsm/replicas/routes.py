@@ -40,7 +40,7 @@ _EVERY_SERVICE = "*"  # in place of the names, once there are too many
 def withheld(
     state: State, target: Worker, run: Run | None, job: JobId
 ) -> Iterator[tuple[int, WorkerId]]:
-    """The ports that this job must not have on the target, each with a worker that may route to it.
+    """Return the ports that this job must not have on the target, each with a worker that may route to it.
     `ANY_PORT` stands for all."""
     is_new = run is not None and is_new_since_restore(state, run, job)
 
@@ -62,13 +62,13 @@ def withheld(
 def withholders(
     state: State, run: Run | None, job: JobId, *, target: Worker, port: int
 ) -> list[WorkerId]:
-    """The workers that keep the job from this port."""
+    """Return the workers that keep the job from this port."""
     found = withheld(state, target, run, job)
     return list(dict.fromkeys(worker for one, worker in found if one in (port, ANY_PORT)))
 
 
 def is_new_since_restore(state: State, run: Run, job: JobId) -> bool:
-    """Whether it is a service that must wait for the workers of the backup, which lacks it or its port."""
+    """Return whether a service must wait for the workers of a backup that lacks it or its port."""
     service = run.services.get(job)
     if state.restored is None or service is None or not service.listens:
         return False
@@ -81,7 +81,7 @@ def _has_unknown_routes(state: State, workers: Iterable[WorkerId]) -> bool:
 
 
 def why_withheld(state: State, places: Iterable[list[WorkerId]], *, port: int) -> tuple[str, str]:
-    """Why a service waits for a port, and what would end the wait if it does not end by itself.
+    """Return why a service waits for a port, and what would end the wait if it does not end by itself.
 
     `places` has the `withholders` of each machine that it could have.
     """
@@ -111,7 +111,7 @@ def _offline(state: State, workers: list[WorkerId]) -> list[WorkerId]:
 
 
 def is_recorded(state: State, worker: WorkerId, service: str) -> bool:
-    """Whether the state knows that the worker may route to the service."""
+    """Return whether the state knows that the worker may route to the service."""
     holder = state.route_holders.get(worker)
     return holder is not None and (service in holder.services or _EVERY_SERVICE in holder.services)
 
@@ -122,7 +122,7 @@ def _is_at(route: StaleRoute, worker: Worker) -> bool:
 
 
 def _leads_to(state: State, route: StaleRoute, run: Run, job: JobId) -> bool:
-    """Whether the route's clients are those of this job. All deployed versions are one service."""
+    """Return whether the route's clients are those of this job. All deployed versions are one service."""
     if job not in run.services or route.service != qualified(run.namespace, name_of(run, job)):
         return False
     return route.run == run.id or (route.is_deployed and _is_deployed(state, run, job))
@@ -142,7 +142,7 @@ def _is_deployed(state: State, run: Run, job: JobId) -> bool:
 
 
 def note_client(state: State, run: Run, job: Job, worker: Worker) -> None:
-    """The worker gets the routes of the job's services with its order."""
+    """Record that the worker receives the routes of the job's services with its order."""
     names = [one for one in job.parents if one in run.services]
     names += decode_spec(job).uses if job.features & Feature.USES else ()
     _record(state, worker, [qualified(run.namespace, name) for name in names])
@@ -161,7 +161,7 @@ def _record(state: State, worker: Worker, services: Iterable[str]) -> None:
 
 
 def port_use(state: State, attempt: Attempt) -> PortUse | None:
-    """None unless it is a replica that clients can connect to."""
+    """Describe the port of a replica that clients can connect to; return None for other attempts."""
     run = state.runs[attempt.run]
     service = run.services.get(attempt.job)
     if service is None or not service.listens:
@@ -196,7 +196,7 @@ def _route_to(state: State, attempt: Attempt, *, index: int = 0) -> StaleRoute |
 
 
 def note_stale(turn: Turn, attempt: Attempt, *, among: Iterable[WorkerId]) -> None:
-    """These workers will not be told in time that the attempt has left its port."""
+    """Record stale routes for workers that will not learn in time that the attempt has left its port."""
     state = turn.state
     if (route := _route_to(state, attempt, index=turn.at.index)) is None:
         return
@@ -212,7 +212,7 @@ def _may_know(worker: Worker, attempt: Attempt) -> bool:
 
 
 def started_services(state: State) -> dict[str, tuple[int, ...]]:
-    """For `Restoration.services`. One that has never started may be waiting since an earlier restore."""
+    """Compute `Restoration.services`. An unstarted service may be waiting since an earlier restore."""
     found: dict[str, dict[int, None]] = {}
     for run in read_only(state.runs).values():
         for job, service in run.services.items():
@@ -223,7 +223,7 @@ def started_services(state: State) -> dict[str, tuple[int, ...]]:
 
 
 def unknown_uses(state: State, uses: Iterable[PortUse]) -> tuple[PortUse, ...]:
-    """Those from between the backup and the restore, while a worker may still route to them."""
+    """Return the port uses between the backup and the restore, while a worker may still route to them."""
     restored = state.restored
     if restored is None or not _has_unknown_routes(state, state.route_holders):
         return ()
@@ -239,7 +239,7 @@ def note_uses(state: State, cmd: JoinWorker) -> None:
 
 
 def note_restore(state: State, *, earlier: Restoration | None) -> None:
-    """Any worker may have routes that this state lacks, also one that was offline at the backup.
+    """Record that any worker may have unknown routes, even one that was offline at the backup.
 
     `earlier` is of the cluster that made the backup, which may have been waiting for workers too.
     """
@@ -266,7 +266,7 @@ def note_restore(state: State, *, earlier: Restoration | None) -> None:
 
 
 def worker_forgotten(turn: Turn, worker: Worker) -> None:
-    """Its record is about to go. An ephemeral worker has exited by now, but any other may be running."""
+    """Keep a forgotten worker's routes as stale: unless it is ephemeral, it may still be running."""
     state = turn.state
     if (holder := state.route_holders.get(worker.id)) is None:
         return
@@ -282,7 +282,7 @@ def worker_forgotten(turn: Turn, worker: Worker) -> None:
 
 
 def release(turn: Turn, worker: WorkerId) -> None:
-    """The worker has no routes."""
+    """Forget the worker's routes, and wake the services that waited for their ports."""
     if (holder := turn.state.route_holders.pop(worker, None)) is not None:
         _wake(turn, holder.stale)
 

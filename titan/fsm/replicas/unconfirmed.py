@@ -31,7 +31,7 @@ _BY_ITSELF: Final = ("retracted", "left", SUSPENDED)  # the causes that come fro
 
 
 def note(turn: Turn, attempt: Attempt) -> None:
-    """The attempt of a replica or a volume's writer was closed without a report from its worker."""
+    """Record that the attempt of a replica or a volume's writer was closed without its worker's report."""
     if turn.state.version < Since.UNCONFIRMED_STOPS:
         return
     run = turn.state.runs[attempt.run]
@@ -52,7 +52,7 @@ def note(turn: Turn, attempt: Attempt) -> None:
 
 
 def note_strangers(turn: Turn, worker: Worker, holds: tuple[AttemptId, ...]) -> None:
-    """The first join after a restore: any attempt that the backup lacks may be a stop-first replica."""
+    """Record attempts that the backup lacks at a worker's first join: any may be a stop-first replica."""
     for number in holds[:LIST_PAGE_MAX]:
         if number not in turn.state.attempts and number not in worker.stopping:
             worker.stopping[number] = Exiting(
@@ -61,14 +61,14 @@ def note_strangers(turn: Turn, worker: Worker, holds: tuple[AttemptId, ...]) -> 
 
 
 def note_exits(worker: Worker, attempts: tuple[AttemptId, ...]) -> None:
-    """The worker has reported that their processes are gone."""
+    """Forget the attempts whose processes the worker has reported as gone."""
     for number in attempts:
         worker.unconfirmed.pop(number, None)
         worker.stopping.pop(number, None)
 
 
 def forget_heard(turn: Turn, worker: Worker) -> None:
-    """A worker that has stayed online for long enough after a stop has carried it out."""
+    """Forget the stops that the worker has been online long enough to have carried out."""
     if worker.online and worker.stopping:
         since_ms = turn.at.now_ms - STOP_UNCONFIRMED_MS
         worker.stopping = {
@@ -79,7 +79,7 @@ def forget_heard(turn: Turn, worker: Worker) -> None:
 
 
 def replicas(state: State) -> Iterator[tuple[Run, Job, Worker]]:
-    """Those on offline workers whose jobs have ended. For readers."""
+    """Yield, for readers, the ended replicas that may still run on offline workers."""
     for worker in state.workers.values():
         stops = () if worker.online else worker.stopping.values()
         for run_id, name in dict.fromkeys((one.run, one.job) for one in stops):
@@ -89,7 +89,7 @@ def replicas(state: State) -> Iterator[tuple[Run, Job, Worker]]:
 
 
 def note_job(turn: Turn, run: Run, attempt: Attempt, *, cause: str) -> None:
-    """An attempt is closed without a result. If it is of a deploy's job, wait for its exit."""
+    """Await the exit of a deploy's job whose attempt was closed without a result."""
     if run.rollout is None or cause in _BY_ITSELF or not is_own_job(run, attempt.job):
         return
     turn.state.workers[attempt.worker].unconfirmed[attempt.id] = UnconfirmedJob(
@@ -109,7 +109,7 @@ def note_job(turn: Turn, run: Run, attempt: Attempt, *, cause: str) -> None:
 
 
 def worker_joined(turn: Turn, worker: Worker) -> None:
-    """It now kills whatever is not live."""
+    """Restart the stop timeouts of a joining worker, which now kills whatever is not live."""
     worker.stopping = {
         number: replace(one, since_ms=turn.at.now_ms)
         for number, one in worker.stopping.items()
@@ -120,23 +120,23 @@ def worker_joined(turn: Turn, worker: Worker) -> None:
 
 
 def worker_stopped(worker: Worker) -> None:
-    """Nothing runs there."""
+    """Forget the unconfirmed stops of a worker on which nothing runs."""
     worker.stopping, worker.unconfirmed = {}, {}
 
 
 def all_jobs(state: State) -> Iterator[tuple[UnconfirmedJob, Worker]]:
-    """The jobs of all deploys that may still run."""
+    """Return the jobs of all deploys that may still run."""
     return (
         (one, worker) for worker in state.workers.values() for one in worker.unconfirmed.values()
     )
 
 
 def jobs(state: State, run: Run) -> list[tuple[UnconfirmedJob, Worker]]:
-    """Those of one deploy."""
+    """Return the jobs of one deploy that may still run."""
     return [found for found in all_jobs(state) if found[0].run == run.id]
 
 
 def why_unknown(worker: Worker) -> str:
-    """The reason of a job that fails its deploy because nothing says whether it has run."""
+    """Return the reason of a job that fails its deploy because nothing says whether it has run."""
     what = "has not confirmed its exit" if worker.online else "is offline"
     return f"its outcome is unknown: worker {worker.name or worker.id} {what}"

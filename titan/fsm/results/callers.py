@@ -1,4 +1,4 @@
-"""Which calls belong to their tasks: a task has gone on with the outcome, or will make the call anew.
+"""Decides which calls belong to their tasks, which have used the outcome or will make the call anew.
 
 No edge says so. Such a call cannot run again by itself, because the task's result would remain that of the
 old outcome, or the call would run beside its replacement. Changes nothing.
@@ -26,18 +26,18 @@ _SIGNALLED: Final = 128  # exit codes from here on
 
 
 def is_future(job: Job) -> bool:
-    """Whether a task has made the call with `submit` or `map`, and so ends after it."""
+    """Return whether a task has made the call with `submit` or `map`, and so ends after it."""
     return job.added is not None and decode_spec(job).allow_failure == CALLER
 
 
 def has_futures(run: Run, task: Job) -> bool:
-    """Whether it has made calls, in a program that does not rely on them never running twice."""
+    """Return whether the task has made calls, in a program that accepts that they may run twice."""
     progress = progress_of(run, task)
     return progress is not None and progress.has_futures
 
 
 def has_past(state: State, run: Run, task: Job) -> bool:
-    """Whether its next attempt has to look at earlier calls or at its history."""
+    """Return whether the task's next attempt has to look at earlier calls or at its history."""
     progress = progress_of(run, task)
     if progress is not None and (progress.has_futures or progress.history):
         return True
@@ -45,14 +45,13 @@ def has_past(state: State, run: Run, task: Job) -> bool:
 
 
 def progress_of(run: Run, task: Job) -> Progress | None:
-    """Its record, if it has one."""
     return None if run.inputs is None else run.inputs.progress.get(task.id)
 
 
 def starts_over(
     state: State, run: Run, task: Job, *, is_rerun: bool = True, keeps_calls: bool = False
 ) -> bool:
-    """Whether its next attempt makes its calls anew although its inputs are the same.
+    """Return whether the task's next attempt makes its calls anew although its inputs are the same.
 
     It does, unless it is written to be replayed or is told to keep its calls. Even then it does if it
     has completed, or has failed after futures that may have undone earlier ones. After an interruption
@@ -75,18 +74,18 @@ def starts_over(
 
 
 def has_raised(task: Job) -> bool:
-    """Whether its last attempt has failed by itself."""
+    """Return whether the task's last attempt failed by its own error."""
     return any(not one.cause and 0 < one.exit_code < _SIGNALLED for one in task.history[-1:])
 
 
 def steps_of(state: State, run: Run, task: Job) -> Mapping[str, Step]:
-    """By key, in order, with its recorded waits."""
+    """Return the task's steps and recorded waits by key, in order."""
     found = state.steps.get(run.id, {}).get(task.id)
     return {} if found is None else found.made
 
 
 def why_in_steps(state: State, run: Run, job: Job) -> Rejected | None:
-    """Why the call cannot run again: a later step may hold its outcome, and would be replayed."""
+    """Return why the call cannot run again: a later step may hold its outcome, and would be replayed."""
     for call, task in tasks_above(run, job) if job.state.is_over else ():
         progress = progress_of(run, task)
         assert progress is not None
@@ -101,7 +100,7 @@ def why_in_steps(state: State, run: Run, job: Job) -> Rejected | None:
 
 
 def tasks_above(run: Run, job: Job) -> Iterator[tuple[Job, Job]]:
-    """The call with its task, then that task with its own and so on, as far as they have futures."""
+    """Yield the call with its task, then that task with its own, for as long as they have futures."""
     while job.added is not None:
         task = read_only(run.jobs)[job.added.by]
         if not has_futures(run, task) or decode_spec(job).call is None:
@@ -111,12 +110,12 @@ def tasks_above(run: Run, job: Job) -> Iterator[tuple[Job, Job]]:
 
 
 def attempt_of(added: Added) -> int:
-    """The attempt of its task that a job's outcome belongs to."""
+    """Return the attempt of its task that a job's outcome belongs to."""
     return max(added.attempt, added.reopened_in)
 
 
 def is_below_submit(run: Run, job: Job) -> bool:
-    """Whether it, or a task above it, is a call from `submit` or a saved task."""
+    """Return whether the job, or a task above it, is a call from `submit` or a saved task."""
     while True:
         call = decode_spec(job).call
         if is_future(job) or (call is not None and (call.returns_plain or call.takes_parameters)):
@@ -127,14 +126,14 @@ def is_below_submit(run: Run, job: Job) -> bool:
 
 
 def tolerated_count(run: Run) -> int:
-    """The run's tolerated failures, with those of its completed sub-runs, without replaced calls."""
+    """Count the tolerated failures of the run and its completed sub-runs, without replaced calls."""
     jobs = read_only(run.jobs)
     below = (count for name, count in run.partial.items() if name not in run.foreach)
     return sum(not is_left_behind(run, jobs[name]) for name in run.tolerated) + sum(below)
 
 
 def is_left_behind(run: Run, job: Job) -> bool:
-    """Whether it is a call whose task has started over since."""
+    """Return whether the job is a call whose task has since started over."""
     if job.added is None or run.inputs is None:
         return False
     progress = run.inputs.progress.get(job.added.by)
@@ -144,7 +143,7 @@ def is_left_behind(run: Run, job: Job) -> bool:
 
 
 def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) -> Rejected | None:
-    """Why the job cannot run again. `rerun`: the jobs that would with it."""
+    """Return why the job cannot run again. `rerun` holds the jobs that would run again with it."""
     if state.version < Since.USED_CALLS:
         return None
     if refusal := why_in_steps(state, run, job):
@@ -165,18 +164,18 @@ def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) 
 
 
 def how_to_rerun(run: Run, task: Job, *, options: str = "") -> str:
-    """The remedy in a refusal."""
+    """Format the `titan rerun` command that a refusal suggests."""
     first = "" if task.state.is_over else "once it has ended, "
     return f"{first}use `titan rerun {run.id} --from {task.id}{options}`"
 
 
 def top_task(run: Run, job: Job) -> Job:
-    """The outermost of `tasks_above`, or else the job."""
+    """Return the outermost of `tasks_above`, or else the job."""
     return [job, *(task for _, task in tasks_above(run, job))][-1]
 
 
 def _replacer_of(state: State, run: Run, job: Job) -> Job | None:
-    """The nearest task above it that has replaced it, or is unfinished and will repeat it."""
+    """Return the nearest task above the call that has replaced it, or is unfinished and will repeat it."""
     for call, task in tasks_above(run, job):
         is_between_attempts = not task.live and task.state is not JobState.COMPLETED
         if is_left_behind(run, call) or (
@@ -189,7 +188,7 @@ def _replacer_of(state: State, run: Run, job: Job) -> Job | None:
 def is_made_again(
     state: State, run: Run, job: Job, *, rerun: Container[JobId], keeps_calls: bool = False
 ) -> bool:
-    """Whether a task in `rerun` gets to this call by itself: it starts over, or replays up to it."""
+    """Return whether a task in `rerun` gets to this call by itself: it starts over, or replays up to it."""
     is_reached = True
     for call, task in tasks_above(run, job):
         is_reached = (
@@ -203,7 +202,7 @@ def is_made_again(
 
 
 def is_dropped(run: Run, job: Job) -> bool:
-    """Whether a cancelled job is a future, or a call below one, that its task has gone on without."""
+    """Return whether a cancelled job is a future, or a call below one, that its task went on without."""
     jobs = read_only(run.jobs)
     while job.added is not None:
         caller = jobs[job.added.by]
@@ -231,7 +230,7 @@ def _user_of(run: Run, job: Job) -> Job | None:
 
 
 def _began_ms(task: Job) -> int:
-    """When it last started other than after a suspension. It repeats the calls that failed earlier."""
+    """Return the task's last start, not counting resumptions. It repeats the calls that failed earlier."""
     began_ms = 0
     for number, one in enumerate(reversed(task.history)):
         if number and one.cause != SUSPENDED:
@@ -241,5 +240,5 @@ def _began_ms(task: Job) -> int:
 
 
 def _has_outcome(run: Run, job: Job) -> bool:
-    """Whether it has ended in a way that the run accepts."""
+    """Return whether the job has ended in a way that the run accepts."""
     return job.state is JobState.COMPLETED or job.id in run.tolerated

@@ -1,4 +1,4 @@
-"""What a running task says about itself: its output, and how far it is.
+"""Records the output and progress that a running task reports.
 
 Both belong to the attempt and go with it: an output becomes the job's only when the attempt ends well,
 and progress is for people to look at while it runs.
@@ -19,7 +19,7 @@ from titan.spec.messages import msg
 
 
 def asking(state: State, at: Stamp) -> Attempt | Rejected:
-    """The live attempt that proposes, or the refusal for whoever is none."""
+    """Return the live attempt that sent the command, or a rejection if no task sent it."""
     attempt = state.attempts.get(at.attempt)
     return attempt or Rejected("not_in_task", "only code inside a task can do this")
 
@@ -35,7 +35,7 @@ def set_output(state: State, cmd: SetOutput, at: Stamp) -> Outcome:
 
 
 def check_output(draft: Draft, cmd: SetOutput) -> Rejected | None:
-    """Why the output cannot be that."""
+    """Reject an output that is too large or does not come from a task."""
     attempt = asking(draft.state, draft.at)
     if isinstance(attempt, Rejected):
         return attempt

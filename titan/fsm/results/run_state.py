@@ -1,4 +1,4 @@
-"""How a run stands, derived from how many of its jobs are in which state. Changes nothing."""
+"""Derives a run's state from the counts of its jobs' states. Changes nothing."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from titan.fsm.state.watched import read_only
 
 
 def run_state(run: Run) -> RunState:
-    """The state of the run as people see it.
+    """Return the state of the run as people see it.
 
     Over (every job has ended): FAILED > CANCELLED > COMPLETED; a skipped job counts as completed, and so
     does one whose failure is tolerated, and a cancelled future that its task has gone on without.
@@ -45,7 +45,6 @@ def _has_cancelled(run: Run) -> bool:
 
 
 def is_over(run: Run) -> bool:
-    """Whether every job of the run has ended. One that is open, or has no jobs yet, is not over."""
     counts = run.counts
     return (
         bool(counts)

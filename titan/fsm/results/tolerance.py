@@ -37,17 +37,17 @@ FAILURES: Final = (JobState.FAILED, JobState.DEAD)
 
 
 def has_failed(run: Run, job: Job) -> bool:
-    """Whether the job has failed in a way that fails its run."""
+    """Return whether the job has failed in a way that fails its run."""
     return job.state in FAILURES and job.id not in run.tolerated
 
 
 def failed_by_itself(run: Run, job: Job) -> bool:
-    """The same, and not because a parent did."""
+    """Return whether the job fails its run, and not because a parent failed."""
     return has_failed(run, job) and not any(has_failed(run, run.jobs[one]) for one in job.parents)
 
 
 def job_fails(turn: Turn, run: Run, job: Job) -> None:
-    """A job with `allow_failure` or `fail_fast` fails, and its children have yet to hear of it."""
+    """Apply `allow_failure` or `fail_fast` to a failing job, before its children are notified."""
     spec = decode_spec(job)
     if (
         is_foreach(spec) or job.unpaid
@@ -72,7 +72,7 @@ def job_fails(turn: Turn, run: Run, job: Job) -> None:
 
 
 def caller_fails(turn: Turn, run: Run, caller: Job) -> None:
-    """The job's failure fails its run, so it has not handled those of its calls."""
+    """Stop tolerating the failed calls of a job that fails its run, since it has not handled them."""
     if caller.id in run.foreach or caller.id not in run.tolerated.values():
         return
     calls: dict[JobId, list[JobId]] = {}
@@ -86,7 +86,7 @@ def caller_fails(turn: Turn, run: Run, caller: Job) -> None:
 
 
 def caller_reruns(turn: Turn, run: Run, caller: Job) -> None:
-    """A reopened job starts. As before `caller_fails`, it is to handle the failures of its futures."""
+    """Undo `caller_fails` when a reopened job starts, since it is to handle its futures' failures."""
     reopened_ms = run.reopened[caller.id]
     if caller.history and caller.history[-1].assigned_ms > reopened_ms:
         return
@@ -102,7 +102,7 @@ def caller_reruns(turn: Turn, run: Run, caller: Job) -> None:
 def tolerate_calls(
     turn: Turn, run: Run, caller: Job, *, only_if: Callable[[Job], bool] | None = None
 ) -> None:
-    """The failures of its calls so far no longer fail the run, as when it starts over or is skipped."""
+    """Tolerate the failures of the caller's calls so far, as when it starts over or is skipped."""
     if sum(run.counts.get(state, 0) for state in FAILURES) <= len(run.tolerated):
         return
     callers = {caller.id: None}
@@ -128,7 +128,7 @@ def tolerate_handled(turn: Turn, run: Run, names: Sequence[JobId]) -> None:
 
 
 def judge(turn: Turn, run: Run, spec: JobSpec, ended: Sequence[Job]) -> None:
-    """All instances of a foreach job have ended: decide which of the failed ones are tolerated."""
+    """Decide which failed instances of a foreach job are tolerated, once all have ended."""
     failed, is_own = (
         [one for one in ended if one.state in FAILURES],
         is_template(spec.allow_failure),
@@ -148,7 +148,7 @@ def judge(turn: Turn, run: Run, spec: JobSpec, ended: Sequence[Job]) -> None:
 
 
 def _was_recomputed(turn: Turn, run: Run, job: Job) -> bool:
-    """Other jobs have used the lost transient result, so the run cannot go on as if there was none."""
+    """Return whether the job had a transient result. Others have used it, so the run cannot do without."""
     left = turn.state.artifacts.get(run.id, {}).get(job.id)
     return left is not None and left.transient
 
@@ -170,12 +170,12 @@ def stop_soon(turn: Turn, run: Run, name: JobId) -> None:
 
 
 def is_stopped(run: Run, job: Job) -> bool:
-    """Whether `fail_fast` has cancelled the instance."""
+    """Return whether `fail_fast` has cancelled the instance."""
     return job.state is JobState.CANCELLED and job.id in run.stopped
 
 
 def forget(run: Run, job: Job) -> None:
-    """The job is about to lose the state in which it ended."""
+    """Clear the tolerance records of a job that is about to leave its final state."""
     run.tolerated.pop(job.id, None)
     run.partial.pop(job.id, None)
     run.stopped.pop(job.id, None)

@@ -1,4 +1,4 @@
-"""Turning declarations into jobs, one by one: what is refused, and why. See `graph.py` for the whole.
+"""Validates single declarations and builds their jobs. `graph/validation.py` checks the whole graph.
 
 The client has checked all of this with better words; here it is checked once more because nothing that
 enters the state may be wrong. No handlers, and no change to the state.
@@ -42,7 +42,7 @@ PLAIN: Final = Demand((DEFAULT_CAPABILITY,), (("slots", 1),))
 
 
 def demand_of(spec: JobSpec) -> Demand:
-    """What the job asks of a worker, in the one form that equal demands share."""
+    """Return what the job asks of a worker, in the one form that equal demands share."""
     if spec.type in UNATTENDED or conditions.is_foreach(spec):
         return NOBODY
     fence = capability_for(spec)
@@ -54,7 +54,7 @@ def demand_of(spec: JobSpec) -> Demand:
 
 
 def make_job(spec: JobSpec, *, version: int, rules: int = 0) -> Job | Rejected:
-    """The job that a declaration asks for, or why there cannot be one, whatever its graph.
+    """Validate a declaration apart from its graph, and build its job or return a rejection.
 
     It is not part of a run yet: `seq` is 0, `parents` are as declared, nobody waits for anybody.
     `rules`: those of a saved pipeline, if not the cluster's `version`.
@@ -64,7 +64,7 @@ def make_job(spec: JobSpec, *, version: int, rules: int = 0) -> Job | Rejected:
 
 
 def _job(spec: JobSpec, *, version: int, like: Job | None = None) -> Job | Rejected:
-    """Of a valid declaration. `like`: a job of the same `_form`."""
+    """Build the job for a valid declaration. `like` is a job with the same `_form`."""
     data = encode_spec(spec)
     if len(data) > limits.JOB_SPEC_BYTES_MAX:
         why = msg(
@@ -90,7 +90,7 @@ def _job(spec: JobSpec, *, version: int, like: Job | None = None) -> Job | Rejec
 
 
 def make_jobs(specs: Sequence[JobSpec], *, version: int, rules: int = 0) -> list[Job] | Rejected:
-    """All the jobs, or the first refusal. Equal demands are one object."""
+    """Build all the jobs, or return the first rejection. Equal demands are one object."""
     if len(specs) > limits.JOBS_PER_COMMAND_MAX:
         why = msg(
             "{} jobs in one command; more than {} must be staged",
@@ -116,8 +116,8 @@ def make_jobs(specs: Sequence[JobSpec], *, version: int, rules: int = 0) -> list
 
 
 def _form(spec: JobSpec) -> JobSpec | None:
-    """A call without its ID and arguments, on which neither the checks, the demand nor the features depend.
-    The calls of a map have one form, so only the first is checked."""
+    """Strip a call's ID and arguments, on which its checks, demand and features do not depend. The calls of
+    a map have one form, so only the first is checked."""
     call = spec.call
     if call is None or call.args_are_blob:
         return None

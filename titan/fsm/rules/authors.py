@@ -23,7 +23,7 @@ from titan.spec.version_gates import Since
 
 
 def named(state: State, name: str, token: str = "") -> Author:
-    """The user who has this name now."""
+    """Return the user who has this name now."""
     user = state.trust.users.get(name)
     if user is not None:
         return Author(name, token, user.generation)
@@ -33,23 +33,23 @@ def named(state: State, name: str, token: str = "") -> Author:
 
 
 def user_of(state: State, author: Author) -> User | None:
-    """None once the user is deleted, even if somebody has the name again."""
+    """Return the author's user, or None once it is deleted, even if somebody has the name again."""
     user = state.trust.users.get(author.name)
     return user if user is not None and user.generation == author.generation else None
 
 
 def owner_of(work: Run | Schedule | Trigger) -> Author:
-    """Who has submitted or set it."""
+    """Return the author who submitted the run, or set the schedule or trigger."""
     return Author(work.owner, work.token, work.generation)
 
 
 def set_owner(work: Run | Schedule | Trigger, owner: Author) -> None:
-    """The only way to set `owner`, which means nothing without its generation."""
+    """Set `owner` with its generation, without which it means nothing. Never set it in another way."""
     work.owner, work.token, work.generation = owner.name, owner.token, owner.generation
 
 
 def in_run(run: Run) -> Iterator[Author]:
-    """Its owner and the authors of all its jobs, with repetitions."""
+    """Yield the run's owner and the authors of all its jobs, with repetitions."""
     yield owner_of(run)
     yield from run.authors
     for job in read_only(run.jobs).values():
@@ -58,28 +58,28 @@ def in_run(run: Run) -> Iterator[Author]:
 
 
 def of_run(run: Run) -> Authors:
-    """The authors of the jobs that it was submitted with."""
+    """Return the authors of the jobs that the run was submitted with."""
     return run.authors or (owner_of(run),)
 
 
 def of_job(run: Run, job: Job) -> Authors:
-    """The authors of its next attempt."""
+    """Return the authors of the job's next attempt."""
     return job.authors or of_run(run)
 
 
 def of_attempt(state: State, attempt: Attempt) -> Authors:
-    """Those of its job when it was assigned: later changes do not reach it."""
+    """Return the job's authors as of the attempt's assignment; later changes do not affect it."""
     return attempt.authors or of_run(state.runs[attempt.run])
 
 
 def of_schedule(state: State, schedule: Schedule) -> Authors:
-    """Who has set it. Empty if authors are not recorded."""
+    """Return who set the schedule, or nothing if authors are not recorded."""
     is_known = state.version >= Since.AUTHORS and state.trust.issuer and schedule.owner
     return (owner_of(schedule),) if is_known else ()
 
 
 def of_command(state: State, at: Stamp, *, by: str) -> Authors:
-    """Who sends it; `by` is the name that the gateway has proved. Empty if authors are not recorded."""
+    """Return a command's senders, if authors are recorded. `by` is the name that the gateway verified."""
     if state.version < Since.AUTHORS or not state.trust.issuer:
         return ()
     attempt = state.attempts.get(at.attempt)
@@ -89,7 +89,7 @@ def of_command(state: State, at: Stamp, *, by: str) -> Authors:
 
 
 def joined(before: Authors, editors: Authors) -> Authors:
-    """The authors after an edit. The first one stays first, and the last editor comes last."""
+    """Return the authors after an edit. The first one stays first, and the last editor comes last."""
     others = (*(one for one in before[1:] if one not in editors), *editors)
     return (before[0], *(others[1:] if others[0] == before[0] else others))
 

@@ -1,4 +1,4 @@
-"""Which cluster version's rules give a declaration its meaning.
+"""Decides which cluster version's rules give a declaration its meaning.
 
 A saved version records the rules that held when it was saved, and its runs follow them after any
 upgrade. Other runs follow the cluster.
@@ -13,12 +13,12 @@ from titan.spec.version_gates import RULES_VERSIONS, Since
 
 
 def rules_of(state: State, run: Run) -> int:
-    """The version to compare with a gate that changes what the run's declarations mean."""
+    """Return the version to compare with a gate that changes what the run's declarations mean."""
     return run.saved_rules or state.version
 
 
 def rules_to_save(state: State) -> int:
-    """What a version records if it is saved now."""
+    """Return the rules version that a pipeline records if it is saved now."""
     return _rules_at(state.version) if state.version >= Since.SAVED_RULES else 0
 
 
@@ -31,5 +31,5 @@ def record_rules(state: State) -> None:
 
 
 def _rules_at(version: int) -> int:
-    """An upgrade that changes no rule keeps the number, so saving again adds no version."""
+    """Return the last version that changed a rule, so that saving after other upgrades adds no version."""
     return max(one for one in RULES_VERSIONS if one <= version)

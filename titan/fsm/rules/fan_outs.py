@@ -42,17 +42,17 @@ _arguments_decoder: Final = msgspec.msgpack.Decoder(
 
 
 def group_of(job: Job) -> str:
-    """The job's group, or ""."""
+    """Return the job's group, or ""."""
     return _group(job, _spec_decoder.decode(job.spec))
 
 
 def has_key(job: Job) -> bool:
-    """Whether its id ends in a digest of its arguments, and so is seldom found in another run."""
+    """Return whether the job's ID ends in a digest of its arguments, and so seldom recurs in other runs."""
     return any(found.end() == len(job.id) for found in _KEY.finditer(job.id))
 
 
 def group_and_item(job: Job) -> tuple[str, str]:
-    """The job's group, and its element or arguments as masked and shortened text."""
+    """Return the job's group, and its element or arguments as masked and shortened text."""
     spec = _spec_decoder.decode(job.spec)
     if spec.instance_of:
         return spec.instance_of, shortened(_element(spec.env.get(ITEM, "")))
@@ -62,7 +62,7 @@ def group_and_item(job: Job) -> tuple[str, str]:
 
 
 def counts_of(run: Run) -> dict[str, int]:
-    """Jobs by state, with the instances of a foreach job counted instead of the job itself."""
+    """Count jobs by state, with the instances of a foreach job in place of the job itself."""
     counts = dict(run.counts)
     for name, known in run.foreach.items():
         if known.made:

@@ -22,12 +22,11 @@ NOBODY: Final = Demand((), (("slots", 0),))
 
 
 def asks_for_worker(job: Job) -> bool:
-    """Whether a worker has to run the job."""
     return bool(job.demand.requirement)
 
 
 def problem_of(spec: JobSpec) -> str:
-    """What is wrong with the declaration of a gate or of a sub-run; "" when nothing is."""
+    """Return what is wrong with the declaration of a gate or of a sub-run; "" when nothing is."""
     if spec.file or spec.argv or spec.shell:
         return f"a job of type '{spec.type}' runs nothing itself"
     if spec.trigger not in TRIGGERS:

@@ -1,4 +1,4 @@
-"""How many saved pipelines a namespace may have, and how large. Owns `State.pipelines_bytes`."""
+"""Limits the number and size of a namespace's saved pipelines. Owns `State.pipelines_bytes`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def limit_in(state: State, limit: int, *, formerly: int) -> int:
 
 
 def why_full(state: State, name: str, *, size: int) -> Rejected | None:
-    """Why there is no room for another version. Older clusters share the limits between namespaces."""
+    """Return why another version does not fit. Older clusters share the limits between namespaces."""
     count, used, where = len(state.pipelines), sum(state.pipelines_bytes.values()), ""
     most = limit_in(state, PIPELINES_MAX, formerly=1000)
     if state.version >= Since.STORAGE_BUDGETS:
@@ -41,7 +41,7 @@ def why_full(state: State, name: str, *, size: int) -> Rejected | None:
 
 
 def is_crowded(state: State, name: str) -> bool:
-    """Whether old versions must make room in the pipeline's namespace."""
+    """Return whether old versions must make room in the pipeline's namespace."""
     used = state.pipelines_bytes.get(_namespace(state, name), 0)
     return used > PIPELINES_BYTES_MAX and state.version >= Since.LARGE_SITES
 
@@ -67,7 +67,7 @@ def charge(state: State, name: str, *, size: int) -> None:
 
 
 def recount(state: State) -> dict[str, int]:
-    """`State.pipelines_bytes` from the records."""
+    """Recompute `State.pipelines_bytes` from the records."""
     sizes: Counter[str] = Counter()
     for name, saved in state.pipelines.items():
         counted = SavedPipeline(name=name)
@@ -78,12 +78,12 @@ def recount(state: State) -> dict[str, int]:
 
 
 def largest_holder(state: State, names: Iterable[str]) -> str:
-    """For the refusal at a cluster-wide limit: which namespace has most of these rows."""
+    """Name the namespace that has most of these rows, for the refusal at a cluster-wide limit."""
     top = Counter(_namespace(state, name) for name in names).most_common(1)
     is_named = top and state.version >= Since.STORAGE_BUDGETS
     return f" ({top[0][1]} in namespace {top[0][0]})" if is_named else ""
 
 
 def _namespace(state: State, name: str) -> str:
-    """In the view of one namespace, names are not qualified."""
+    """Return a name's namespace, also in the view of one namespace, where names are not qualified."""
     return state.namespace if name == plain(name) else namespace_of(name)

@@ -1,4 +1,4 @@
-"""What started a run, and the filters by origin and parameters. Only readers use this."""
+"""Determines what started a run, and filters runs by origin and parameters. Only readers use this."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from titan.spec.shown_values import has_parameter, read_parameter_filters
 
 
 def origin_of(run: Run) -> tuple[str, str]:
-    """One of `ORIGINS`, and the name of the schedule or trigger, or the id of the other run."""
+    """Return one of `ORIGINS`, with the name of the schedule or trigger or the ID of the other run."""
     if run.is_detached:
         return "detached", ""
     if run.parent_run:
@@ -29,7 +29,7 @@ def origin_of(run: Run) -> tuple[str, str]:
 
 
 def wanted_parameters(filters: Iterable[str]) -> Wanted:
-    """What a query asks of parameters. Raises `UserError`."""
+    """Parse a query's parameter filters. Raises `UserError`."""
     try:
         return read_parameter_filters(filters)
     except ValueError as why:
@@ -37,12 +37,11 @@ def wanted_parameters(filters: Iterable[str]) -> Wanted:
 
 
 def with_parameters(runs: Iterable[Run], wanted: Wanted) -> Iterator[Run]:
-    """The runs that match all of `wanted`."""
     return (run for run in runs if all(has_parameter(run.parameters, *one) for one in wanted))
 
 
 def started_as(runs: Iterable[Run], query: ListRuns | SearchRuns) -> Iterator[Run]:
-    """The runs with the query's parameters, origin, owner, version and date. Raises `UserError`."""
+    """Return the runs with the query's parameters, origin, owner, version and date. Raises `UserError`."""
     if query.parameters:
         runs = with_parameters(runs, wanted_parameters(query.parameters))
     if query.origin == NOT_DETACHED:

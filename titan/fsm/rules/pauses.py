@@ -1,4 +1,4 @@
-"""Which pause keeps a run from starting anything: assigning, planning, explaining and showing ask here."""
+"""Finds the pause that holds a run, for assignment, planning, explanations and views."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ EVERYTHING: Final = "all"
 
 
 def key_of(*, run: str = "", pipeline: str = "", namespace: str = DEFAULT_NAMESPACE) -> str:
-    """Where a pause is kept. `pipeline` is a qualified name."""
+    """Return a pause's key in `State.pauses`. `pipeline` is a qualified name."""
     if run or pipeline:
         return f"run {run}" if run else f"pipeline {pipeline}"
     return EVERYTHING if namespace == DEFAULT_NAMESPACE else f"namespace {namespace}"
 
 
 def storage_key(namespace: str) -> str:
-    """The key of the pause by which the leader holds a namespace that is over its storage budget."""
+    """Return the key of the pause by which the leader holds a namespace that is over its storage budget."""
     return f"storage {namespace}"
 
 
 def namespace_of_pause(state: State, key: str) -> str:
-    """Where the pause was ordered, and can be ended."""
+    """Return the namespace in which the pause was ordered and can be ended."""
     kind, _, name = key.partition(" ")
     if kind == "run":
         return state.runs[RunId(name)].namespace
@@ -33,12 +33,11 @@ def namespace_of_pause(state: State, key: str) -> str:
 
 
 def holds_in(state: State, key: str, namespace: str) -> bool:
-    """Whether the pause concerns the namespace."""
+    """Return whether the pause concerns the namespace."""
     return key == EVERYTHING or namespace_of_pause(state, key) == namespace
 
 
 def view_of(state: State, key: str) -> PauseView:
-    """A pause as people see it."""
     kind, _, name = key.partition(" ")
     pause = state.pauses[key]
     return PauseView(
@@ -53,7 +52,7 @@ def view_of(state: State, key: str) -> PauseView:
 
 
 def may_be_paused(state: State, name: str) -> bool:
-    """Whether a pause may hold a run of that name that is about to be submitted, in any namespace."""
+    """Return whether a pause in any namespace may hold a new run of that name."""
     targets = (key.partition(" ") for key in state.pauses)
     return any(
         plain(of) == name if kind == "pipeline" else kind != "run" for kind, _, of in targets
@@ -61,7 +60,7 @@ def may_be_paused(state: State, name: str) -> bool:
 
 
 def pause_over(state: State, run: Run) -> str:
-    """The key of the pause that holds the run, itself or a run above it; "" when none does."""
+    """Return the key of the pause that holds the run, itself or a run above it; "" when none does."""
     if not state.pauses:
         return ""
     for key in (EVERYTHING, key_of(namespace=run.namespace), storage_key(run.namespace)):

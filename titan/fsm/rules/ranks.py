@@ -24,7 +24,7 @@ RANKS_RUNNING: Final = Rejected("ranks_running", "rank 0 completes after all oth
 
 
 def is_rank(attempt: Attempt) -> bool:
-    """Whether the attempt belongs to a multi-node job."""
+    """Return whether the attempt belongs to a multi-node job."""
     return bool(attempt.rank or attempt.ranks)
 
 
@@ -44,7 +44,7 @@ def peers_of(state: State, attempt: Attempt) -> list[Attempt]:
 
 
 def has_offline_peer(state: State, attempt: Attempt) -> bool:
-    """Whether the worker of another live rank is disconnected."""
+    """Return whether the worker of another live rank is disconnected."""
     return any(not state.workers[peer.worker].online for peer in peers_of(state, attempt))
 
 
@@ -64,7 +64,7 @@ def note_end(
 
 
 def with_remarks(first: Attempt, own: str) -> str:
-    """The remark on a completed job: that of rank 0, and the first one of another rank."""
+    """Return the remark on a completed job: that of rank 0, and the first one of another rank."""
     others = [f"rank {rank}: {one.remark}" for rank, one in enumerate(first.ranks) if one.remark]
     return "; ".join(filter(None, [own, *others[:1]]))
 
@@ -102,7 +102,7 @@ def scaled(demand: Demand, nodes: int) -> Demand:
 
 
 def too_few_words(demand: Demand, *, nodes: int, found: int) -> str:
-    """The reason of a job for which too few workers would do even if they were idle."""
+    """Return the reason of a job for which too few workers would do even if they were idle."""
     amounts = [
         amount_of(n, name) for name, n in demand.resources if n and (name, n) != ("slots", 1)
     ]

@@ -1,4 +1,4 @@
-"""What a job's declaration says about delays and retries, read from its spec only when it matters.
+"""Reads a job's delays and retries from its spec, only when they are needed.
 
 Keeping these fields out of `Job` saves memory for every job that ends at the first try.
 """
@@ -33,7 +33,7 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def preparation_retries(self) -> int:
-        """The retries after a failure to prepare the job, such as a failed image pull.
+        """Return the retries after a failure to prepare the job, such as a failed image pull.
 
         Edition 2 drops the retries of a job's own failures only. Its shell commands carry `strict`
         instead of the edition, so that a cluster of version 7 accepts them.
@@ -43,7 +43,7 @@ class Policy(msgspec.Struct, frozen=True, gc=False):
 
 
 class ServicePolicy(msgspec.Struct, frozen=True, gc=False):
-    """What a service's declaration says about where it listens, its health and how it is started again."""
+    """Holds the fields of a service's declaration about its port, health and restarts."""
 
     type: str = "run"
     port: int = 0
@@ -63,7 +63,7 @@ _spec_decoder = msgspec.msgpack.Decoder(JobSpec)
 
 
 def encode_spec(spec: JobSpec) -> bytes:
-    """The bytes that `Job.spec` keeps: all but the parents, which `Job.parents` has, shared."""
+    """Encode `Job.spec` without the parents, which `Job.parents` holds in a shared tuple."""
     if spec.depends_on:
         spec = msgspec.structs.replace(spec, depends_on=())
     # A copy: the encoder leaves up to half as much again unused behind its bytes.
@@ -71,48 +71,45 @@ def encode_spec(spec: JobSpec) -> bytes:
 
 
 def decode_spec(job: Job) -> JobSpec:
-    """What the job was declared to be."""
     return msgspec.structs.replace(_spec_decoder.decode(job.spec), depends_on=job.parents)
 
 
 def may_be_timed(job: Job) -> bool:
-    """Whether the job has a delay or a queue timeout."""
+    """Return whether the job has a delay or a queue timeout."""
     return bool(job.features & Feature.TIMED)
 
 
 def has_expressions(job: Job) -> bool:
-    """Whether values have to be put into its texts."""
+    """Return whether the job's declaration has expressions to fill in."""
     return bool(job.features & Feature.EXPRESSIONS)
 
 
 def has_keys(job: Job) -> bool:
-    """Whether it declares `concurrency`."""
+    """Return whether the job declares `concurrency`."""
     return bool(job.features & Feature.KEYED)
 
 
 def asks_first(job: Job) -> bool:
-    """Whether `when`, `foreach`, a value, a key or an earlier result has a say before the job starts
-    (`conditions.py`)."""
+    """Return whether `when`, `foreach`, an expression, a key or an earlier result must be checked before
+    the job starts (`titan/fsm/runs/conditions.py`)."""
     return bool(job.features & _ASKS_FIRST)
 
 
 def asks_about_others(job: Job) -> bool:
-    """Whether the job may have an expression: one of those, or one in `with`."""
+    """Return whether the job may have an expression that reads other jobs, including one in `with`."""
     return bool(job.features & Feature.READS_OTHERS)
 
 
 def policy_of(job: Job) -> Policy:
-    """The job's delays and retries."""
     return _policy_decoder.decode(job.spec)
 
 
 def service_policy_of(job: Job) -> ServicePolicy:
-    """The job's port and restarts, if it is a service."""
     return _service_decoder.decode(job.spec)
 
 
 def new_service(job: Job, *, of: str = "") -> Service:
-    """The record of a service job that has not started."""
+    """Create the record of a service job that has not started."""
     policy = service_policy_of(job)
     return Service(
         port=policy.port,

@@ -17,7 +17,7 @@ from titan.spec.version_gates import Since
 
 
 class TriggerVerdict(enum.Enum):
-    """What a trigger says about a job."""
+    """Says whether a job's trigger holds, is undecided, or can never hold."""
 
     HOLDS = "holds"
     WAITS = "waits"
@@ -25,9 +25,10 @@ class TriggerVerdict(enum.Enum):
 
 
 def as_parent(run: Run, job: Job) -> JobState:
-    """The state of a job as its children see it: a service that was healthy once counts as COMPLETED, and
-    a job that was skipped because another one failed has failed as well. A job that is allowed to fail,
-    or that a person has skipped after it failed, counts as COMPLETED, unless it is an instance."""
+    """Return the state of a job as its children see it: a service that was healthy once counts as
+    COMPLETED, and a job that was skipped because another one failed has failed as well. A job that is
+    allowed to fail, or that a person has skipped after it failed, counts as COMPLETED, unless it is an
+    instance."""
     if run.services and has_settled(run, job):
         return JobState.COMPLETED
     if run.marks and job.id in run.marks and not job.features & Feature.INSTANCE:
@@ -38,7 +39,7 @@ def as_parent(run: Run, job: Job) -> JobState:
 
 
 def has_settled(run: Run, job: Job) -> bool:
-    """Whether the job's children were told before it has ended."""
+    """Return whether the job's children were told before it has ended."""
     service = run.services.get(job.id)
     return service is not None and service.released
 
@@ -47,21 +48,21 @@ _FAILURES = (JobState.FAILED, JobState.DEAD)
 
 
 def fires_early(trigger: str, state: JobState) -> bool:
-    """Whether one parent in `state` is enough, whatever the other parents do."""
+    """Return whether one parent in `state` is enough, whatever the other parents do."""
     if trigger == "any_success":
         return state is JobState.COMPLETED
     return trigger == "any_failed" and state in _FAILURES
 
 
 def is_ruled_out(trigger: str, state: JobState) -> bool:
-    """Whether one parent that ended in `state` is enough to know that the trigger cannot hold."""
+    """Return whether one parent that ended in `state` is enough to know that the trigger cannot hold."""
     if trigger == "all_success":
         return state is not JobState.COMPLETED
     return trigger == "none_failed" and state in _FAILURES
 
 
 def verdict_at_end(trigger: str, parent: JobState, *, still_waiting: int) -> TriggerVerdict:
-    """What the trigger of an undecided job says when one more parent has ended in state `parent`.
+    """Return what the trigger of an undecided job says when one more parent has ended in state `parent`.
 
     `still_waiting` is the number of its parents that have not ended. A job is undecided only while no
     earlier parent decided its trigger, so the parents before need not be looked at again.
@@ -114,8 +115,8 @@ def assess(run: Run, job: Job, *, as_pending: Container[JobId] = ()) -> Assessme
 
 
 def is_upstream_failed(run: Run, job: Job, culprit: Job) -> bool:
-    """Whether a job that can never start, because of how this parent ended, has a failure above it. A
-    branch that was not taken is none."""
+    """Return whether a job that can never start, because of how this parent ended, has a failure above it.
+    A branch that was not taken is none."""
     if run.rules < Since.UPSTREAM_FAILURES or job.trigger == "any_failed":
         return False
     if job.trigger == "any_success":
@@ -124,7 +125,7 @@ def is_upstream_failed(run: Run, job: Job, culprit: Job) -> bool:
 
 
 def why_never(job: Job, culprit: Job) -> str:
-    """Why a job was skipped, naming the parent that decided it."""
+    """Return why a job was skipped, naming the parent that decided it."""
     if job.trigger in ("any_success", "any_failed"):
         wanted = "completed" if job.trigger == "any_success" else "failed"
         return f"no parent {wanted}; the last, '{culprit.id}', is {culprit.state.value}"

@@ -14,7 +14,7 @@ _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
 
 
 def traits_of(run: Run, job: Job) -> JobTraits:
-    """Reads the spec, not the demand: any job can require the `sandbox` capability."""
+    """Derive a job's traits from its spec, not its demand: any job can require the `sandbox` capability."""
     features, version = job.features, 0
     if features & Feature.NEEDS_WORKER_10:
         version = 10
@@ -26,36 +26,36 @@ def traits_of(run: Run, job: Job) -> JobTraits:
 
 
 def has_notes(job: Job) -> bool:
-    """Whether its result has types or shared objects that its plain output lacks."""
+    """Return whether the job's result has types or shared objects that its plain output lacks."""
     return job.output_notes not in (b"", NOT_NOTED)
 
 
 def _takes_notes(run: Run, job: Job) -> bool:
-    """A worker of version 7 would call the function with the plain outputs of its parents."""
+    """Return whether the call needs its parents' notes; a version 7 worker would pass plain outputs."""
     if not job.features & Feature.TAKES_RESULTS:
         return False
     return any(has_notes(run.jobs[one]) for one in job.parents if one in run.jobs)
 
 
 def is_old(worker: Worker) -> bool:
-    """Whether the worker is known to be of an earlier release."""
+    """Return whether the worker is known to be of an earlier release."""
     return 0 < worker.reads < LATEST_WORKER
 
 
 def is_selective(worker: Worker) -> bool:
-    """Whether the traits of a job decide if the worker may run it."""
+    """Return whether the traits of a job decide if the worker may run it."""
     return worker.policy is not None or is_old(worker)
 
 
 def accepts(worker: Worker, run: Run, job: Job) -> bool:
-    """Whether the worker's policy and version allow the job."""
+    """Return whether the worker's policy and version allow the job."""
     if worker.policy is None and worker.reads >= LATEST_WORKER:  # nearly every assignment
         return True
     return not is_selective(worker) or allows(worker, traits_of(run, job))
 
 
 def allows(worker: Worker, traits: JobTraits) -> bool:
-    """The same for any job with these traits."""
+    """Return whether the worker's policy and version allow a job with these traits."""
     if 0 < worker.reads < traits.worker_version:
         return False
     return worker.policy is None or not worker.policy.refuses(traits)

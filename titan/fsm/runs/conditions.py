@@ -1,5 +1,5 @@
-"""What is asked before a job starts: `when`, `foreach` and whether its texts have values, all about what
-the jobs above put out; whether its result is known; and whether it has its concurrency keys.
+"""Runs the checks before a job starts: `when`, `foreach` and expressions, which read its ancestors'
+outputs; whether its result is known; and whether it has its concurrency keys.
 
 A job that has something to ask is held for a moment once its trigger holds, as a gate is, and the timer of
 that moment (`timers.ASK`) asks: so one entry asks no more than it can afford, and only at a settled run.
@@ -44,7 +44,7 @@ from titan.spec.version_gates import Since
 
 
 def ask(turn: Turn, key: tuple[str, ...]) -> None:
-    """Nothing but an answer is missing: the job goes on, is skipped, or fails."""
+    """Evaluate the conditions of an otherwise ready job, which then proceeds, is skipped or fails."""
     run = turn.state.runs[RunId(key[0])]
     job = run.jobs[JobId(key[1])]
     spec = decode_spec(job)
@@ -158,8 +158,7 @@ def _current_list(turn: Turn, run: Run, job: Job, spec: JobSpec) -> tuple[bytes,
 
 
 def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
-    """See that the texts of the job have values, and ask of workers what those say. Answers the declaration
-    with them."""
+    """Fill in the job's expressions, update its demand, and return the resulting declaration."""
     try:
         known = filled(
             spec, lambda one: look_up(turn, run, spec, one), version=rules_of(turn.state, run)
@@ -173,13 +172,13 @@ def fill_in(turn: Turn, run: Run, job: Job, spec: JobSpec) -> JobSpec:
 
 
 def _items(turn: Turn, run: Run, spec: JobSpec) -> Any:
-    """The list as it was declared."""
+    """Decode the literal `foreach` list of a declaration."""
     is_typed = rules_of(turn.state, run) >= Since.TYPED_VALUES
     return (typed_json if is_typed else msgspec.json.decode)(spec.foreach_items)
 
 
 def skip(turn: Turn, run: Run, job: Job, why: NotTaken) -> None:
-    """The job has nothing to go by. If that is for a failure, it counts as one."""
+    """Skip a job that reads a skipped job's output. If a failure caused that, it counts as one too."""
     job.upstream_failed = why.source.upstream_failed
     _end(turn, run, job, to=JobState.SKIPPED, reason=str(why))
 
@@ -191,7 +190,7 @@ def _end(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) -> None:
 
 
 def value(turn: Turn, run: Run, spec: JobSpec, *, field: str) -> Any:
-    """What the expression in `field` comes to. Raises `ExpressionError` with the field before its words."""
+    """Evaluate the expression in `field`. Raises `ExpressionError`, prefixed with the field's name."""
     expression = parse(getattr(spec, field))
     try:
         return look_up(turn, run, spec, expression, is_condition=field == "when")
@@ -219,7 +218,7 @@ def refuse_untaken(run: Run, expression: Expression, *, field: str) -> None:
 def look_up(
     turn: Turn, run: Run, spec: JobSpec, expression: Expression, *, is_condition: bool = False
 ) -> Any:
-    """What an expression of this job comes to. Raises `ExpressionError`."""
+    """Evaluate an expression of this job. Raises `ExpressionError`."""
     if run.marks:
         _refuse_marked(turn, run, spec, expression)
     data = data_for(
@@ -231,7 +230,7 @@ def look_up(
 
 
 def _refuse_marked(turn: Turn, run: Run, spec: JobSpec, expression: Expression) -> None:
-    """For readers that the check of the mark could not see: added, changed, or in another run."""
+    """Refuse to read a marked job's missing output. Marking cannot check later or other runs' readers."""
     for name in expression.outputs if spec.trigger != "any_failed" else ():
         source = source_of(run, spec, JobId(name))
         for keys, marked in marks.missing_outputs(turn.state, run, source):

@@ -1,4 +1,4 @@
-"""Going on with what earlier entries left unsettled, a budget's worth at a time. See `pending.py`.
+"""Continues unsettled work within each log entry's budget. See `graph/propagation.py`.
 
 Runs take turns, so that a small one is not behind all of a large one. Everything is stamped with the
 time at which it began: it ends as if there had been no budget.
@@ -61,7 +61,7 @@ def _go_on_with(turn: Turn, run: Run, unsettled: Unsettled, *, budget: Budget) -
 
 
 def _as_of(turn: Turn, now_ms: int) -> Turn:
-    """The same turn at the time when something began."""
+    """Return the same turn with its clock set to `now_ms`, when the work began."""
     at = Stamp(turn.at.index, now_ms, turn.at.epoch, turn.at.budget)
     return Turn(turn.state, at, turn.events)
 
@@ -79,6 +79,6 @@ def _operate(turn: Turn, run: Run, operation: Operation, *, steps: int) -> bool:
 
 
 def _unpark(turn: Turn, unsettled: Unsettled) -> None:
-    """Timers that fell due during an operation have their turn now."""
+    """Requeue the timers that fell due during an operation."""
     for row in unsettled.parked:
         heapq.heappush(turn.state.timers, Timer(*row))

@@ -1,1 +1,1 @@
-"""What a running task records or waits for: steps, streams, signals and lent slots."""
+"""Stores what a running task records or waits for: steps, streams, signals and lent slots."""

@@ -1,4 +1,4 @@
-"""What a task waits for, and whether it has happened. Changes nothing."""
+"""Finds what a task waits for, and whether it has happened. Changes nothing."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ _WAITS_SHOWN: Final = 3
 
 
 def suspension_of(run: Run, job: Job) -> Suspension | None:
-    """None as well once the job was cancelled, changed or woken by its time."""
+    """Return the job's suspension, unless it has since been cancelled, changed or woken by its timer."""
     found = run.suspended.get(job.id)
     return found if found is not None and found.until_ms == job.not_before_ms else None
 
 
 def waits_of(state: State, run: Run, job: Job) -> tuple[Wait, ...]:
-    """What the job's code waits for, in its process or out of it."""
+    """Return what the job's code waits for, in its process or out of it."""
     if job.live:
         loan = state.attempts[job.live].lent
         return () if loan is None or loan.recalled else loan.waits
@@ -30,7 +30,7 @@ def waits_of(state: State, run: Run, job: Job) -> tuple[Wait, ...]:
 
 
 def has_happened(state: State, run: Run, job: Job, wait: Wait) -> bool:
-    """Whether the job's code has something to look at. What is gone counts: it will hear of that."""
+    """Return whether the wait is over. A target that is gone counts, since the job will be told so."""
     if wait.signal:
         return oldest(state, run.id, job.id, wait.signal) is not None
     if wait.key:
@@ -46,6 +46,6 @@ def has_happened(state: State, run: Run, job: Job, wait: Wait) -> bool:
 
 
 def listed(waits: Iterable[Wait]) -> str:
-    """For people, after "waits for"."""
+    """Format the waits to follow "waits for" in a message."""
     words = list(dict.fromkeys(map(str, waits)))
     return ", ".join(words[:_WAITS_SHOWN]) + (" and more" if len(words) > _WAITS_SHOWN else "")

@@ -60,7 +60,7 @@ def note_failure(state: State, job: Job, *, attempt: AttemptId, output: bytes) -
 
 
 def raised_by(job: Job) -> bytes:
-    """The exception that ended the job; empty if something else did, such as a lost worker."""
+    """Return the exception that ended the job; empty if something else did, such as a lost worker."""
     if job.call is None or job.state not in (JobState.FAILED, JobState.DEAD):
         return b""
     last = job.history[-1]

@@ -1,4 +1,4 @@
-"""When an attempt can have back what it has lent. The planner and the handler ask the same question."""
+"""Decides when an attempt can have back what it has lent, for the planner and the handler alike."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ QUOTA: Final = "quota"  # in place of a resource: its team has no room for it
 
 
 def why_not_back(state: State, attempt: Attempt, *, kept: Sequence[Demand] = ()) -> str:
-    """The resource that others still use, or have `kept` on its worker; "" when the attempt may go on.
+    """Return the resource that others use or have `kept` on the worker; "" if the attempt may go on.
 
     What nobody else uses is free even where the worker offers less by now than the attempt began with.
     """
@@ -40,7 +40,7 @@ def why_not_back(state: State, attempt: Attempt, *, kept: Sequence[Demand] = ())
 
 
 def needs_lent_cards(state: State, worker: Worker, attempt: Attempt) -> bool:
-    """Whether an attempt that has just been counted fits only on cards of tasks that wait."""
+    """Return whether an attempt that has just been counted fits only on cards of tasks that wait."""
     if not _cards(state, attempt):
         return False
     lenders = counted_once(state.attempts[number] for number in worker.lenders)
@@ -57,13 +57,13 @@ def count_returns(state: State, query: CountReturns) -> int | None:
 
 
 def _may_share(state: State, attempt: Attempt, other: Attempt) -> bool:
-    """A process cannot move to another card, and only its worker knows which one it has."""
+    """Return whether both may be on one GPU. A process cannot move, and only its worker knows its card."""
     newer = attempt if attempt.id > other.id else other
     return newer.borrows_cards and bool(_cards(state, other))
 
 
 def _cards(state: State, attempt: Attempt) -> int:
-    """In thousandths."""
+    """Return the attempt's GPU demand in thousandths of a card."""
     offered = state.workers[attempt.worker].resources
     return dict(taken(_demand(state, attempt).resources, offered)).get(MILLI, 0)
 

@@ -101,7 +101,7 @@ def _why_full(state: State, cmd: SendSignal) -> Rejected | None:
 
 
 def oldest(state: State, run: RunId, job: str, name: str) -> Signal | None:
-    """The signal that a task of this job gets next."""
+    """Return the signal that a task of this job gets next."""
     boxes = state.mail.get(run, {})
     found: Signal | None = None
     for whose in ("", job):
@@ -120,7 +120,7 @@ class _Found(NamedTuple):
 
 
 class PendingAcks(msgspec.Struct):
-    """What the batch takes."""
+    """Tracks the signals that the batch has consumed so far."""
 
     taken: dict[int, None] = msgspec.field(default_factory=dict)
 
@@ -136,7 +136,7 @@ def ack_signal(state: State, cmd: AckSignal, at: Stamp) -> Outcome:
 
 
 def check_ack(draft: Draft, cmd: AckSignal) -> _Found | Rejected:
-    """Where the signal is, or why the task cannot take it: it is gone, or an older one comes first."""
+    """Locate the signal, or reject the command if the signal is gone or an older one comes first."""
     attempt = asking(draft.state, draft.at)
     if isinstance(attempt, Rejected):
         return attempt
@@ -175,6 +175,6 @@ batchable(AckSignal, check=check_ack, apply=apply_ack)
 
 
 def run_is_over(state: State, run: RunId) -> None:
-    """Nobody is left to read its mail."""
+    """Discard the unread signals of a finished run."""
     for box in state.mail.pop(run, {}).values():
         state.mail_bytes -= sum(len(signal.payload) for signal in box)

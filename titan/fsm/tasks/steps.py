@@ -58,7 +58,7 @@ def record_step(state: State, cmd: RecordStep, at: Stamp) -> Outcome:
 
 
 def check_step(draft: Draft, cmd: RecordStep) -> Rejected | None:
-    """Why the step cannot be kept."""
+    """Return why the step cannot be recorded, or None."""
     attempt = asking(draft.state, draft.at)
     if isinstance(attempt, Rejected):
         return attempt
@@ -140,7 +140,7 @@ batchable(RecordStep, check=check_step, apply=apply_step)
 
 
 def job_is_over(turn: Turn, run: Run, job: Job, *, to: JobState) -> None:
-    """Nobody asks for what the steps of a completed job were; of any other they are kept."""
+    """Drop the step values of a completed job, which nobody reads again. Other jobs keep theirs."""
     of_job = turn.state.steps.get(run.id, {}).get(job.id)
     if of_job is None or to is not JobState.COMPLETED:
         return
@@ -151,7 +151,7 @@ def job_is_over(turn: Turn, run: Run, job: Job, *, to: JobState) -> None:
 
 
 def job_runs_again(state: State, run: Run, job: Job) -> None:
-    """One that had completed begins anew."""
+    """Discard the steps of a job that had completed, so that it starts afresh."""
     of_run = state.steps.get(run.id, {})
     of_job = of_run.get(job.id)
     if of_job is not None and of_job.is_done:
@@ -190,7 +190,7 @@ def discard_timeouts(turn: Turn, run: RunId, job: JobId, *, after_ms: int) -> No
 
 
 def run_is_forgotten(turn: Turn, run: RunId) -> None:
-    """The run is gone: so are the steps of its jobs."""
+    """Delete the steps of a deleted run's jobs, and release their blobs."""
     blob_refs.release(turn, _blobs(turn.state.steps.pop(run, {}).values()))
 
 

@@ -1,4 +1,4 @@
-"""What follows for volumes when a worker joins: no job goes on in a folder that has a newer one.
+"""Reconciles volumes when a worker joins, so that no job continues in a superseded folder.
 
 A restored cluster has the volumes of its backup. Only the workers know what has happened to them since.
 """
@@ -24,7 +24,7 @@ from titan.spec.version_gates import Since
 
 
 def why_not_yet(state: State, cmd: JoinWorker) -> Rejected | None:
-    """Why the join must wait: a writer that it may stop is in a run that is being changed."""
+    """Return why the join must wait: a writer that it may stop is in a run that is being changed."""
     writers = filter(None, (writer_of(state, state.volumes[key]) for key in _keys(state, cmd)))
     return attempts.why_not_lost(state, (*_ended(state, cmd), *(one.id for one in writers)))
 
@@ -60,7 +60,7 @@ def worker_joined(turn: Turn, worker: Worker, cmd: JoinWorker) -> None:
 
 
 def worker_is_off(turn: Turn, worker: WorkerId) -> None:
-    """A user has confirmed that, so no volume waits for its report any more."""
+    """Stop volumes from waiting for the report of a worker that a user has confirmed to be off."""
     state = turn.state
     if any(one.id == worker for one in folders.awaited_workers(state)):
         turn.events.extend(WorkerChanged(one.id) for one in state.workers.values() if one.online)
@@ -69,7 +69,7 @@ def worker_is_off(turn: Turn, worker: WorkerId) -> None:
 
 
 def _note_used_again(turn: Turn, key: str, cmd: JoinWorker) -> bool:
-    """Whether a folder that is known as replaced was adopted afterwards. Its worker negates the time."""
+    """Flag replaced folders that were adopted later (the worker negates their time); True if any."""
     found = [
         one
         for one in folders.listed(turn.state, key)
@@ -83,21 +83,21 @@ def _note_used_again(turn: Turn, key: str, cmd: JoinWorker) -> bool:
 
 
 def _keys(state: State, cmd: JoinWorker) -> list[str]:
-    """The volumes of which the worker has a folder."""
+    """Return the volumes of which the worker has a folder."""
     origins = filter(None, map(folders.origin_of, cmd.folders or ()))
     keys = dict.fromkeys(qualified(one.namespace, one.volume) for one in origins)
     return [key for key in keys if key in state.volumes]
 
 
 def _ended(state: State, cmd: JoinWorker) -> Iterator[AttemptId]:
-    """The writers that the backup shows on the worker, and that it no longer has."""
+    """Return the writers that the backup shows on the worker, and that it no longer has."""
     worker = state.workers.get(cmd.worker)
     writers = () if worker is None else _of_backup(state, worker)
     return (one.id for one in writers if one.id not in cmd.holds)
 
 
 def _of_backup(state: State, worker: Worker) -> Iterator[Attempt]:
-    """The worker's live writers from before the cluster was restored."""
+    """Return the worker's live writers from before the cluster was restored."""
     for number in worker.live if state.version >= Since.KEPT_FOLDERS else ():
         attempt = state.attempts[number]
         job = state.runs[attempt.run].jobs[attempt.job]

@@ -121,7 +121,7 @@ def restore_volume(state: State, cmd: RestoreVolume, at: Stamp) -> Outcome:
 
 @handles(AdoptFolder)
 def adopt_folder(state: State, cmd: AdoptFolder, at: Stamp) -> Outcome:
-    """Adopting the current folder changes no content, but ends the wait for a decision."""
+    """Adopt a folder. Adopting the current one changes no content, but ends the wait for a decision."""
     key, turn = cmd.name, Turn(state, at)
     chosen = _chosen(state, cmd)
     if isinstance(chosen, Rejected):
@@ -145,7 +145,7 @@ def adopt_folder(state: State, cmd: AdoptFolder, at: Stamp) -> Outcome:
 
 
 def _chosen(state: State, cmd: AdoptFolder) -> Folder | Rejected | None:
-    """The folder to adopt; None for an empty one."""
+    """Return the folder to adopt; None for an empty one."""
     key, known = cmd.name, folders.by_id(state, cmd.name)
     if cmd.empty and cmd.folder:
         return Rejected("invalid", "choose either a folder or an empty volume")
@@ -165,7 +165,7 @@ def _chosen(state: State, cmd: AdoptFolder) -> Folder | Rejected | None:
 
 @handles(DeleteFolder)
 def delete_folder(state: State, cmd: DeleteFolder, at: Stamp) -> Outcome:
-    """The worker removes it when no process is left in it."""
+    """Mark a folder as deleted. The worker removes it when no process is left in it."""
     folder = folders.by_id(state, cmd.name).get(cmd.folder)
     if folder is None:
         return _unknown_folder(cmd.name, cmd.folder)
@@ -181,7 +181,7 @@ def delete_folder(state: State, cmd: DeleteFolder, at: Stamp) -> Outcome:
 
 @handles(DeleteVolume)
 def delete_volume(state: State, cmd: DeleteVolume, at: Stamp) -> Outcome:
-    """A job that names the volume afterwards gets a new, empty one."""
+    """Delete a volume. A job that names it afterwards gets a new, empty one."""
     key, turn = cmd.name, Turn(state, at)
     volume = state.volumes.get(key)
     if volume is None and not any(one.state == DELETED for one in folders.kept_of(state, key)):
@@ -245,7 +245,7 @@ def forget_folders(state: State, cmd: ForgetFolders, _: Stamp) -> Outcome:
 
 @handles(ReportIdleFolder)
 def report_idle_folder(state: State, cmd: ReportIdleFolder, at: Stamp) -> Outcome:
-    """Has no effect if the folder has had another writer since."""
+    """Record that a folder is idle, unless it has had another writer since."""
     turn, folder = Turn(state, at), Folder(worker=cmd.worker, name=cmd.folder)
     if cmd.is_new:
         if (worker := state.workers.get(cmd.worker)) is not None:
@@ -262,7 +262,7 @@ def report_idle_folder(state: State, cmd: ReportIdleFolder, at: Stamp) -> Outcom
 
 @handles(ScheduleSnapshots)
 def schedule_snapshots(state: State, cmd: ScheduleSnapshots, at: Stamp) -> Outcome:
-    """The leader computes the first time, because only it may use time zones."""
+    """Set a snapshot schedule. The leader computes the first time, as only it may use time zones."""
     if problem := why_not_schedule(every_ms=cmd.every_ms, cron=cmd.cron, timezone=cmd.timezone):
         return Rejected("invalid", problem)
     volume = state.volumes.get(cmd.name)
@@ -281,7 +281,7 @@ def schedule_snapshots(state: State, cmd: ScheduleSnapshots, at: Stamp) -> Outco
 
 @handles(UnscheduleSnapshots)
 def unschedule_snapshots(state: State, cmd: UnscheduleSnapshots, at: Stamp) -> Outcome:
-    """Answers whether there was a schedule."""
+    """Remove a volume's snapshot schedule. The result says whether there was one."""
     volume = state.volumes.get(cmd.name)
     if volume is None:
         return _unknown(cmd.name)
@@ -293,7 +293,7 @@ def unschedule_snapshots(state: State, cmd: UnscheduleSnapshots, at: Stamp) -> O
 
 @handles(AdvanceSnapshots)
 def advance_snapshots(state: State, cmd: AdvanceSnapshots, at: Stamp) -> Outcome:
-    """Only services are stopped: a job that takes longer than the interval would never finish."""
+    """Take a due snapshot. Stop only services: a job longer than the interval would never finish."""
     volume = state.volumes.get(cmd.key)
     if volume is None or volume.schedule != cmd.schedule:
         return Applied(False)
@@ -360,7 +360,7 @@ def untie(turn: Turn, key: str) -> None:
 
 
 def _decide(turn: Turn, cmd: RestoreVolume | AdoptFolder) -> None:
-    """A user has chosen the volume's content. After a restore, unknown folders stay listed as such."""
+    """Record a user's choice of the volume's content. After a restore, unknown folders stay unknown."""
     for one in folders.kept_of(turn.state, cmd.name):
         one.allows_two_writers |= cmd.allow_two_writers
         one.needs_decision = False
