@@ -52,7 +52,7 @@ M = TypeVar("M", bound=Message)
 
 
 def deadline_of(deadline: Duration | None, deadline_s: float | None) -> float:
-    """The seconds for which a client retries a call. Raises `UserError`."""
+    """Return the seconds for which a client retries a call. Raises `UserError`."""
     found = either_seconds("deadline", deadline, deadline_s)
     return CLIENT_DEADLINE_S if found is None else found
 
@@ -100,7 +100,7 @@ class ClientCore:
 
     @property
     def _attempt(self) -> AttemptId:
-        """The attempt that this process is: a function's process is one after the other."""
+        """Return this process's current attempt. A function's process runs one after another."""
         return AttemptId(attempt_id(os.environ))
 
     @property
@@ -221,7 +221,7 @@ class ClientCore:
         return msgspec.structs.replace(_expect(piece, ReadDone), value=b"".join(chunks))
 
     async def _follow(self, query: Query, answer: type[T]) -> AsyncGenerator[T, None]:
-        """The answer to a question now and whenever it is another, through failovers, without end.
+        """Yield a query's answer now and whenever it changes, through failovers and without end.
 
         `answer` is the type of the view. Quick changes may be told as one; what it was before is
         never told after what it is.
@@ -248,7 +248,7 @@ class ClientCore:
             )
 
     async def _recordable(self, reason: str) -> str:
-        """The reason for a change. Raises `Conflict` if the masters would drop it."""
+        """Return the reason for a change. Raises `Conflict` if the masters would drop it."""
         if reason:
             await self._need_version(Since.REASONS, what="a reason for this change")
         return reason

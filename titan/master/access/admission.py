@@ -67,12 +67,12 @@ class Admission:
 
     @property
     def is_pacing(self) -> bool:
-        """Whether new requests must wait."""
+        """Return whether new requests must wait."""
         return self._is_stalling() or (self._is_releasing and any(self._queues.values()))
 
     @property
     def is_refusing(self) -> bool:
-        """Whether a request was refused recently."""
+        """Return whether a request was refused recently."""
         return self._loop.time() - self._refused_s < _REPORTED_S
 
     async def wait(self, priority: Priority) -> None:

@@ -1,4 +1,4 @@
-"""Notes of orders about the masters, for the audit: who added, removed or relieved one, and when.
+"""Records in the audit log who added, removed or relieved a master, and when.
 
 Such an order is an entry of the consensus itself, which no state machine applies, so the leader commits a
 note beside it. The order has been carried out by then: a note that fails is logged, and fails nobody.
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class AuditNotes:
-    """Written on the leader."""
+    """Writes audit entries on the leader."""
 
     def __init__(self, replica: Replica, proposer: Proposer) -> None:
         self._replica = replica
@@ -45,7 +45,7 @@ class AuditNotes:
         return answer
 
     async def keep_first(self, order: NoteOrder, *, who: str) -> None:
-        """The same for an order after which this master writes no more: waits, for a while."""
+        """Record an order after which this master stops writing, and wait a bounded time for the commit."""
         answer = self.keep(order, who=who)
         if answer is not None:
             await asyncio.wait([answer], timeout=NOTE_TIMEOUT_S)

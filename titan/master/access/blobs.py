@@ -1,4 +1,4 @@
-"""Who may use a blob in a secure cluster. Knowing its digest is not enough.
+"""Decides who may use a blob in a secure cluster. Knowing its digest is not enough.
 
 A worker downloads the inputs of its live attempts. Other callers, and workers that are limited to
 namespaces, refer only to blobs that a namespace of theirs uses or that they have uploaded. Any other blob
@@ -53,13 +53,13 @@ class BlobAccess:
         self._inputs_size = 0
 
     def restricts(self, by: Principal) -> bool:
-        """Whether the caller needs more than a digest to refer to a blob."""
+        """Return whether the caller needs more than a digest to refer to a blob."""
         # An unlimited worker can take any job anyway.
         is_exempt = ADMIN in by.rights or (bool(by.worker) and not _served(by))
         return not is_exempt and self._replica.state.version >= Since.BLOB_ACCESS
 
     def uploader(self, by: Principal) -> str:
-        """The caller's entry in `Blob.uploaders`; "" where none is recorded."""
+        """Return the caller's entry in `Blob.uploaders`; "" where none is recorded."""
         if by is EVERYBODY or self._replica.state.version < Since.BLOB_ACCESS:
             return ""
         if not self.restricts(by):
@@ -71,7 +71,7 @@ class BlobAccess:
         return hashlib.sha256(name.encode()).hexdigest()[:24]
 
     async def check_read(self, digest: Digest, by: Principal) -> None:
-        """Raises `NotFound`. A worker gets `AccessDenied`, which it retries."""
+        """Raise `NotFound` if the blob is forbidden. A worker gets `AccessDenied`, which it retries."""
         if by.worker:
             if not self._is_input(digest, by, refresh=False):
                 await self._catch_up()
@@ -85,7 +85,7 @@ class BlobAccess:
             raise AccessDenied("viewers can read a pipeline's source only through the HTTP API")
 
     def _is_source_for_viewer(self, digest: Digest, by: Principal) -> bool:
-        """A pipeline file, and its copy in the bundle, can contain the passwords of triggers."""
+        """Return whether a viewer asks for a pipeline file or its bundle, which can hold passwords."""
         roles = filter(None, (by.rights, *by.namespaces.values()))
         if by.job is not None or all(SUBMIT in rights for rights in roles):
             return False
@@ -111,7 +111,7 @@ class BlobAccess:
         return bool(namespaces) and not any(SUBMIT in by.within(one).rights for one in namespaces)
 
     def note_artifact(self, reply: Message, by: Principal) -> None:
-        """The caller has looked up an artifact, and may download it even if it is replaced meanwhile."""
+        """Let the caller download an artifact that it has looked up, even if it is replaced meanwhile."""
         if self.restricts(by) and isinstance(reply, ReadDone):
             found = msgspec.msgpack.decode(reply.value, type=ArtifactView | None)
             if found is not None:
@@ -156,7 +156,7 @@ class BlobAccess:
         return any(_sees(by, one) for one in self._used_in.get(digest, ()))
 
     def _original(self, digest: Digest) -> Digest:
-        """The split bundle that this archive was made from, for an older worker; else the digest."""
+        """Return the split bundle that this archive was made from, for an older worker; else the digest."""
         blob = self._replica.state.blobs.get(digest)
         made = [one for one in blob.uploaders if one.startswith(ARCHIVE_OF)] if blob else []
         return Digest(made[-1].removeprefix(ARCHIVE_OF)) if made else digest
@@ -209,7 +209,7 @@ class BlobAccess:
 
 
 def _served(by: Principal) -> tuple[str, ...]:
-    """The namespaces to which a worker's certificate is limited."""
+    """Return the namespaces to which a worker's certificate is limited."""
     return () if by.policy is None else by.policy.namespaces
 
 

@@ -40,7 +40,7 @@ Reply = Awaitable[Message] | Message
 
 
 class Caller(NamedTuple):
-    """Who asks, as it was proved, and how the request came."""
+    """Identifies the authenticated caller, and how the request arrived."""
 
     by: Principal = EVERYBODY
     forwarded: bool = False  # it comes from another master, and is never forwarded again
@@ -52,7 +52,7 @@ LOCAL: Final = Caller()  # this master itself
 
 
 class Feature(NamedTuple):
-    """What older masters cannot serve."""
+    """Describes a feature that older masters cannot serve."""
 
     since: int
     what: str  # completes "not every master …"
@@ -65,7 +65,7 @@ class Feature(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """How one type of request is served. `serve` gets the request, and its channel if it has one.
+    """Says how one type of request is served. `serve` gets the request, and its channel if it has one.
 
     It returns an awaitable. A call that needs neither the leader nor `catches_up` may return the reply.
     """
@@ -83,7 +83,7 @@ class Route:
 
 @dataclass(frozen=True, slots=True)
 class Gateway:
-    """Shared by all connections and the HTTP API. `call` and `channel` expect admitted requests."""
+    """Routes requests from all connections and the HTTP API. `call` and `channel` expect admitted ones."""
 
     replica: Replica
     forwarding: LeaderForwarding
@@ -92,7 +92,7 @@ class Gateway:
     admission: Admission
 
     def admit(self, message: Message, by: Principal) -> Message:
-        """Any request but a write or read, in its namespace. Raises unless the caller may ask so."""
+        """Authorize any request but a write or read, and return it with its namespace set."""
         rules = message.rules
         if by.worker:
             if not rules.for_workers:
@@ -217,7 +217,7 @@ class ClientHandler(Refusing):
         return self._call(message)
 
     async def _write_if_stored(self, message: Write) -> Message:
-        """The question has the caller's rights, and renews the leases of the blobs."""
+        """Write if all needed blobs exist. The check has the caller's rights, and renews their leases."""
         if cast("BlobList", await self._answer(BlobMissing(digests=message.needs))).digests:
             raise Conflict("the request needs files that are not uploaded", reason="unknown_blob")
         return await self._answer(msgspec.structs.replace(message, needs=()))

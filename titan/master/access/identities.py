@@ -1,4 +1,4 @@
-"""Who asks over HTTP in a safe cluster: a browser by its session, a program by its token.
+"""Authenticates HTTP callers of a secure cluster: a browser by its session, a program by its token.
 
 A session is a note that any master can open (`titan/security/seals.py`). What counts besides is the state:
 whether the person is still there, with which role, and whether the session was ended.
@@ -67,7 +67,7 @@ class SignIn(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Session(msgspec.Struct, frozen=True, kw_only=True):
-    """What a browser shows. It says who has signed in and how, never what they may do."""
+    """A browser's session says who has signed in and how, never what they may do."""
 
     id: str
     owner: str
@@ -86,7 +86,7 @@ class Device(msgspec.Struct, frozen=True):
 
 
 class Identities:
-    """Who asks. In an open cluster everybody is who they say: there are no `seals`."""
+    """Authenticates callers. An open cluster has no `seals`, and takes everybody at their word."""
 
     def __init__(self, state: Callable[[], State], *, seals: Seals | None) -> None:
         self._state = state
@@ -96,11 +96,11 @@ class Identities:
         self._hashing = asyncio.Semaphore(SIGN_IN_HASHES_MAX)
 
     def of(self, request: web.Request) -> Principal:
-        """The principal. Raises `NotSignedIn`."""
+        """Return the request's principal, or raise `NotSignedIn`."""
         return self.of_text(self.text(request)) if self.needs_sign_in else EVERYBODY
 
     def counts(self, request: web.Request) -> bool:
-        """Whether whoever was let in still is: streams outlive tokens."""
+        """Return whether an admitted caller still has rights, since streams outlive tokens."""
         try:
             return bool(self.of(request).within(namespace_asked(request)).rights)
         except NotSignedIn:
@@ -108,7 +108,7 @@ class Identities:
 
     @staticmethod
     def text(request: web.Request) -> str:
-        """The session or token that a request shows."""
+        """Return the session or token that a request shows."""
         header = request.headers.get("Authorization", "")
         text = header.removeprefix(_BEARER) if header.startswith(_BEARER) else ""
         text = text or request.cookies.get(COOKIE, "")
@@ -117,7 +117,7 @@ class Identities:
         return text
 
     def of_text(self, text: str) -> Principal:
-        """Whom a session or an access token stands for. Raises `NotSignedIn` when it does not count."""
+        """Return the principal of a session or access token. Raises `NotSignedIn` if it is invalid."""
         if not text.startswith(_NOTE):
             known = self.known(text)
             how = "password" if self.is_of_browser(known) else "token"
@@ -130,7 +130,7 @@ class Identities:
         )
 
     def is_of_browser(self, token: AccessToken) -> bool:
-        """Whether it stands in for a session. In later versions, its description decides nothing."""
+        """Return whether the token acts as a session, which only older versions tell by its description."""
         return self._state().version < Since.SESSIONS and token.about == SESSION
 
     def _user(self, name: str) -> User:
@@ -144,7 +144,7 @@ class Identities:
     # --- sessions -----------------------------------------------------------------------------
 
     def begin(self, owner: str, *, how: str, token: str = "") -> str:
-        """A session for somebody who was proved to be `owner`, as text for a cookie."""
+        """Create a session for the authenticated `owner`, and return it as text for a cookie."""
         ends_ms = _now_ms() + SESSION_MS
         if token:
             ends_ms = min(ends_ms, self._token(token).expires_ms)
@@ -159,7 +159,7 @@ class Identities:
         return self._sealed(session)
 
     def session(self, text: str) -> Session:
-        """The session as it was begun. Raises `NotSignedIn` when it has ended."""
+        """Unseal a session. Raises `NotSignedIn` when it has ended."""
         if self._seals is None:
             raise NotSignedIn("this cluster is insecure: it has no sessions")
         session = self._seals.open(text, Session)
@@ -174,7 +174,7 @@ class Identities:
         return session
 
     def pass_of(self, session: Session) -> tuple[str, int]:
-        """The session as a page may hold it, for a few minutes; and when that ends."""
+        """Return a copy of the session that a page may hold for a few minutes, and its expiry."""
         pass_ms = min(session.ends_ms, _now_ms() + PASS_MS)
         return self._sealed(msgspec.structs.replace(session, pass_ms=pass_ms)), pass_ms
 
@@ -186,7 +186,7 @@ class Identities:
     # --- tokens and passwords -----------------------------------------------------------------
 
     def known(self, text: str) -> AccessToken:
-        """What the cluster keeps of an access token. Raises `NotSignedIn` when it does not count."""
+        """Return the stored record of an access token. Raises `NotSignedIn` if it is invalid."""
         try:
             token = Token.parse(text)
         except UserError as error:
@@ -203,7 +203,7 @@ class Identities:
         return known
 
     def device(self, request: web.Request, *, owner: str) -> str:
-        """The browser's id when `owner` has signed in there before, else ""."""
+        """Return the browser's id when `owner` has signed in there before, else ""."""
         note = request.cookies.get(DEVICE, "")
         if self._seals is None or not note:
             return ""
@@ -214,11 +214,11 @@ class Identities:
         return known.id if known.owner == owner else ""
 
     def new_device(self, owner: str) -> str:
-        """What a browser keeps, so that nobody who guesses can lock its owner out there."""
+        """Create a device cookie, so that password guessers cannot lock its owner out of that browser."""
         return "" if self._seals is None else self._seals.seal(Device(secrets.token_hex(8), owner))
 
     async def check(self, given: SignIn, *, address: str, device: str = "") -> str:
-        """The user whose password it is. Raises `NotSignedIn`, the same whether there is such a user.
+        """Verify a password and return its user. Raises the same `NotSignedIn` if the user is unknown.
 
         `address`: from where; `device`: the browser in which this very person has signed in before.
         """
@@ -241,7 +241,7 @@ class Identities:
 
 
 def namespace_asked(request: web.Request) -> str:
-    """Where a request wants to be served. Raises `UserError`."""
+    """Return the namespace that a request asks for. Raises `UserError`."""
     return checked_namespace(request.query.get(PARAMETER) or DEFAULT_NAMESPACE)
 
 
@@ -250,7 +250,7 @@ def _now_ms() -> int:
 
 
 class SignInRateLimit:
-    """Wrong tries of the last minutes, at this master. A try counts until it turns out to be right.
+    """Counts the recent failed sign-ins at this master. A try counts until it turns out to be right.
 
     Whoever has signed in from an address lately is let in there although others fail, from the same proxy
     or at the same name: only wrong passwords are turned away. Nothing here tells whether a name exists.
@@ -279,11 +279,11 @@ class SignInRateLimit:
         return _too_many(wait_s) if wait_s else None
 
     def is_welcome(self, *, name: str, address: str) -> bool:
-        """Whether this person has signed in from there."""
+        """Return whether this user has signed in from the address."""
         return (name, address) in self._welcome
 
     def passed(self, *, name: str, address: str) -> None:
-        """The last try was right."""
+        """Record a successful sign-in, which no longer counts as a failed try."""
         self._failed.pop((name, address), None)
         for key in ((name, ""), ("", address)):
             if recent := self._failed.get(key):
@@ -294,7 +294,7 @@ class SignInRateLimit:
             self._welcome.popitem(last=False)
 
     def _wait_s(self, key: tuple[str, str], most: int) -> float:
-        """How long until there may be another try; 0 when there may be one now."""
+        """Return how long until there may be another try; 0 when there may be one now."""
         now = time.monotonic()
         recent = [at for at in self._failed.get(key, ()) if now - at < SIGN_IN_WINDOW_S]
         if key in self._failed:

@@ -40,13 +40,13 @@ class JobIdentities:
         self._connections: dict[AttemptId, list[Connection]] = {}
 
     def token_of(self, attempt: Attempt) -> str:
-        """What the job of a live attempt shows; "" while some master would not know it."""
+        """Return the job token of a live attempt, or "" while some master would not recognize it."""
         if self._state().version < Since.JOB_TOKENS:
             return ""
         return sign(_claim(attempt), keyring=self._keyring)
 
     def principal(self, text: str) -> Principal:
-        """Whom a token stands for. Raises `NotSignedIn`, and `Conflict` once the attempt is over."""
+        """Authenticate a job token. Raises `NotSignedIn`, and `Conflict` once the attempt is over."""
         token, state = JobToken.parse(text), self._state()
         if token.attempt >= state.next_attempt:
             raise Unavailable("this master has not replicated the attempt yet")
@@ -63,7 +63,7 @@ class JobIdentities:
         return identity_of(state, attempt)
 
     def note(self, connection: Connection, job: JobScope) -> None:
-        """The job speaks by this connection, as long as its attempt is live."""
+        """Register a connection that the job may use for as long as its attempt is live."""
         known = self._connections.setdefault(job.attempt, [])
         known[:] = [one for one in known if not one.is_closed and one is not connection]
         known.append(connection)
@@ -106,7 +106,7 @@ def _claim(attempt: Attempt) -> AttemptClaim:
 
 
 def of_worker(state: State, worker: WorkerId, attempt_id: AttemptId) -> Principal:
-    """The job in whose name a worker writes. Raises `AccessDenied` for one that it does not run."""
+    """Return the job for which a worker writes. Raises `AccessDenied` if the worker does not run it."""
     attempt = state.attempts.get(attempt_id)
     if attempt is None:
         refuse_undecided(state, attempt_id)
@@ -117,7 +117,7 @@ def of_worker(state: State, worker: WorkerId, attempt_id: AttemptId) -> Principa
 
 
 def renewed(state: State, by: Principal) -> Principal:
-    """The same job now. Its connection can outlast an author's token, whose expiry is no event."""
+    """Refresh a job's rights. Its connection can outlast an author's token, whose expiry is no event."""
     attempt = None if by.job is None else state.attempts.get(by.job.attempt)
     if attempt is None or not any(one.token for one in authors.of_attempt(state, attempt)):
         return by
@@ -125,7 +125,7 @@ def renewed(state: State, by: Principal) -> Principal:
 
 
 def identity_of(state: State, attempt: Attempt, *, now_ms: int = 0) -> Principal:
-    """Whom the job of a live attempt stands for."""
+    """Return the principal of a live attempt's job."""
     namespace, how = state.runs[attempt.run].namespace, f"job {attempt.run}/{attempt.job}"
     found = authors.of_attempt(state, attempt)
     people = [of_author(state, one, how=how, now_ms=now_ms) for one in found]
@@ -143,7 +143,7 @@ def identity_of(state: State, attempt: Attempt, *, now_ms: int = 0) -> Principal
 
 
 def of_author(state: State, author: Author, *, how: str, now_ms: int = 0) -> Principal:
-    """An author with the rights that they have now: only scopes once the user or the token has ended."""
+    """Return an author's current rights, or only their scopes once the user or the token has ended."""
     user, token = authors.user_of(state, author), state.trust.access.get(author.token)
     has_ended = token is None or token.expires_ms <= max(now_ms, state.now_ms)
     if user is None or (author.token and has_ended):

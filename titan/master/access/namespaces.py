@@ -1,4 +1,4 @@
-"""Where a request enters its namespace: which one that is, and whether the caller may be there.
+"""Determines a request's namespace, and whether the caller may enter it.
 
 What happens inside is confined by the state machine (`titan/fsm/namespaces/`). The master that a client has
 reached decides here; the leader believes what another master forwards.
@@ -27,8 +27,8 @@ _Request = TypeVar("_Request", bound=Scoped)
 
 
 def enter(state: State, by: Principal, asked: str, *, run: str = "") -> Principal:
-    """The caller with the rights that it has in the namespace it asks for; "" is its own. `run`: what the
-    request is about. Raises `UserError`, `Unavailable`, `AccessDenied`, `NotFound`."""
+    """Return the caller with the rights that it has in the namespace it asks for; "" is its own. `run`:
+    what the request is about. Raises `UserError`, `Unavailable`, `AccessDenied`, `NotFound`."""
     namespace = checked_namespace(asked) if asked else by.namespace
     if namespace != DEFAULT_NAMESPACE and state.version < Since.NAMESPACES:
         raise Unavailable(
@@ -48,7 +48,7 @@ def enter(state: State, by: Principal, asked: str, *, run: str = "") -> Principa
 
 
 def of_run(state: State, by: Principal, run: str) -> str:
-    """The run's namespace. Raises `NotFound`, also if the caller has no rights there."""
+    """Return the run's namespace. Raises `NotFound`, also if the caller has no rights there."""
     found = state.runs.get(RunId(run))
     if found is None or not by.within(found.namespace).rights:
         raise NotFound(f"run {run} not found")
@@ -58,7 +58,7 @@ def of_run(state: State, by: Principal, run: str) -> str:
 def admit(
     state: State, message: _Request, by: Principal, *, about: object
 ) -> tuple[_Request, Principal]:
-    """`enter` for a message, which says its namespace afterwards. `about` may name a run."""
+    """Apply `enter` to a message, and set the message's namespace. `about` may name a run."""
     if not message.namespace and not state.namespaces and by.rights:
         return message, by
     inside = enter(state, by, message.namespace, run=getattr(about, "run", ""))
@@ -81,7 +81,7 @@ def _kept_out(by: Principal, namespace: str) -> AccessDenied:
 
 
 def viewable(state: State, by: Principal, *, wanted: tuple[str, ...]) -> tuple[str, ...]:
-    """The namespaces that the caller may view, or those `wanted`. Raises as `enter` does for these."""
+    """Return the namespaces that the caller may view, or those `wanted`, checked as by `enter`."""
     names = (DEFAULT_NAMESPACE, *sorted(state.namespaces))
     for name in dict.fromkeys(wanted):
         need(enter(state, by, checked_namespace(name)), VIEW, what=f"view the namespace {name}")
@@ -91,7 +91,7 @@ def viewable(state: State, by: Principal, *, wanted: tuple[str, ...]) -> tuple[s
 
 
 async def open_to(state: State, by: Principal) -> list[NamespaceView]:
-    """The namespaces in which the caller has rights, also those that nobody has used yet."""
+    """Return the namespaces in which the caller has rights, also those that nobody has used yet."""
     live = Counter[str]()
     async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
         live.update(run.namespace for run in runs if not run.ended_ms)

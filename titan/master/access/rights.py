@@ -1,4 +1,4 @@
-"""What callers of a safe cluster may do to what: jobs, and people and programs whose rights are narrowed.
+"""Authorizes the commands of jobs, and of people and programs with narrowed rights, in a secure cluster.
 
 What a role may do at all is declared on the command (`titan/api/rules.py`); this looks at the runs,
 pipelines and keys that a command is about. It answers by this master's own state, so `runs_of` tells first
@@ -62,7 +62,7 @@ _NO_LABELS: Final[Mapping[str, str]] = MappingProxyType({})
 def of_user(
     name: str, user: User, token: AccessToken | None = None, *, token_id: str = "", how: str
 ) -> Principal:
-    """A person with what they may do now, and by a token no more than that."""
+    """Build a user's principal with their current rights, which a token can only narrow."""
     scopes = tuple(each for each in (user.may, () if token is None else token.may) if each)
     most = ROLES["submitter" if scopes else "admin"]
     own = {ALL: ""} if user.role == "admin" else user.namespaces or {DEFAULT_NAMESPACE: ""}
@@ -86,7 +86,7 @@ def _rights_in(namespace: str, roles: Mapping[str, str], *, unsaid: str) -> froz
 
 
 def who_am_i(message: WhoAmI, caller: Caller) -> YouAre:
-    """The caller, with its rights in the namespace."""
+    """Describe the caller and its rights in the namespace."""
     who = caller.by
     return YouAre(
         name=who.name,
@@ -103,7 +103,7 @@ def who_am_i(message: WhoAmI, caller: Caller) -> YouAre:
 
 
 def runs_of(command: Command, by: Principal) -> tuple[RunId, ...]:
-    """The runs that have to be known to decide whether the caller may do this."""
+    """Return the runs that have to be known to decide whether the caller may do this."""
     if by.job is None and not by.scopes:
         return ()
     found = (_run_of(part) for part in parts_of(command))
@@ -122,14 +122,14 @@ def check(state: State, command: Command, by: Principal) -> None:
 
 
 def parts_of(command: Command) -> tuple[Command, ...]:
-    """The command and the commands inside it. Each needs its own permissions."""
+    """Return the command and the commands inside it. Each needs its own permissions."""
     if isinstance(command, ApplyPipelineChanges | StagePipelineChanges):
         return (command, *command.steps)
     return (command, *command.effects) if isinstance(command, CommitEffects) else (command,)
 
 
 def _run_of(command: Command) -> RunId:
-    """The run that a command changes; "" for one that makes it, or is about none."""
+    """Return the run that a command changes; "" for one that makes it, or is about none."""
     makes = isinstance(command, StageJobs | SubmitRun | SubmitSaved | DeployServices)
     return RunId("" if makes else getattr(command, "run", ""))
 
@@ -168,7 +168,7 @@ def _stopped(state: State, command: StopServices) -> list[RunId]:
 
 
 def is_below(state: State, name: RunId, top: RunId) -> bool:
-    """Whether the run is `top`, or was started by a job of it, or of one that was."""
+    """Return whether the run is `top`, or was started by a job of it, or of one that was."""
     for _ in range(CALLERS_MAX):
         if name == top:
             return True
@@ -183,7 +183,7 @@ def is_below(state: State, name: RunId, top: RunId) -> bool:
 
 
 class Thing(NamedTuple):
-    """What a right is about."""
+    """Identifies the object that a right applies to."""
 
     kind: str  # of `titan/spec/scopes.py`
     name: str
@@ -207,14 +207,14 @@ def _check_scopes(state: State, command: Command, by: Principal) -> None:
 
 
 def _check_keys(state: State, command: Command, by: Principal) -> None:
-    """Jobs need the store for their own work, so only an author whose scopes name keys limits them."""
+    """Check a job's store access. Jobs need the store, so only scopes that name keys limit them."""
     naming = tuple(each for each in by.scopes if any(one.kind == KEYS for one in each))
     if naming and any(one.kind == KEYS for one in _things(state, command) or ()):
         _check_scopes(state, command, by._replace(scopes=naming))
 
 
 def _things(state: State, command: Command) -> Iterator[Thing] | None:
-    """All that a command starts, changes or writes to; None for what belongs to no pipeline."""
+    """Return all that a command starts, changes or writes to; None if it belongs to no pipeline."""
     match command:
         case KvWrite():
             return iter([Thing(KEYS, command.key)])
@@ -301,7 +301,6 @@ def _run(state: State, name: RunId) -> Iterator[Thing]:
 
 
 def _called(state: State, jobs: Iterable[JobSpec]) -> Iterator[Thing]:
-    """The saved pipelines that jobs run."""
     for job in jobs:
         if job.pipeline:
             yield _saved(state, job.pipeline, job.pipeline_version)

@@ -1,4 +1,4 @@
-"""What a worker's certificate allows. Jobs may be able to read it, so it has no role.
+"""Limits what a worker's certificate allows. Jobs may be able to read it, so it has no role.
 
 It registers the worker within the policy of its join token, uploads files, stores logs and checkpoints,
 reports on its own volumes, and downloads the inputs of the worker's live attempts (`blobs/access.py`).
@@ -36,7 +36,7 @@ _DOCTOR_QUERIES: Final = (ListWorkers, ListChannels, ListBackupPlans, ListStorag
 
 
 def denied(by: Principal) -> AccessDenied:
-    """The error for any other request."""
+    """Build the error for a request that a worker's certificate does not allow."""
     return AccessDenied(
         f"the certificate of {by.name} grants only what its attempts need",
         hint="users sign in with `titan login`; jobs get their own token",
@@ -44,7 +44,7 @@ def denied(by: Principal) -> AccessDenied:
 
 
 def visible_state(state: State, query: Query, by: Principal) -> State:
-    """`titan doctor` uses the certificate. It sees a cluster with nothing but this worker."""
+    """Return a state with only this worker, for `titan doctor`, which uses its certificate."""
     if not isinstance(query, _DOCTOR_QUERIES):
         raise denied(by)
     own = state.workers.get(by.worker)

@@ -112,7 +112,7 @@ class BackupScheduler(LeaderService):
         await self.commit(known_to(note, version=self.term.state.version))
 
     async def _back_up(self, plan: BackupPlan, *, due_ms: int) -> tuple[int, Answer]:
-        """How many files the state names, and what became of it. Raises `TitanError`."""
+        """Make a backup, and return the state's number of files and the outcome. Raises `TitanError`."""
         options, values = await self._options(plan)
         status = self.raft.status
         living = await original.serving(self.term.state, own=(*status.voters, *status.learners))
@@ -151,7 +151,7 @@ class BackupScheduler(LeaderService):
         return len(files), answer
 
     def _files(self) -> dict[Digest, int]:
-        """Looked at before and after the snapshot: what it names is among them."""
+        """Return all blobs' sizes. Calls before and after a snapshot together cover all that it names."""
         return {blob.digest: blob.size for blob in self.term.state.blobs.values()}
 
     async def _mend(self, digest: Digest) -> None:
@@ -162,7 +162,7 @@ class BackupScheduler(LeaderService):
                     pass
 
     async def _options(self, plan: BackupPlan) -> tuple[dict[str, Any], list[str]]:
-        """What the store wants, and what of it nobody may read."""
+        """Return the store's options, and the secret values among them."""
         values = {
             name: await self.secrets.of_masters(name, BACKUPS)
             for name in references.names_in(plan.options)

@@ -41,7 +41,7 @@ _LEFT: Final = datetime.timedelta(
 
 
 class Backup(NamedTuple):
-    """One of them. `name`: when the state was, and up to which entry."""
+    """Describes one backup. `name` gives the time of its state and its last log index."""
 
     name: str
     size: int  # of the state
@@ -49,17 +49,16 @@ class Backup(NamedTuple):
 
     @property
     def last_index(self) -> int:
-        """The last entry that it has."""
         return int(self.name.rpartition("-")[2])
 
     @property
     def restored_ms(self) -> int:
-        """When the cluster that wrote it was restored; 0 for the original."""
+        """Return when the cluster that wrote it was restored; 0 for the original."""
         return restored_ms(self.age)
 
     @property
     def writer(self) -> str:
-        """Which cluster wrote it, in words."""
+        """Describe the cluster that wrote the backup."""
         if not self.age:
             return "the original"
         at = datetime.datetime.fromtimestamp(self.restored_ms // 1000, datetime.UTC)
@@ -67,30 +66,30 @@ class Backup(NamedTuple):
 
     @property
     def at(self) -> datetime.datetime:
-        """When the state was like that."""
+        """Return the time of the backup's state."""
         when = datetime.datetime.strptime(self.name.rpartition("-")[0], _WHEN)
         return when.replace(tzinfo=datetime.UTC)
 
 
 def name_of(*, written_ms: int, index: int) -> str:
-    """A name that sorts by age."""
+    """Build a backup name that sorts by age."""
     at = datetime.datetime.fromtimestamp(written_ms / 1000, datetime.UTC)
     return f"{at:{_WHEN}}-{index}"
 
 
 def is_place(where: str) -> bool:
-    """Whether backups lie there; else it is a file, or a master's own folder."""
+    """Return whether `where` holds backups, rather than being a file or a master's own folder."""
     return "://" in where or (Path(where) / "states").is_dir()
 
 
 def not_adopted(where: str) -> Conflict:
-    """The refusal of a restored cluster's backup into the place of its original."""
+    """Build the error for a restored cluster's backup to the destination of its original."""
     return Conflict(f"{where} has backups of the original or of another copy", hint=ADOPT_HINT)
 
 
 class BackupPlace:
-    """`where`: a folder, or what fsspec takes, `options` included. Raises `UserError` for an address that
-    nobody can reach."""
+    """Stores backups at `where`: a folder, or an fsspec address with its `options`. Raises `UserError` for
+    an address that nobody can reach."""
 
     def __init__(self, where: str, *, options: Mapping[str, Any] = MappingProxyType({})) -> None:
         self.where = redacted(where)
@@ -109,7 +108,7 @@ class BackupPlace:
     # --- looking ------------------------------------------------------------------------------
 
     def backups(self) -> list[Backup]:
-        """Those that are whole, oldest first."""
+        """List the complete backups, oldest first."""
         with reached(self.where):
             found = self._listed("states")
         marks = (name.partition(_AGE) for name in found)
@@ -121,12 +120,12 @@ class BackupPlace:
         )
 
     def is_anothers(self, age: int) -> bool:
-        """Whether the restored cluster of this `age` has to adopt the place before it writes here."""
+        """Return whether the restored cluster of this `age` must adopt the place before it writes here."""
         ages = {one.age for one in self.backups()} if age else set()
         return bool(ages) and age not in ages
 
     def files(self) -> dict[Digest, int]:
-        """What is there, with sizes."""
+        """Return the sizes of the stored files by digest."""
         with reached(self.where):
             found = self._files.find(f"{self._root}/files", detail=True)
         sizes = {path.rpartition("/")[2]: int(info["size"] or 0) for path, info in found.items()}
@@ -160,7 +159,7 @@ class BackupPlace:
             raise not_adopted(self.where)
 
     def note_fork(self, age: int) -> None:
-        """The original still serves, so no backup of this `age` continues its history."""
+        """Record that the original still serves, so no backup of this `age` continues its history."""
         with reached(self.where):
             self._write(f"states/{_FORK}{age}", b"")
 
@@ -170,7 +169,7 @@ class BackupPlace:
             self._bring(file, f"files/{digest[:2]}/{digest}")
 
     def add_stream(self, digest: Digest, pieces: Iterable[bytes]) -> None:
-        """Like `add_file`, without a local file. An error of `pieces` leaves nothing behind."""
+        """Store a file from a stream. An error of `pieces` leaves nothing behind."""
         path = f"{self._root}/files/{digest[:2]}/{digest}"
         is_atomic = not (self._is_folder or self._is_file_server)
         part = path if is_atomic else f"{path}.part"
@@ -206,7 +205,7 @@ class BackupPlace:
         age: int = 0,
         ancestors: Mapping[int, int] = MappingProxyType({}),
     ) -> None:
-        """The backup counts from now on."""
+        """Write a backup's file list and state, which completes the backup."""
         with reached(self.where):
             if age:
                 self._write(f"states/{name}{_AGE}{age}", msgspec.json.encode(dict(ancestors)))
@@ -236,7 +235,7 @@ class BackupPlace:
                 self._files.rm_file(path)
 
     def _bring(self, file: Path, name: str) -> None:
-        """Nobody sees half of it."""
+        """Copy a file to the destination atomically."""
         path = f"{self._root}/{name}"
         if self._is_file_server:
             self._upload(file, path)
@@ -284,7 +283,7 @@ class BackupPlace:
     # --- reading ------------------------------------------------------------------------------
 
     def find(self, name: str) -> Backup:
-        """The backup of that name, or of that beginning; the newest for "".
+        """Return the backup of that name, or of that beginning; the newest for "".
 
         Raises `NotFound`, or `Conflict` if the newest does not continue all the others.
         """

@@ -32,7 +32,7 @@ BROUGHT: Final = b".\n"
 
 
 class Order(msgspec.Struct, frozen=True, kw_only=True):
-    """What to bring where."""
+    """Tells the backup process what to copy, and where."""
 
     to: str
     options: dict[str, Any]
@@ -53,7 +53,7 @@ class Order(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Answer(msgspec.Struct, frozen=True, kw_only=True):
-    """How it went: a name, or what this master lacks, or a problem."""
+    """Reports the outcome: the backup's name, the files that this master lacks, or a problem."""
 
     name: str = ""
     new_files: int = 0
@@ -63,7 +63,7 @@ class Answer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def back_up(order: Order) -> Answer:
-    """Files first, the state last, as `BackupPlace` wants it. Raises its errors."""
+    """Copy the files first and the state last, as `BackupPlace` requires. Raises its errors."""
     place = BackupPlace(order.to, options=order.options)
     place.claim(order.cluster_id, age=order.age, adopt=order.adopt)
     if order.is_fork:
@@ -105,7 +105,7 @@ def back_up(order: Order) -> Answer:
 
 
 def _from_bucket(order: Order, digest: Digest, connections: Connections) -> Iterator[bytes]:
-    """Streams it, because it may be larger than the master's disk. Each part gets a fresh URL."""
+    """Stream an object, which may be larger than the master's disk. Each part gets a fresh URL."""
     stored, size = order.objects[digest], order.files[digest]
     settings, credentials = order.buckets[stored.store]
     for offset in range(0, size, stored.part_bytes):

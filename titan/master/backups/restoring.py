@@ -34,7 +34,7 @@ Bring = Callable[[Digest, Path], bool]
 
 
 class Restored(msgspec.Struct, frozen=True, kw_only=True):
-    """What is in the new directory."""
+    """Describes the contents of the new data directory."""
 
     index: int  # the last entry that was applied
     now_ms: int  # when that was written
@@ -55,7 +55,7 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Contents(msgspec.Struct, frozen=True, kw_only=True):
-    """What a backup is of. `files`: those that it names, with their sizes."""
+    """Describes a backup. `files` has the sizes of the files that it names."""
 
     cluster_id: str
     age: int
@@ -192,7 +192,7 @@ def restore(
 
 
 def _brought(bring: Bring, digest: Digest, target: Path) -> bool:
-    """Whether the file came, and is what its digest says."""
+    """Fetch a file, and return whether it arrived and matches its digest."""
     place = target / digest[:2] / digest
     part = place.with_suffix(".part")
     make_folder_durably(place.parent)

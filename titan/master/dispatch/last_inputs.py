@@ -19,7 +19,6 @@ from titan.wire.messages import RunAttempt
 
 
 def with_last_inputs(state: State, order: RunAttempt) -> RunAttempt:
-    """Returns the order with its `last_inputs`."""
     if not order.inputs and not order.large_results:
         return order
     if order.is_recomputed:  # a completed consumer of its inputs may have to run again too

@@ -61,9 +61,9 @@ _decode_spec = msgspec.msgpack.Decoder(JobSpec).decode
 
 
 def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERSION) -> RunAttempt:
-    """The order to run a live attempt, with values where the job has expressions. A worker that `reads` an
-    older version gets what it can read of the declaration: it would close the connection for the rest,
-    again and again. Raises `ExpressionError` when a value has gone since the job became ready."""
+    """Build the order to run a live attempt, with its expressions filled in. A worker that `reads` an older
+    version gets what it can read of the declaration: it would close the connection for the rest, again and
+    again. Raises `ExpressionError` when a value has gone since the job became ready."""
     run = state.runs[attempt.run]
     if run.reconstructs is None:
         return _order(state, run, run.jobs[attempt.job], attempt, epoch=epoch, reads=reads)
@@ -74,7 +74,7 @@ def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERS
 
 
 def _as_reconstruction(order: RunAttempt, own: JobSpec) -> RunAttempt:
-    """The original's order, without the artifacts that it stores and without its timeout."""
+    """Return the original's order, without the artifacts that it stores and without its timeout."""
     spec = msgspec.structs.replace(
         order.spec,
         id=own.id,
@@ -94,7 +94,7 @@ def _as_reconstruction(order: RunAttempt, own: JobSpec) -> RunAttempt:
 
 
 def described(state: State, message: DescribeJob) -> RunAttempt:
-    """The order for a job, to reproduce it elsewhere. Raises `NotFound`, `Conflict`."""
+    """Build a job's order, to reproduce the job elsewhere. Raises `NotFound`, `Conflict`."""
     run = state.runs.get(message.run)
     job = state.job(message.run, message.job)
     if run is None or job is None or run.namespace != (message.namespace or DEFAULT_NAMESPACE):
@@ -236,7 +236,7 @@ def _authority(state: State, run: Run, attempt: Attempt) -> bytes:
 
 
 def result_notes(state: State, ended: AttemptEnded, *, reads: int) -> bytes:
-    """The notes to keep with a result. That an older worker has made none is noted, for its readers."""
+    """Return the notes to keep with a result, or a marker for readers that an older worker made none."""
     if reads >= Since.VALUE_NOTES:
         return ended.output_notes
     attempt = state.attempts.get(ended.attempt)
@@ -247,7 +247,7 @@ def result_notes(state: State, ended: AttemptEnded, *, reads: int) -> bytes:
 
 
 def finding_of(state: State, ended: AttemptEnded, *, reads: int) -> Finding:
-    """The finding to keep. An older worker drops the files of a call, of which its caller is warned."""
+    """Return the finding to keep. If an older worker drops a call's files, it warns the caller."""
     attempt = state.attempts.get(ended.attempt) if reads < Since.CALL_FILES else None
     if attempt is None:
         return ended.finding
@@ -257,13 +257,13 @@ def finding_of(state: State, ended: AttemptEnded, *, reads: int) -> Finding:
 
 
 def _has_result(state: State, run: Run, job: Job) -> bool:
-    """A job keeps its transient result while it is recomputed."""
+    """Return whether the job has a result. It keeps a transient one while it is recomputed."""
     return job.state is JobState.COMPLETED or is_transient(state, run, job.id)
 
 
 def _results(state: State, run: Run, call: Call) -> tuple[bytes, ...]:
-    """The results that a function is given; none when one is missing or they are too large together,
-    so that its process asks for them: a result that is not there must not look like None."""
+    """Return a call's input results, or none if one is missing or they are too large together. Its process
+    then asks for them, so that a missing result never looks like None."""
     jobs = [run.jobs[name] for name in call.inputs if name in run.jobs]
     if not all(_has_result(state, run, job) for job in jobs):
         return ()
@@ -274,14 +274,14 @@ def _results(state: State, run: Run, call: Call) -> tuple[bytes, ...]:
 
 
 def _result_notes(run: Run, call: Call) -> dict[int, bytes]:
-    """The notes of those that have any, by position; none when `_results` finds them too large."""
+    """Return the notes of a call's inputs by position; none if `_results` finds them too large."""
     jobs = [run.jobs[name] for name in call.inputs if name in run.jobs]
     found = {n: job.output_notes for n, job in enumerate(jobs) if job.output_notes}
     return found if sum(map(len, found.values())) <= CALL_INPUT_NOTES_BYTES_MAX else {}
 
 
 def _large_results(state: State, run: Run, call: Call) -> dict[int, BlobRef]:
-    """Those among them that are blobs, by position."""
+    """Return the call's input results that are blobs, by position."""
     if run.id not in state.artifacts:
         return {}
     jobs = [run.jobs[name] for name in call.inputs if name in run.jobs]
@@ -290,7 +290,7 @@ def _large_results(state: State, run: Run, call: Call) -> dict[int, BlobRef]:
 
 
 def _inputs(state: State, run: Run, spec: JobSpec) -> dict[JobId, Manifest]:
-    """What the jobs have left whose files this one takes; the worker chooses among them.
+    """Return the manifests of the jobs whose files this job takes; the worker chooses among them.
 
     For a `foreach` job these are its instances, which may be many: of them only what is wanted is told.
     """
@@ -326,7 +326,7 @@ def _refuse_clashes(spec: JobSpec, source: JobId, manifest: Manifest) -> None:
 
 
 def _narrowed(left: dict[JobId, Manifest], patterns: list[str]) -> dict[JobId, Manifest]:
-    """The same with nothing but what the patterns mean, or some of it when they mean nothing.
+    """Narrow the manifests to the files that match, or return a few of them if nothing matches.
 
     Files that are counted but not listed say that all of them are more than a message holds.
     """
@@ -350,7 +350,6 @@ def _narrowed(left: dict[JobId, Manifest], patterns: list[str]) -> dict[JobId, M
 
 
 def kill_message(attempt: int, *, epoch: int, reason: str) -> KillAttempt:
-    """The order to end an attempt that is no longer live."""
     return KillAttempt(attempt=attempt, epoch=epoch, reason=reason)  # type: ignore[arg-type]
 
 
@@ -363,14 +362,14 @@ def _text(value: str | int | float | bool | None) -> str:
 
 
 def remark_on_outdated(state: State, run: Run, job: Job, spec: JobSpec) -> str:
-    """The remark about those of the nearest ancestor; "" if the job takes them all."""
+    """Describe the nearest ancestor's changed files that the job does not take, or return ""."""
     manifests = state.artifacts.get(run.id)
     if not (manifests and job.parents):
         return ""
     inputs = [read_input(text) for text in spec.artifacts_in]
 
     def is_taken(path: str) -> bool:
-        """Another job's folder has the change only if that job has passed the file on."""
+        """Return whether the job gets the change. Another job's folder has it only if passed on."""
         for one in inputs:
             if first_match([it for it in (one.pattern, one.target) if it], path) is None:
                 continue
@@ -393,7 +392,7 @@ def remark_on_outdated(state: State, run: Run, job: Job, spec: JobSpec) -> str:
 
 
 def _ancestors(run: Run, job: Job) -> Iterator[JobId]:
-    """The nearest first."""
+    """Yield the job's ancestors, nearest first."""
     found = list(job.parents[:OUTDATED_ANCESTORS_MAX])
     seen = set(found)
     for name in found:

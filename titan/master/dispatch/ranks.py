@@ -1,4 +1,4 @@
-"""What each rank of a multi-node job is told. `rank_reports.py` handles how they end."""
+"""Builds the orders for a multi-node job's ranks. `leader/rank_reports.py` handles how they end."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def order_for_rank(state: State, attempt: Attempt, order: RunAttempt, *, reads: 
 
 
 def variables(hosts: list[str], *, rank: int, port: int) -> dict[str, str]:
-    """The environment of a rank. `torchrun` reads those that begin with PET as its options."""
+    """Build a rank's environment. `torchrun` reads the variables that begin with PET as its options."""
     told = {
         "MASTER_ADDR": hosts[0],
         "MASTER_PORT": str(port),
@@ -52,7 +52,7 @@ def _workers(state: State, first: Attempt) -> list[Worker | None]:
 
 
 def _hosts(state: State, first: Attempt) -> list[str]:
-    """Ranks on one machine meet on loopback, unless their workers were given hosts."""
+    """Return the ranks' hosts. On one machine they use loopback, unless their workers were given hosts."""
     workers, is_spread = _workers(state, first), _is_spread(state, first)
     return [(one.found_host * is_spread or one.host) if one else "" for one in workers]
 
@@ -62,7 +62,7 @@ def _is_spread(state: State, first: Attempt) -> bool:
 
 
 def why_unreachable(state: State, attempt: Attempt) -> str:
-    """Why ranks on different machines would wait for each other forever; "" if they would not."""
+    """Return why ranks on different machines would wait for each other forever; "" if they would not."""
     first = ranks.first_of(state, attempt)
     home = state.workers[first.worker]
     if not _is_spread(state, first) or not is_loopback(home.found_host or home.host):
@@ -74,13 +74,13 @@ def why_unreachable(state: State, attempt: Attempt) -> str:
 
 
 def has_missed_start(state: State, attempt: Attempt) -> bool:
-    """Whether a rank has changed the checkpoint that it started from, which all must share."""
+    """Return whether a rank has changed the checkpoint that it started from, which all must share."""
     checkpoint = state.checkpoints.get(attempt.run, {}).get(attempt.job)
     return checkpoint is not None and checkpoint.last_attempt >= attempt.id - attempt.rank
 
 
 def why_not_resumed(state: State, attempt: Attempt, *, reads: int) -> str:
-    """Why the rank would not find the checkpoints of all ranks; "" if it will."""
+    """Return why the rank would not find the checkpoints of all ranks; "" if it will."""
     saved = ranks.checkpoints_of(state, attempt)
     if any(one.is_mixed for one in saved.values()):
         return (

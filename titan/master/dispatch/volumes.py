@@ -14,7 +14,7 @@ from titan.wire.messages.volumes import IdleCheck, SnapshotOrder, VolumeFolder, 
 
 
 def folders_for(state: State, run: Run, job: Job, *, attempt: int) -> tuple[VolumeFolder, ...]:
-    """The volumes that the attempt holds. A reconstruction of a job holds none."""
+    """Return the volumes that the attempt holds. A reconstruction of a job holds none."""
     found = []
     for key in keys_of(run, job):
         volume = state.volumes.get(key)
@@ -32,7 +32,7 @@ def folders_for(state: State, run: Run, job: Job, *, attempt: int) -> tuple[Volu
 
 
 def tasks_for(state: State, worker: Worker) -> VolumeTasks | None:
-    """What the worker has to do with its volumes now, if anything."""
+    """Return what the worker has to do with its volumes now, if anything."""
     snapshots = tuple(
         SnapshotOrder(key=key, folder=volume.folder.name, number=volume.last_snapshot)
         for key, volume in state.volumes.items()

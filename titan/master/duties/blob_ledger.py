@@ -1,4 +1,4 @@
-"""What the leader writes into the log about blobs: who holds one, and that one is still wanted."""
+"""Records in the log which masters hold a blob, and that it is still wanted."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _RENEWED_AT_ONCE: Final = ENTRY_BYTES_MAX // 128  # a digest takes 66 bytes
 
 
 class BlobLedger:
-    """Serves on the leader; the gateway brings the question here."""
+    """Serves requests about blob records on the leader, to which the gateway routes them."""
 
     def __init__(self, replica: Replica, leadership: CurrentLeadership) -> None:
         self._replica = replica
@@ -51,8 +51,8 @@ class BlobLedger:
         return Ok()
 
     async def missing(self, message: BlobMissing) -> BlobList:
-        """Which of these are not published, or damaged. The others are safe for half a lease at least:
-        whoever hears that a blob is there need not send it, so it must not go before it is used."""
+        """Return the unpublished or damaged blobs. The others are safe for at least half a lease: a caller
+        does not upload a blob that is present, so it must not expire before it is used."""
         state = self._replica.state
         missing = [
             one for one in message.digests if one not in state.blobs or state.blobs[one].is_damaged

@@ -80,7 +80,7 @@ class BundleScanner(LeaderService):
         await asyncio.gather(*(self.commit(RecordScan(key=key, scan=one)) for key, one in answers))
 
     async def _artifacts_of(self, key: str, ended_ms: int) -> Listing | None:
-        """None if the cache no longer has this entry."""
+        """List the artifacts of a cache entry, or return None if the cache no longer has it."""
         known = self.term.state.results.get(key)
         result = result_of(self.term.state, known) if known and known.ended_ms == ended_ms else None
         return await self.blobs.listing(result.manifest) if result and result.manifest else None

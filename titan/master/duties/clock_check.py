@@ -53,7 +53,7 @@ class ClockCheck(LeaderService):
 
 
 def right_clock(ahead_ms: Mapping[str, int]) -> str:
-    """Who has the clock in the middle, when this master's own is far from it; else "".
+    """Return the master with the median clock if this master's is far from it, or else "".
 
     `ahead_ms`: by how much the clocks of the others are ahead of this one.
     """

@@ -42,7 +42,7 @@ class DeadlockMonitor(LeaderService):
     _next_suspect: int = field(default=0, init=False)
 
     async def tick(self) -> None:
-        """Search, then alert and break."""
+        """Search for deadlocks, then report and break those that have outlasted the grace period."""
         if self.term.state.version < Since.DEADLOCKS:
             return
         runs = await runs_where(self.term.state, attrgetter("suspended"))
@@ -66,7 +66,7 @@ class DeadlockMonitor(LeaderService):
                 await self._break(deadlock.view)
 
     def _search(self, runs: list[Run]) -> list[Deadlock]:
-        """Known deadlocks first. If the steps run out, the next search continues from there."""
+        """Search known deadlocks first. If the steps run out, the next search continues from there."""
         state = self.term.state
         graph, starts = WaitGraph(state), list(suspects(state, among=runs))
         for node in self._seen:

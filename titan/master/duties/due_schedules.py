@@ -1,4 +1,4 @@
-"""What schedules are due: the leader's clock and calendar, and nothing else.
+"""Finds the schedules that are due, by the leader's clock and calendar alone.
 
 Computes nominal times from the state and proposes them; the state machine takes each once. Forgetting
 everything here costs nothing: the next leader computes the same from the same state.
@@ -175,7 +175,7 @@ class CronScheduler(LeaderService):
             yield from self._catch_up(schedule, now_ms=now_ms)
 
     def _basis(self, schedule: Schedule) -> tuple[int, int]:
-        """The revision, and the time after which it fires next: that of its last firing.
+        """Return the schedule's revision and last firing time, after which it fires next.
 
         A clock that was far ahead has fired times whose day has not come. The timetable does not wait for
         that day: it begins anew when this is noticed, as the state machine allows.
@@ -189,7 +189,7 @@ class CronScheduler(LeaderService):
         return schedule.revision, last_ms
 
     def _next_ms(self, schedule: Schedule) -> int:
-        """When it fires next, its jitter included; computed once for each firing."""
+        """Return the schedule's next firing time with its jitter, computed once for each firing."""
         basis = self._basis(schedule)
         known = self._next.get(schedule.name)
         if known is None or known[0] != basis:
@@ -201,8 +201,8 @@ class CronScheduler(LeaderService):
         return known[1]
 
     def _catch_up(self, schedule: Schedule, *, now_ms: int) -> Iterator[FireSchedule]:
-        """The nominal times that have come since the last one, as `catchup` says. A schedule by the minute
-        that nobody fired for a year has half a million: they are counted over many looks."""
+        """Yield the firings that are due since the last one, as `catchup` says. A schedule by the minute
+        that has not fired for a year has half a million, so they are counted over many ticks."""
         basis = self._basis(schedule)
         scan = self._scans.get(schedule.name)
         if scan is None or scan.basis != basis:
@@ -238,7 +238,7 @@ class CronScheduler(LeaderService):
         yield _fire(schedule, nominal_ms, kind="backfill", is_last=next(times, None) is None)
 
     def _calendar(self, schedule: Schedule) -> Calendar | None:
-        """None when this machine cannot read the expression, which the one that set it could."""
+        """Return the calendar, or None if this master cannot parse what another master has accepted."""
         key = (schedule.spec.cron, schedule.spec.timezone)
         if key not in self._unreadable:
             try:
@@ -252,7 +252,7 @@ class CronScheduler(LeaderService):
 
 
 def choose(due: list[int], *, catchup: str, now_ms: int) -> tuple[list[int], int]:
-    """Which of the times that have come fire now, and how many before them are passed over.
+    """Return which of the times that have come fire now, and how many before them are passed over.
 
     One that is at most `SCHEDULE_LATE_MS` late is on time: an election, or a busy leader, misses nothing.
     """

@@ -1,4 +1,4 @@
-"""What has happened inside the cluster reaches the triggers: runs that ended, keys that changed.
+"""Delivers cluster events, such as ended runs and changed keys, to triggers.
 
 The state machine keeps what has happened until it was looked at (`titan/fsm/kernel/trigger_outbox.py`).
 This asks the conditions and proposes what follows; the state machine takes each event once, whoever
@@ -57,7 +57,7 @@ class DateTriggers(LeaderService):
     _idle: dict[str, object] = field(default_factory=dict, init=False)
 
     async def tick(self) -> None:
-        """A trigger that had nothing to do is skipped until a ledger changes, or for a few seconds."""
+        """Advance due dates. An idle trigger is skipped until a ledger changes, or for a few seconds."""
         state, now_ms = self.term.state, self.now_ms()
         idle, self._idle = self._idle, {}
         for count, pipeline in enumerate(list(state.ledgers), start=1):
@@ -81,7 +81,7 @@ class DateTriggers(LeaderService):
 
 
 def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
-    """What the event comes to, for the state machine to carry out."""
+    """Evaluate an event, and build the command that applies the verdict."""
     verdict = evaluate(trigger, lambda: event_of(state, trigger, subject))
     return TakeEvent(
         name=trigger.name,
@@ -95,7 +95,7 @@ def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
 
 
 def evaluate(trigger: Trigger, read: Callable[[], Event | None]) -> Verdict:
-    """An event that cannot be evaluated fails alone, instead of blocking those behind it."""
+    """Evaluate an event. If that raises, the event fails alone instead of blocking those behind it."""
     try:
         event = read()
         if event is None:

@@ -22,7 +22,7 @@ _TAGS: Final = ("ETag", "etag")
 
 
 class File(NamedTuple):
-    """A file as it was when somebody looked. `mark` changes with what is in it."""
+    """Describes a file at the time of a listing. `mark` changes with its content."""
 
     path: str
     size: int
@@ -31,7 +31,7 @@ class File(NamedTuple):
 
     @property
     def id(self) -> str:
-        """How its arrival is called."""
+        """Return the event ID of the file's arrival."""
         text = f"{self.path}@{self.mark}"
         if len(text) <= EVENT_ID_CHARS_MAX:
             return text
@@ -39,7 +39,7 @@ class File(NamedTuple):
 
 
 class Look(NamedTuple):
-    """What lies there. `is_whole`: the store shows whole files only."""
+    """Holds one listing. `is_whole` is true if the store shows only complete files."""
 
     files: dict[str, File]
     is_whole: bool
@@ -81,7 +81,7 @@ def _skipped(reasons: Mapping[str, str]) -> str:
 def _matches(
     store: Any, pattern: str, *, is_bucket: bool
 ) -> tuple[dict[str, Mapping[str, Any]], dict[str, str]]:
-    """Regular files and links to them, except hidden and partial ones; and errors by folder."""
+    """Return regular files and links to them, except hidden and partial ones; and errors by folder."""
     if not any(sign in pattern for sign in "*?["):
         pattern = f"{pattern.rstrip('/')}/*"
     base = re.split(r"[^/]*[*?[]", pattern, maxsplit=1)[0]
@@ -107,7 +107,7 @@ def _matches(
 
 
 def _glob(store: Any, pattern: str) -> tuple[dict[str, Any], dict[str, OSError]]:
-    """Also returns the errors that `glob` ignores. Its `on_error` does not reach subfolders."""
+    """Run `glob`, and also return the errors that it ignores. Its `on_error` does not reach subfolders."""
     errors: dict[str, OSError] = {}
     ls = store.ls
 
@@ -129,7 +129,7 @@ def _glob(store: Any, pattern: str) -> tuple[dict[str, Any], dict[str, OSError]]
 
 
 def _is_hidden(folders: list[str], parts: list[str]) -> bool:
-    """Whether one of them is hidden, and the pattern does not name it."""
+    """Return whether one of the folders is hidden and the pattern does not name it."""
     named = [part for part in parts[:-1] if part.startswith(".")]
     hidden = (one for one in folders if one.startswith("."))
     return not all(any(fnmatchcase(one, part) for part in named) for one in hidden)
@@ -141,7 +141,7 @@ def _may_hold_matches(folders: list[str], parts: list[str]) -> bool:
 
 
 def _check_readable(store: Any, base: str, *, is_bucket: bool) -> None:
-    """`glob` hides errors: a missing or forbidden folder would look empty."""
+    """Raise for a missing or forbidden folder, which `glob` would show as empty."""
     bucket = base.partition("/")[0]
     if is_bucket and store.exists(bucket):
         return  # an empty prefix is normal

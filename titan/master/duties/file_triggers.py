@@ -87,7 +87,7 @@ class FileTriggers(LeaderService):
             await asyncio.sleep((trigger.spec.every_ms or TRIGGER_LOOK_MS) / 1000)
 
     async def _list(self, trigger: Trigger) -> Look:
-        """A listing that hangs is reported and awaited, so threads cannot pile up."""
+        """List a trigger's files. A hung listing is reported and awaited, so threads cannot pile up."""
         pipeline, namespace, where = (
             plain(trigger.pipeline),
             namespace_of(trigger.name),

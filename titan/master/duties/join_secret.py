@@ -63,7 +63,7 @@ async def resolve(config: MasterConfig, *, stop: asyncio.Event) -> MasterConfig 
 
 
 def decide(config: MasterConfig, *, token: str, has_peer: bool) -> MasterConfig:
-    """The configuration of a master without data. Raises `Unavailable` if it has to wait."""
+    """Return the configuration of a master without data. Raises `Unavailable` if it has to wait."""
     if token and has_peer:
         return msgspec.structs.replace(config, peers=(), join=config.others, token=token)
     if token:
@@ -85,13 +85,13 @@ async def _answers(address: str) -> bool:
 
 
 async def read_tokens(api: KubernetesApi, name: str) -> dict[str, str]:
-    """The token for each role, or "" where the Secret has none."""
+    """Return the token for each role, or "" where the Secret has none."""
     data = (await api.get("Secret", name)).get("data") or {}
     return {role: base64.b64decode(data.get(role, "")).decode(errors="replace") for role in ROLES}
 
 
 def is_current(text: str, *, role: str, trust: Trust, now_ms: int) -> bool:
-    """Whether a token is accepted, names the signing CA and has half of its lifetime left."""
+    """Return whether a token is accepted, names the signing CA and has half of its lifetime left."""
     try:
         token = Token.parse(text)
     except TitanError:

@@ -17,7 +17,7 @@ from titan.security.keyring import Keyring, packed
 
 @dataclass(eq=False)
 class KeyEscrow(LeaderService):
-    """`KeyExchange.share` also calls `tick`, so a new key is stored before anything uses it."""
+    """Escrows the key ring. `KeyExchange.share` also calls `tick`, to store a new key before its use."""
 
     keyring: Keyring
     keys: KeyExchange

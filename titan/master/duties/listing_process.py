@@ -25,7 +25,7 @@ _RESTART_S: Final = 1.0
 
 
 class ListingProcess:
-    """The leader's side. Requests wait until `run` has started the process."""
+    """Manages the subprocess for the leader. Requests wait until `run` has started the process."""
 
     def __init__(self) -> None:
         self._ids = itertools.count()
@@ -33,7 +33,7 @@ class ListingProcess:
         self._stdin: asyncio.StreamWriter | None = None
 
     def request(self, url: str) -> asyncio.Future[Look | str]:
-        """The listing, or an error message."""
+        """Request a listing. The future resolves to it, or to an error message."""
         number, reply = next(self._ids), asyncio.get_running_loop().create_future()
         line = msgspec.json.encode((number, url)) + b"\n"
         self._pending[number] = line, reply
@@ -89,7 +89,7 @@ def _listing(url: str) -> Look | str:
 
 
 def main() -> None:
-    """The subprocess."""
+    """Serve listing requests from standard input, each in its own thread."""
     replies, lock = sys.stdout.buffer, threading.Lock()
     sys.stdout = sys.stderr  # libraries may print
 

@@ -54,7 +54,7 @@ class ObjectCollector(LeaderService):
     _swept_ms: dict[str, int] = field(default_factory=dict, init=False)
 
     async def tick(self) -> None:
-        """A store that hangs does not delay the others."""
+        """Start a task for each store, so that one that hangs does not delay the others."""
         for store in self.term.state.object_stores.values():
             if store.id not in self.tasks:
                 self.spawn(store.id, self._tend(store))
@@ -90,7 +90,7 @@ class ObjectCollector(LeaderService):
             await self.commit(NoteStoreHealth(store=store.id, problem=problem))
 
     async def _check(self, store: ObjectStore, bucket: Bucket) -> None:
-        """Only a write ends a problem, which may concern writes alone."""
+        """Check a store's health. Only a write ends a problem, which may concern writes alone."""
         written_ms = self._written_ms.setdefault(store.id, self.now_ms())
         if store.problem or self.now_ms() >= written_ms + limits.OBJECT_WRITE_CHECK_MS:
             await mark(self.objects, bucket)
@@ -103,14 +103,14 @@ class ObjectCollector(LeaderService):
         return any(one.store == store.id and one.at_ms > since_ms for one in rows.values())
 
     async def _retire(self, store: ObjectStore, bucket: Bucket) -> None:
-        """The marker stays until the store is dropped: with it, `ProbeBucket` finds the store again."""
+        """Drop a store, and only then delete its marker, by which `ProbeBucket` finds it again."""
         await self._sweep(store, bucket, self.now_ms())
         settled = await self.term.propose(DropStore(store=store.id))
         if not isinstance(settled.outcome, Rejected) and not store.is_detached:
             await self._delete(bucket, [MARKER])
 
     async def _delete_garbage(self, bucket: Bucket) -> None:
-        """Readers that hold a URL get a moment to finish."""
+        """Delete a batch of unused objects, after a delay that lets readers with a URL finish."""
         due_ms = self.now_ms() - limits.OBJECT_GARBAGE_DELAY_MS
         rows = self.term.state.object_garbage.items()
         due = (

@@ -18,7 +18,7 @@ from titan.spec.triggers import FILES
 
 @dataclass(eq=False)
 class OriginalWatch(LeaderService):
-    """`masters` are this cluster's own."""
+    """Polls the original cluster. `masters` returns this cluster's own addresses."""
 
     masters: Callable[[], tuple[str, ...]]
     period_s = 2.0
@@ -27,13 +27,13 @@ class OriginalWatch(LeaderService):
 
     @property
     def address(self) -> str:
-        """Where the original was seen serving; "" if never."""
+        """Return where the original was seen serving; "" if never."""
         restored = self.term.state.restored
         at_restore = ", ".join(restored.masters) if restored and restored.is_drill else ""
         return self._seen_at or at_restore
 
     def holding(self) -> str:
-        """`address`, while a schedule or file trigger is held for it."""
+        """Return `address`, while a schedule or file trigger is held for it."""
         if not self.address:
             return ""
         state = self.term.state
@@ -50,10 +50,10 @@ class OriginalWatch(LeaderService):
         self._has_looked = True
 
     async def run(self) -> None:
-        """Only a restored cluster has an original."""
+        """Watch only in a restored cluster, since no other has an original."""
         if self.term.state.restored is not None:
             await super().run()
 
     def holds(self, revision: int) -> bool:
-        """Whether a schedule or trigger that was declared at this log index must start nothing now."""
+        """Return whether a schedule or trigger declared at this log index must start nothing now."""
         return revision < age_of(self.term.state) and (bool(self.address) or not self._has_looked)

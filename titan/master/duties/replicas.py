@@ -31,7 +31,7 @@ _REPORTS_DUE_MS: Final = 3000  # a new leader has heard of no connections yet
 def replicas_for(
     scale: ReplicasSpec, *, count: int, cpu_percent: Sequence[float], connections: Sequence[int]
 ) -> int | None:
-    """How many replicas meet the targets, given the load of each serving one. None without data."""
+    """Return how many replicas meet the targets, given each serving one's load; None without data."""
     cpu_target = scale.cpu_percent or (0 if scale.connections else DEFAULT_CPU_PERCENT)
     loads = [(cpu_percent, cpu_target), (connections, scale.connections)]
     needed = [sum(each) / target for each, target in loads if target and each]
@@ -50,7 +50,7 @@ class Stabilizer:
         self._samples: deque[tuple[int, int]] = deque()
 
     def choose(self, count: int, recommended: int, *, now_ms: int) -> int:
-        """The number of replicas from now on."""
+        """Return the number of replicas from now on."""
         samples = self._samples
         samples.append((now_ms, recommended))
         while samples[0][0] < now_ms - SCALE_DOWN_WINDOW_MS:
@@ -126,7 +126,7 @@ class ReplicaController(LeaderService):
         return is_informed and not self.term.service_load.connections(attempt)
 
     def _has_exited(self, noted: list[AttemptId], job: Job) -> bool:
-        """By its worker's word, or else when its time to stop is up. The command needs the `noted` ones."""
+        """Check for a reported exit or an elapsed stop timeout. Add exits to `noted` for the command."""
         last, now_ms = job.history[-1], self.now_ms()
         running = self.term.service_load.is_running(
             last.worker, last.attempt, after_ms=last.ended_ms
@@ -139,7 +139,7 @@ class ReplicaController(LeaderService):
         return not running
 
     def _heard_ms(self, noted: dict[AttemptId, int], number: AttemptId) -> int:
-        """The command needs the `noted` times."""
+        """Return when the attempt was last reported, and add that time to `noted` for the command."""
         attempt = self.term.state.attempts.get(number)
         if attempt is not None and (
             at_ms := self.term.service_load.heard_ms(attempt.worker, number)

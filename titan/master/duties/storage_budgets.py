@@ -27,7 +27,7 @@ class StorageEnforcer(LeaderService):
     period_s = 0.1
 
     async def run(self) -> None:
-        """A measurement from before the term may be of a state that was still being loaded."""
+        """Measure anew before enforcing: before the term, the state may still have been loading."""
         await asyncio.sleep(self.period_s)  # the writes that waited for the election go first
         self.spawn("masters", self._find_smallest_master())
         await self.monitor.refresh()

@@ -20,7 +20,7 @@ class BlobReclaimer(LeaderService):
     period_s = 2.0
 
     async def tick(self) -> None:
-        """The parts of a deleted index follow at the next tick."""
+        """Reclaim unused blobs. The parts of a deleted index follow at the next tick."""
         state, now_ms = self.term.state, self.now_ms()
         if state.version < ReclaimBlobs.since or not self.is_short():
             return

@@ -56,7 +56,7 @@ _Step = Expired | Oversized | ExpireFiles | None
 
 
 def policy_of(state: State) -> object:
-    """Differs after any change of a limit."""
+    """Return a value that differs after any change of a retention limit."""
     return state.retention, dict(state.namespace_retention), dict(state.pipeline_retention)
 
 
@@ -69,7 +69,7 @@ def _has_work(state: State) -> bool:
 
 @dataclass
 class RetentionEnforcer(LeaderService):
-    """The state machine itself applies the cluster's age limit, and unshared counts."""
+    """Enforces retention, except the cluster's age limit and unshared counts, which apply enforces."""
 
     writer: SegmentWriter
     now_ms: Callable[[], int]
@@ -110,7 +110,8 @@ class RetentionEnforcer(LeaderService):
         await asyncio.sleep(slices * _SLICE_S * _IDLE_RATIO)
 
     def _is_due(self, oversized: list[Oversized]) -> bool:
-        """At a limit, each new run pushes one out. They wait to go together, longer as segments add up."""
+        """Return whether to archive oversized runs now. At a limit, each new run pushes one out. They wait
+        to go together, longer as segments add up."""
         state, (policy, at_ms) = self.term.state, self._archived
         wait_ms = min(len(state.segments) * _WAIT_MS_PER_SEGMENT, limits.HISTORY_SLACK_MS_MIN)
         return (
@@ -146,7 +147,7 @@ class _Kept:
     is_full: bool = False
 
     def fits(self, blobs: dict[Digest, int], *, limit: int) -> bool:
-        """A run whose blobs newer runs keep anyway always fits: deleting it would free nothing."""
+        """Return whether a run fits. It does if newer runs keep its blobs: deleting it frees nothing."""
         added = self._added(blobs)
         self.is_full = self.is_full or 0 < limit < self.size + added
         return not (self.is_full and added)
@@ -168,7 +169,7 @@ class _Sizes:
     kept: defaultdict[tuple[str, str], _Kept] = field(default_factory=lambda: defaultdict(_Kept))
 
     def bounds(self, namespace: str, key: str) -> list[tuple[str, _Kept, int]]:
-        """Those of a pipeline's runs. One of 0 only measures."""
+        """Return the size limits on a pipeline's runs. A limit of 0 only measures."""
         state, found = self.state, []
         if (own := state.pipeline_retention.get(key)) and own.bytes_max:
             found.append(("pipeline", key, own.bytes_max))
@@ -181,7 +182,7 @@ class _Sizes:
         return [(f"{scope}.size", self.kept[scope, name], most) for scope, name, most in found]
 
     def divided(self) -> dict[str, int]:
-        """The shares, once all runs are measured. A file of several namespaces counts for each."""
+        """Compute the shares once all runs are measured. A file of several namespaces counts for each."""
         used = {name: one.size for (scope, name), one in self.kept.items() if scope == "cluster"}
         excess = used.pop("", 0) - self.state.retention.bytes_max
         shares = fair_shares(used, max(0, sum(used.values()) - excess))
@@ -250,7 +251,7 @@ def _beyond(state: State, sizes: _Sizes, *, now_ms: int) -> Iterator[_Step]:
 
 
 def _own_limit(state: State, run: Run, *, newer: int, now_ms: int) -> str:
-    """Its pipeline's count, or the age of its pipeline or namespace, if the run is beyond that."""
+    """Name the limit that the run exceeds: its pipeline's count, or its pipeline's or namespace's age."""
     own, age_ms = state.pipeline_retention.get(pipeline_of(run)), now_ms - run.ended_ms
     if own is not None and 0 < own.runs_max <= newer:
         return "pipeline.runs"
@@ -277,7 +278,7 @@ def _spared(state: State, newest_first: list[RunId], counts: Counts, *, now_ms: 
 
 
 def _blobs_of(state: State, root: Run) -> Generator[None, None, dict[Digest, int]]:
-    """The sizes of what a run and its sub-runs refer to."""
+    """Return the sizes of what a run and its sub-runs refer to."""
     found: dict[Digest, int] = {}
     indexes: set[Digest] = set()
     for run in [root, *(state.runs[name] for name in state.families.get(root.id, ()))]:

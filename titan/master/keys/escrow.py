@@ -10,7 +10,7 @@ from titan.security.keyring import Keyring, KeyringMissing
 
 
 def is_escrowed(state: State, keyring: Keyring) -> bool:
-    """Whether the state has all these keys, encrypted for the current recovery key."""
+    """Return whether the state has all these keys, encrypted for the current recovery key."""
     stored = state.trust.keyring
     if stored is None or stored.recipient != state.trust.recovery_key:
         return False

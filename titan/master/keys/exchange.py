@@ -31,8 +31,8 @@ LOOK_S: Final = 60.0  # between two looks: a master that was cut off may have mi
 
 
 class KeyExchange:
-    """Of one master. `voters`: the addresses of all masters that count, itself too, as `address`;
-    `version`: the cluster's."""
+    """Exchanges keys with other masters. `voters` gives all voting masters' addresses, including this
+    master's `address`, and `version` gives the cluster's version."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class KeyExchange:
         self._shared.add(key.id)
 
     async def get(self, key_id: str) -> Key:
-        """A key that the state names; fetched from another master when it is not here.
+        """Return a key that the state names; fetched from another master when it is not here.
 
         Raises `KeyringMissing` when a majority has no such key, `Unavailable` when it does not answer.
         """
@@ -80,7 +80,7 @@ class KeyExchange:
         return self._keyring.get(key_id)
 
     async def for_secrets(self) -> Key:
-        """The key for new secrets, the newest there is; the cluster's first secret makes the first one."""
+        """Return the newest key for secrets, creating it for the cluster's first secret."""
         async with self._first:
             key = self._keyring.newest(SECRETS)
             if key is None:
@@ -91,7 +91,7 @@ class KeyExchange:
             return key
 
     async def renewed_for_secrets(self) -> Key:
-        """A new key, by which secrets are encrypted from now on."""
+        """Create and share the key that encrypts secrets from now on."""
         async with self._first:
             last = self._keyring.newest(SECRETS)
             made_ms = max(self._now_ms(), last.made_ms + 1 if last is not None else 0)
@@ -140,8 +140,8 @@ class KeyExchange:
         return Ok()
 
     async def _give(self, message: GetRingKeys, *, to: str) -> Message:
-        """With TLS, keys go to the address of a member alone, by a connection that this
-        master makes. A certificate in wrong hands gets none. Raises `NotLeader` for other addresses."""
+        """Send keys under TLS only to a member's address, over a connection that this master opens, so that
+        a stolen certificate gets none. Raises `NotLeader` for other addresses."""
         connection = await self._peers.connect(to)
         if lacking := self._keyring.beside(message.known):
             await connection.call(KeepRingKeys(keys=packed(lacking)), timeout_s=TIMEOUT_S)
@@ -181,7 +181,7 @@ class KeyExchange:
         )
 
     async def _ask(self, address: str, message: Message) -> tuple[str, str]:
-        """Who was asked, and why that was in vain."""
+        """Ask a master and keep any keys that it returns. Return its address and the error, or ""."""
         try:
             connection = await self._peers.connect(address)
             answer = await connection.call(message, timeout_s=TIMEOUT_S)

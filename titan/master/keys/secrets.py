@@ -41,7 +41,7 @@ from titan.wire.messages import (
 
 
 class Secrets:
-    """Of one master; its writes are the leader's."""
+    """Encrypts and decrypts secrets on a master. Only the leader writes them."""
 
     def __init__(
         self,
@@ -83,7 +83,7 @@ class Secrets:
         return write_done(await self._propose(kept, who=who, namespace=message.namespace))
 
     async def _revision_with(self, name: str, value: bytes) -> int:
-        """The revision of a kept value that equals this one, or 0. A deploy sees no change then."""
+        """Return the revision of an equal stored value, or 0. A deploy then sees no change."""
         state = self._state()
         known = state.secrets.get(name) if state.version >= Since.REVISION_SECRETS else None
         for one in known.values if known else ():
@@ -108,7 +108,7 @@ class Secrets:
                 ) from None
 
     async def _rotate(self, *, who: str) -> WriteDone:
-        """When it fails half-way, each secret is encrypted by one key or the other, and all are there."""
+        """Re-encrypt all secrets with a new key. If that fails midway, the rest keep their old key."""
         refuse_unreadable(FinishRotation(key=""), version=self._state().version)
         key = (await self._keys.renewed_for_secrets()).id
         for name, secret in list(self._state().secrets.items()):
@@ -139,8 +139,8 @@ class Secrets:
     # --- for jobs -----------------------------------------------------------------------------
 
     async def of_job(self, run: Run, job: Job) -> dict[str, str]:
-        """The values that the job refers to. Raises `NotFound` for one that is missing or for others,
-        `KeyringMissing`, `UserError` when the key ring is of another cluster."""
+        """Return the values that the job refers to. Raises `NotFound` for one that is missing or for
+        others, `KeyringMissing`, `UserError` when the key ring is of another cluster."""
         return {
             name: await self.value(
                 name,
@@ -153,13 +153,13 @@ class Secrets:
         }
 
     async def of_bucket(self, name: str) -> str:
-        """The secret access key of a bucket. Raises as `of_job`."""
+        """Return the secret access key of a bucket. Raises as `of_job`."""
         return await self.of_masters(name, reserved.BUCKET)
 
     async def of_masters(
         self, name: str, use: SecretUse, *, namespace: str = DEFAULT_NAMESPACE
     ) -> str:
-        """The value, for backups, a bucket, a channel or a pool. Raises as `of_job`."""
+        """Return a secret's value for backups, a bucket, a channel or a pool. Raises as `of_job`."""
         return await self.value(name, user=use.name, namespace=namespace, kind=use.kind)
 
     async def value(
@@ -172,7 +172,7 @@ class Secrets:
         kind: str = "",
         pick: Callable[[Secret], Secret | EarlierValue] = lambda secret: secret,
     ) -> str:
-        """The value, for a run or a pipeline's trigger called `user`. Raises as `of_job`."""
+        """Return a secret's value for the run or trigger called `user`. Raises as `of_job`."""
         state = self._state()
         why = uses.why_not(state, name, run=user, pipeline=pipeline, namespace=namespace, kind=kind)
         if not why and state.version < Since.RESERVED_SECRETS:

@@ -107,7 +107,7 @@ def _allowed(session: WorkerSession, watch: WatchServices) -> list[ServiceKey]:
 
 
 def _lost(state: State, watch: WatchServices) -> tuple[AttemptId, ...]:
-    """Other replicas that have ended close their connections themselves, after their last responses."""
+    """Return offline workers' ended replicas. Others close their connections after their last response."""
     return tuple(
         endpoint.attempt
         for endpoint, count in watch.connections

@@ -1,4 +1,4 @@
-"""What a master takes from the machine it runs on: disk, clocks, chance, and the way out.
+"""Abstracts what a master takes from its machine: the disk, clocks, randomness and the network.
 
 The defaults are the real ones. A simulation gives its own, which is how whole clusters run on virtual
 time with disks that fail. Owns nothing and decides nothing.
@@ -20,7 +20,6 @@ from titan.providers import Provider
 
 
 def wall_clock_ms() -> int:
-    """The time of day, in milliseconds since 1970."""
     return time.time_ns() // 1_000_000
 
 

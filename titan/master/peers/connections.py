@@ -34,8 +34,6 @@ JOIN_TIMEOUT_S = 10.0
 
 
 class Peers:
-    """The other masters, by address."""
-
     def __init__(
         self,
         addresses: Callable[[], tuple[str, ...]],
@@ -51,11 +49,10 @@ class Peers:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """The other masters as of now."""
         return self._addresses()
 
     async def greet(self, address: str) -> Welcome:
-        """How a master, of this cluster or of none, introduces itself."""
+        """Fetch the greeting of a master that belongs to this cluster or to none."""
         connection = await dial(
             address, self._hello(), Refusing(), timeout_s=DIAL_TIMEOUT_S, tls=self._tls
         )
@@ -63,7 +60,7 @@ class Peers:
         return connection.welcome
 
     async def ask_as_client(self, address: str, message: Message) -> Message:
-        """One question to a master that need not know of this one; a follower passes it on."""
+        """Send one request to a master that need not know this one; a follower forwards it."""
         hello = msgspec.structs.replace(self._hello(), role=ROLE_CLIENT, cluster_id="")
         connection = await dial(address, hello, Refusing(), timeout_s=DIAL_TIMEOUT_S, tls=self._tls)
         try:
@@ -72,7 +69,7 @@ class Peers:
             connection.close()
 
     async def connect(self, address: str) -> Connection:
-        """An open connection to a master. Raises `ConnectionLost`, `TimedOut`, or its refusal."""
+        """Return an open connection to a master. Raises `ConnectionLost`, `TimedOut`, or its refusal."""
         if (known := self.connected(address)) is not None:
             return known
         if address not in self.addresses:
@@ -87,12 +84,12 @@ class Peers:
             return fresh
 
     def connected(self, address: str) -> Connection | None:
-        """The connection to a master, if there is one at this moment."""
+        """Return the connection to a master, if there is one at this moment."""
         known = self._connections.get(address)
         return None if known is None or known.is_closed else known
 
     async def info(self, address: str) -> MasterInfo:
-        """What a master says of itself; `down` when it does not answer in time."""
+        """Fetch a master's status, which is `down` if it does not answer in time."""
         try:
             async with asyncio.timeout(STATUS_TIMEOUT_S):
                 connection = await self.connect(address)
@@ -104,7 +101,7 @@ class Peers:
         return answer
 
     async def lacking_files(self, address: str, *, after: int) -> LackingFiles | None:
-        """What a master lacks once it has applied an index; None when it does not answer in time."""
+        """Ask which files a master lacks once it has applied an index; None if it does not answer."""
         try:
             async with asyncio.timeout(_FILES_TIMEOUT_S):
                 connection = await self.connect(address)
@@ -117,7 +114,6 @@ class Peers:
         )  # it is too old to say
 
     async def infos(self) -> list[MasterInfo]:
-        """What each of the other masters says of itself."""
         return list(await asyncio.gather(*(self.info(address) for address in self.addresses)))
 
     def close(self) -> None:
@@ -127,7 +123,7 @@ class Peers:
 
 
 def hello_of_master(*, address: str, cluster_id: str, incarnation: int) -> Hello:
-    """How a master greets another to ask it for something."""
+    """Build the greeting with which a master opens a request connection to another."""
     return Hello(
         role=ROLE_MASTER,
         id=address,

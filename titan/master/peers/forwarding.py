@@ -1,4 +1,4 @@
-"""Where a request is served: here while this master leads, else at the leader, which is asked once.
+"""Serves a request here while this master leads, or else forwards it once to the leader.
 
 A forwarded request is never forwarded again: it fails with `not_leader`.
 
@@ -46,7 +46,7 @@ _Request = TypeVar("_Request", bound=Message)
 
 
 class LeaderForwarding:
-    """The way from this master to whoever leads."""
+    """Forwards requests from this master to the current leader."""
 
     def __init__(
         self,
@@ -81,12 +81,12 @@ class LeaderForwarding:
             self._last_leader = status.leader
 
     def to_leader(self) -> Connection | None:
-        """The open connection to the leader, None when this master leads or has none yet."""
+        """Return the open connection to the leader, None when this master leads or has none yet."""
         status = self._raft.status
         return None if status.role is Role.LEADER else self._peers.connected(status.leader)
 
     async def leader(self, deadline_s: float, *, forwarded: bool) -> str:
-        """The address of a leader that is not this master, or "" when this master leads.
+        """Return the address of a leader that is not this master, or "" when this master leads.
 
         Waits for an election to end, until the deadline; raises `NotLeader` when it does not.
         """
@@ -113,7 +113,7 @@ class LeaderForwarding:
             pass
 
     def outage(self) -> NotLeader | None:
-        """The error for requests if too few masters are connected for a quorum."""
+        """Return the error for requests if too few masters are connected for a quorum."""
         status = self._raft.status
         down = set(self._peers.addresses) - set(status.peers_up)
         text = no_quorum(status.voters, up=set(status.voters) - down)
@@ -210,19 +210,19 @@ class LeaderForwarding:
 
     @property
     def has_caught_up(self) -> bool:
-        """Until then, the state may be as old as the last snapshot."""
+        """Return whether the state was ever confirmed. Until then, it may be as old as the snapshot."""
         return self._confirmed_s > -math.inf
 
     @property
     def age_ms(self) -> int:
-        """The state has every write that was acknowledged longer ago than this."""
+        """Return the state's age: it has every write that was acknowledged longer ago than this."""
         if self._is_own_quorum():
             return 0
         return math.ceil(min((time.monotonic() - self._confirmed_s) * 1000, _NEVER_MS))
 
     @property
     def is_current(self) -> bool:
-        """Whether this master may authenticate callers and answer them from its own state."""
+        """Return whether this master may authenticate callers and answer them from its own state."""
         return time.monotonic() - self._confirmed_s <= self._current_s or self._is_own_quorum()
 
     def _is_own_quorum(self) -> bool:

@@ -1,4 +1,4 @@
-"""Who this master is, kept in its data directory: member id, address, and the cluster it belongs to.
+"""Stores this master's member ID, address and cluster in its data directory.
 
 A directory made by another member is refused: a log that changed hands could vote twice.
 """
@@ -66,7 +66,7 @@ def keep_joining(config: MasterConfig) -> MasterConfig:
 
 
 def load_identity(data_dir: Path, *, address: str) -> Identity:
-    """The identity in `data_dir`, or a fresh one when the directory is new.
+    """Return the identity in `data_dir`, or a fresh one when the directory is new.
 
     A fresh one is not saved yet: nothing is claimed before the address is known to be free. Raises
     `UserError` when the directory belongs to a master with another address or to a worker.

@@ -39,8 +39,8 @@ async def check_it_is_gone(identity: Identity) -> None:
 
 
 async def serving(state: State, *, own: Collection[str]) -> Welcome | None:
-    """The greeting of a master of the cluster that `state` was restored from, if one answers; one with
-    a leader if there is any. `own` are this cluster's masters."""
+    """Return the greeting of a master of the cluster that `state` was restored from, if one answers; one
+    with a leader if there is any. `own` are this cluster's masters."""
     if state.restored is None:
         return None
     others = (one for one in state.restored.masters if one not in own)
@@ -48,8 +48,8 @@ async def serving(state: State, *, own: Collection[str]) -> Welcome | None:
 
 
 async def rival(state: State, *, own: Collection[str], down: Iterable[str]) -> Welcome | None:
-    """The other side of a split: a later copy at the address of a master that is `down`, or an original
-    with a leader that counts one of the `own` addresses among its masters."""
+    """Return the other side of a split: a later copy at the address of a master that is `down`, or an
+    original with a leader that counts one of the `own` addresses among its masters."""
     original, *found = await asyncio.gather(serving(state, own=own), *map(_greeting, down))
     for one in found:
         if one and one.cluster_id == state.cluster_id and one.age > age_of(state):
@@ -62,7 +62,7 @@ async def rival(state: State, *, own: Collection[str], down: Iterable[str]) -> W
 async def answering(
     addresses: Iterable[str], *, cluster_id: str, but_age: int | None = None
 ) -> Welcome | None:
-    """The greeting of a master of this cluster at one of the addresses, preferably one with a leader."""
+    """Return the greeting of a master of this cluster at these addresses, preferring one with a leader."""
     found = await asyncio.gather(*map(_greeting, addresses))
     same = [one for one in found if one and one.cluster_id == cluster_id and one.age != but_age]
     return max(same, key=lambda one: bool(one.leader), default=None)

@@ -1,4 +1,4 @@
-"""What a master is told when it starts, checked before anything is opened."""
+"""Defines a master's settings, which are checked before anything is opened."""
 
 from __future__ import annotations
 
@@ -45,21 +45,20 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def founders(self) -> tuple[str, ...]:
-        """The first members; none when it joins a cluster that exists."""
+        """Return the founding members, or none if this master joins an existing cluster."""
         return () if self.join else self.peers or (self.listen,)
 
     @property
     def others(self) -> tuple[str, ...]:
-        """The other masters, in order."""
         return tuple(peer for peer in self.peers if peer != self.listen)
 
     def bound(self, address: str) -> str:
-        """Where the socket for an advertised address listens."""
+        """Return where the socket for an advertised address listens."""
         return join_address(self.bind, split_address(address)[1]) if self.bind else address
 
     @property
     def uses_tls(self) -> bool:
-        """Whether this master wants TLS: told so, reachable by others, or a member of a secure cluster."""
+        """Return whether TLS applies: it was requested, others can connect, or the cluster is secure."""
         if self.insecure:
             return self.tls
         if self.tls or self.token or self.own_files or (self.data_dir / CREDENTIALS).is_dir():
@@ -73,7 +72,7 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_lenient(self) -> bool:
-        """On the way from an open cluster to a secure one: TLS for who asks for it, open to the others."""
+        """Return whether TLS is optional for callers, as it is while an open cluster becomes secure."""
         return self.tls and self.insecure
 
     def check(self) -> None:

@@ -59,7 +59,7 @@ async def keep_garbage_small(
 
 
 def _collect_all() -> float:
-    """Returns the time that it took for each allocated block, which predicts the next pause."""
+    """Collect all garbage and return the seconds per allocated block, which predict the next pause."""
     blocks, begun_s = sys.getallocatedblocks(), time.thread_time()
     gc.unfreeze()
     gc.collect()
@@ -68,6 +68,6 @@ def _collect_all() -> float:
 
 
 def _new_objects() -> int:
-    """About how many objects there are more than at the last full collection."""
+    """Estimate the growth in the number of objects since the last full collection."""
     young, middle, old = gc.get_count()
     return young + THRESHOLDS[0] * (middle + (THRESHOLDS[1] + 1) * old)

@@ -79,7 +79,7 @@ async def post(
 
 
 def retry_after_s(value: str, *, now_s: float) -> float:
-    """What `Retry-After` asks for (RFC 9110, 10.2.3): seconds or a date; 0 when it says neither."""
+    """Parse `Retry-After` (RFC 9110, 10.2.3), seconds or a date, into seconds; 0 if it is neither."""
     if value.strip().isdecimal():
         return float(value)
     try:
@@ -89,7 +89,7 @@ def retry_after_s(value: str, *, now_s: float) -> float:
 
 
 def why_of(error: Exception) -> str:
-    """Why there was no conversation. Texts of such errors may have the address, so they are not used."""
+    """Describe a connection failure without the error's own text, which may contain the address."""
     number = getattr(error, "errno", None)
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not trusted: {error.verify_message}"

@@ -17,15 +17,15 @@ OURS: Final = frozenset(  # first parts of addresses that mean something to us
 
 
 class PublicUrl(NamedTuple):
-    """`origin` as browsers write it: lower case, no usual port; "" without a proxy. `path` is "" at the
-    root of the site, else "/below": never with a slash at its end."""
+    """Holds the `origin` as browsers write it: lower case, no default port; "" without a proxy. `path` is
+    "" at the root of the site, else like "/below", without a trailing slash."""
 
     origin: str = ""
     path: str = ""
 
     @classmethod
     def parse(cls, url: str) -> PublicUrl:
-        """What `--public-url` says. Raises `UserError`."""
+        """Parse `--public-url`. Raises `UserError`."""
         if not url:
             return cls()
         parts = urlsplit(url)
@@ -55,7 +55,7 @@ class PublicUrl(NamedTuple):
 
     @property
     def host(self) -> str:
-        """As a browser's header `Host` has it."""
+        """Return the host as a browser's `Host` header has it."""
         return urlsplit(self.origin).netloc
 
 

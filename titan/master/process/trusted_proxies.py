@@ -24,7 +24,7 @@ _HOST: Final = re.compile(r"[A-Za-z0-9._-]{1,255}(:\d{1,5})?|\[[0-9A-Fa-f:.]+\](
 
 
 class Origin(NamedTuple):
-    """Where a request began. `scheme` and `host` are "" when no proxy has told them."""
+    """Says where a request began. `scheme` and `host` are "" when no proxy has told them."""
 
     address: str
     scheme: str = ""
@@ -32,20 +32,20 @@ class Origin(NamedTuple):
 
 
 class TrustedProxies:
-    """`given`: addresses and networks, as `--trusted-proxy` names them. Raises `UserError`."""
+    """Trusts the addresses and networks of `--trusted-proxy`. Raises `UserError` for invalid ones."""
 
     def __init__(self, given: Iterable[str] = ()) -> None:
         self._networks = tuple(_network(each) for each in given)
 
     def trusts(self, address: str) -> bool:
-        """Whether what comes from there may speak for others."""
+        """Return whether the address is a proxy that may speak for others."""
         found = _address(address)
         return bool(found) and any(
             ipaddress.ip_address(found) in network for network in self._networks
         )
 
     def behind(self, request: web.Request) -> web.Request:
-        """The request as the person has sent it to the first proxy; the same one when none is trusted."""
+        """Return the request as the caller sent it to the first proxy, or unchanged if none is trusted."""
         if not self._networks or not self.trusts(request.remote or ""):
             return request
         found = self.origin(
@@ -70,7 +70,7 @@ class TrustedProxies:
         hosts: Sequence[str] = (),
         forwarded: Sequence[str] = (),
     ) -> Origin:
-        """Where the request began that `proxy` passes on with these headers.
+        """Find the origin of a request that `proxy` forwards with these headers.
 
         A proxy writes one of the two kinds and may let the caller's own header of the other kind through.
         Where they name different callers neither counts.
@@ -111,7 +111,7 @@ class TrustedProxies:
 
 
 def _at(values: Sequence[str], steps: int) -> Sequence[str]:
-    """What the proxy said that stands so many steps away; some say it once for all of them."""
+    """Return the value from the proxy `steps` hops away. Some proxies give one value for all hops."""
     return values[max(0, len(values) - max(1, steps)) :][:1]
 
 
@@ -132,7 +132,7 @@ def _unquoted(value: str) -> str:
 
 
 def _address(text: str) -> str:
-    """The address in "10.0.0.7", "10.0.0.7:4711", "2001:db8::1" or "[2001:db8::1]:4711"; "" without one."""
+    """Extract the IP address from "10.0.0.7", "10.0.0.7:4711", "::1" or "[::1]:4711", or return ""."""
     text = text.strip()
     if text.startswith("["):
         text = text[1:].partition("]")[0]

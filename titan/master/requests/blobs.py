@@ -29,7 +29,7 @@ from titan.wire.messages import (
 
 @dataclass(frozen=True, slots=True)
 class BlobRequests:
-    """A blob that the caller may not use counts as missing."""
+    """Serves blob transfers. A blob that the caller may not use counts as missing."""
 
     replica: Replica
     forwarding: LeaderForwarding
@@ -39,7 +39,7 @@ class BlobRequests:
     storage: StorageMonitor
 
     async def missing(self, message: BlobMissing, caller: Caller) -> Message:
-        """Which blobs would have to be uploaded."""
+        """List the blobs that the caller would have to upload."""
         at_leader = self.forwarding.at_leader
         if not self.files.restricts(caller.by):
             return await at_leader(message, self.ledger.missing, forwarded=caller.forwarded)
@@ -51,7 +51,7 @@ class BlobRequests:
         return BlobList(digests=tuple(one for one in message.digests if one in missing))
 
     async def offset(self, message: BlobOffset, caller: Caller) -> BlobAt:
-        """From where on a blob would have to be uploaded."""
+        """Return the offset from which the caller would have to upload a blob."""
         is_restricted = self.files.restricts(caller.by)
         at = await self.blobs.offset(message)
         return BlobAt(offset=0) if is_restricted and at.is_whole else at

@@ -1,4 +1,4 @@
-"""Incoming connections: who is let in, and which handler serves each role."""
+"""Admits incoming connections, and chooses the handler for each role."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class _JobHandler(ClientHandler):
 
 @dataclass(eq=False)
 class Connections:
-    """Callers are told to wait until `is_open`. `security` is None in an open cluster."""
+    """Admits connections once `is_open`; earlier callers must wait. An open cluster has no `security`."""
 
     replica: Replica
     member: LocalMember
@@ -83,7 +83,7 @@ class Connections:
         listener = await listen(address, self._on_hello, tls=security.credentials.server)
 
         def review(_index: int, events: Sequence[AnyEvent]) -> None:
-            """Whoever is shut out loses open connections too."""
+            """Close the open connections of callers who have lost access."""
             security.jobs.after(events)
             if any(isinstance(event, (TrustChanged, StateReplaced)) for event in events):
                 asyncio.get_running_loop().call_soon(security.review, listener.connections)
@@ -129,7 +129,7 @@ class Connections:
         return welcome, self._handler_for(connection, hello, EVERYBODY)
 
     def _admit(self, security: Security, connection: Connection, hello: Hello) -> Principal:
-        """A master that has restarted without a quorum does not know who may come in."""
+        """Authenticate a connection. A master that restarted without a quorum cannot know whom to admit."""
         forwarding = self.gateway.forwarding
         outage = forwarding.outage() if hello.role == ROLE_CLIENT else None
         try:

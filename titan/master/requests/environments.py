@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 async def ask_workers(
     state: State, sessions: Iterable[WorkerSession], message: AskEnvironments, *, notes: AuditNotes
 ) -> EnvironmentsSeen:
-    """Raises `NotFound` if the request names a worker that is not connected."""
+    """Ask workers about their environments. Raises `NotFound` if a named worker is not connected."""
     asked = [
         (worker, session)
         for session in sessions

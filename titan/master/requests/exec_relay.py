@@ -65,7 +65,7 @@ def authorize(state: State, message: Exec, by: Principal) -> Exec:
 def _check_job(
     state: State, run: Run, theirs: Authors, job: JobScope, *, reconstructs: bool
 ) -> None:
-    """A job reaches the jobs of its own authors, and others only if each of its authors could."""
+    """Let a job reach the jobs of its own authors, and others only if each of its authors could."""
     attempt = state.attempts.get(job.attempt)
     if attempt is None or not rights.is_below(state, run.id, job.run):
         raise AccessDenied("a job can exec only in its own run and in runs that it submitted")
@@ -207,7 +207,7 @@ class ExecRelay:
 
 
 def _detail(message: Exec) -> str:
-    """The audit entry. Only the names of variables: their values may be credentials."""
+    """Format the audit entry. It omits the values of variables, which may be credentials."""
     words = [readable(os.fsdecode(word[:AUDIT_CHARS_MAX])) for word in message.argv]
     command = shlex.join(["sh", *words] if message.is_shell else words) or "shell"
     about = (
@@ -228,7 +228,7 @@ def _job(state: State, namespace: str, name: RunId, job: JobId) -> tuple[Run, Jo
 
 
 def _worker_of(state: State, run: Run, job: Job, attempt: AttemptId) -> WorkerId:
-    """Raises `NotFound` for an attempt of another job, which the caller was not authorized for."""
+    """Find the attempt's worker. Raises `NotFound` for another job's attempt, which is not authorized."""
     live = state.attempts.get(attempt)
     if live is not None and (live.run, live.job) == (run.id, job.id):
         return live.worker

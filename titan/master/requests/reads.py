@@ -222,7 +222,7 @@ class Reads:
         return ReadDone(index=index, value=value, age_ms=age_ms, is_cut=is_cut)
 
     async def usage_report(self, query: GetUsage, by: Principal) -> UsageReport:
-        """Of the namespaces that the caller may view."""
+        """Report the usage of the namespaces that the caller may view."""
         await self.forwarding.catch_up()
         names = namespaces.viewable(self.replica.state, by, wanted=query.namespaces)
         if unknown := [name for name in query.namespaces if name not in names]:
@@ -247,7 +247,7 @@ class Reads:
         )
 
     async def describe(self, message: DescribeJob) -> Message:
-        """What a worker is told of a job, without secrets."""
+        """Return the order that a worker would get for a job, without secrets."""
         reading = Reading(self.history, message.namespace)
         await reading.include(message.run)
         if expired := reading.expired(message.run):
@@ -257,7 +257,7 @@ class Reads:
     # --- what only the leader knows -----------------------------------------------------------
 
     async def explain(self, message: ExplainJob) -> Message:
-        """Why a job waits, as the planner sees it."""
+        """Explain why a job waits, as the planner sees it."""
         await self.raft.read_index(timeout_s=READ_TIMEOUT_S)
         reading = Reading(self.history, message.namespace)
         view = await reading.answer(GetJob(job=message.job, run=message.run))
@@ -272,7 +272,7 @@ class Reads:
         return JobExplained(index=state.index, why=_encode(why))
 
     async def fleet(self, message: AskFleet) -> FleetStatus:
-        """How the workers fare and what waits. The leader's own answer is not encoded."""
+        """Report the workers' status and the waiting jobs. The leader's own answer is not encoded."""
         _FLEET_QUERY.require(self.replica.state.version)
         if self.proposer.leads:
             return await self._fleet(message)
@@ -296,7 +296,7 @@ class Reads:
         return msgspec.structs.replace(found, overview=overview)
 
     async def usage(self, message: GetStorage, caller: Caller) -> Message:
-        """Storage usage and budgets as the leader enforces them. An older leader cannot be asked."""
+        """Report storage usage and budgets as the leader enforces them, unless it is too old to ask."""
         if not message.stale:
             await self.forwarding.confirm()  # an old state may have an old version, too
         if message.stale or self.replica.state.version < Since.STORAGE_BUDGETS:

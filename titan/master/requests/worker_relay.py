@@ -28,7 +28,7 @@ REGISTER_TIMEOUT_S: Final = 2.0
 
 
 class WorkerRelay(Refusing):
-    """The handler of the worker's connection."""
+    """Handles the worker's side of the relay."""
 
     def __init__(
         self, leader: str, *, hello: Hello, blobs: BlobKeeper, tls: ssl.SSLContext | None = None
@@ -40,7 +40,7 @@ class WorkerRelay(Refusing):
         self._there: Connection | None = None
 
     def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
-        """A worker calls once: to register."""
+        """Relay the registration, which is a worker's only call."""
         if not isinstance(message, Register) or self._there is not None:
             return super().on_call(connection, message)
         return self._register(connection, message)
@@ -62,7 +62,7 @@ class WorkerRelay(Refusing):
     async def on_channel(
         self, connection: Connection, message: Message, channel: Channel
     ) -> Message:
-        """A worker fetches files."""
+        """Serve or relay a worker's download."""
         if isinstance(message, FetchResult) and self._there is not None:
             return await pass_on(self._there, message, channel)
         if not isinstance(message, GetBlob):
@@ -70,33 +70,33 @@ class WorkerRelay(Refusing):
         return await self._blobs.get(message, channel, may_fetch=True)
 
     def on_note(self, connection: Connection, message: Message) -> None:
-        """Results and heartbeats."""
+        """Relay results and heartbeats to the leader."""
         if self._there is not None and not self._there.is_closed:
             self._there.note(message)
 
     def on_closed(self, connection: Connection) -> None:
-        """The worker is gone."""
+        """Close the connection to the leader when the worker disconnects."""
         if self._there is not None:
             self._there.close()
 
 
 class _FromLeader(Refusing):
-    """What the leader says to the worker."""
+    """Handles the leader's side of the relay."""
 
     def __init__(self, worker: Connection) -> None:
         self._worker = worker
 
     def on_note(self, connection: Connection, message: Message) -> None:
-        """Orders."""
+        """Relay the leader's orders to the worker."""
         if not self._worker.is_closed:
             self._worker.note(message)
 
     async def on_channel(
         self, connection: Connection, message: Message, channel: Channel
     ) -> Message:
-        """Logs, transient results and exec sessions."""
+        """Relay requests for logs, transient results and exec sessions."""
         return await pass_on(self._worker, message, channel)
 
     def on_closed(self, connection: Connection) -> None:
-        """The leadership is over, or the way to the leader."""
+        """Disconnect the worker when the leadership or the connection to the leader ends."""
         self._worker.close()

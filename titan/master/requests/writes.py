@@ -139,19 +139,19 @@ class Writes:
         return done
 
     async def _write_pool(self, message: Write, command: SetPool, by: Principal) -> Message:
-        """Providers check their pools here, because apply must not depend on installed plug-ins."""
+        """Let the provider check a pool first, because apply must not depend on installed plug-ins."""
         await self.forwarding.catch_up()
         await self.providers.check(self.replica.state, command, by)
         return await self._write(message, command)
 
     def _names_files(self, command: ClientCommand, by: Principal) -> bool:
-        """A cheap filter. The client's own encoding of the command may not be the canonical one."""
+        """Test cheaply for digests, in a fresh encoding because the client's may not be canonical."""
         return self.files.restricts(by) and _DIGEST in encode_command(command)
 
     def _admit_write(
         self, message: Write, command: ClientCommand, by: Principal
     ) -> tuple[Write, Principal]:
-        """The write in its namespace, and the caller with its rights there."""
+        """Return the write in its namespace, and the caller with its rights there."""
         if command.rules.scope is CLUSTER:
             return msgspec.structs.replace(message, namespace=""), by
         if any(
@@ -164,7 +164,7 @@ class Writes:
     async def _write_checked(
         self, message: Write, command: ClientCommand, by: Principal
     ) -> Message:
-        """For callers whose rights depend on what the command is about."""
+        """Authorize and write a command for a caller whose rights depend on its subject."""
         if any(run not in self.replica.state.runs for run in rights.runs_of(command, by)):
             await self.forwarding.catch_up()
         if self._names_files(command, by):
@@ -185,7 +185,7 @@ class Writes:
     async def _write_of_worker(
         self, message: Write, command: ClientCommand, by: Principal
     ) -> Message:
-        """A worker stores logs, reports on its volumes, and publishes its attempts' checkpoints."""
+        """Authorize and write a worker's logs, volume reports, or its attempts' checkpoints."""
         worker_access.check_write(self.replica.state, command, by)
         await self.files.check_command(command, by)
         if isinstance(command, KeepLogs | WorkerReport):
@@ -225,7 +225,7 @@ class Writes:
         return self._at_leader(message, command, forwarded=forwarded)
 
     async def _refuse_for_version(self, error: Unavailable) -> Message:
-        """Clients wait for an upgrade that is under way, but a held version does not rise by itself."""
+        """Raise `Conflict` if the version is held, since clients would wait in vain for the upgrade."""
         if holding := await self.holding():
             hint = (
                 f"restart {', '.join(holding)} without --hold-version, which rules out a rollback"
@@ -283,8 +283,8 @@ class Writes:
         return message.namespace or own
 
     def _namespace_of(self, message: Write) -> str:
-        """What the proposal says. The state machine does not look at one that says nothing and has no
-        client, or comes while there are no namespaces: a qualified name must not get past it that way."""
+        """Return the proposal's namespace. The state machine does not check a proposal without one if it
+        has no client or there are no namespaces, so a qualified name must not get past that way."""
         state = self.replica.state
         if state.version < Since.NAMESPACES:
             return ""  # no master has admitted another than the default one
@@ -293,7 +293,7 @@ class Writes:
         )
 
     def _trace_of(self, message: Write, command: ClientCommand) -> str:
-        """The trace that a run continues, if the command starts one."""
+        """Return the trace that a run continues, if the command starts one."""
         if not isinstance(command, SubmitRun | SubmitSaved | TriggerSchedule):
             return ""
         found = traceparent.read(message.trace)
@@ -301,7 +301,7 @@ class Writes:
 
 
 def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Write, ClientCommand]:
-    """The write in the name of who was proved to ask, whatever it says itself."""
+    """Sign the write with the authenticated caller's name, whatever name it claims."""
     need(by, command.rules.permission.right, what=command.rules.permission.about)
     if by.job is not None:
         return _signed_by_job(message, command, by, by.job)
@@ -322,7 +322,7 @@ def _signed(message: Write, command: ClientCommand, by: Principal) -> tuple[Writ
 def _signed_by_job(
     message: Write, command: ClientCommand, by: Principal, job: JobScope
 ) -> tuple[Write, ClientCommand]:
-    """The write of a job, in its author's name. It is refused once the attempt is superseded."""
+    """Sign a job's write with its author's name. It is refused once the attempt is superseded."""
     if message.attempt not in (0, job.attempt):
         raise AccessDenied("a job cannot write on behalf of another job")
     message = msgspec.structs.replace(message, attempt=job.attempt, token="")
@@ -333,7 +333,7 @@ def _signed_by_job(
 
 
 def _known(message: Write, command: SavePipeline, *, version: int) -> tuple[Write, SavePipeline]:
-    """The write without what older masters cannot read and can do without: how numbers are typed."""
+    """Strip from the write what older masters cannot read and can do without: the types of numbers."""
     known = known_to(command, version=version)
     if known is command:
         return message, command
@@ -343,7 +343,7 @@ def _known(message: Write, command: SavePipeline, *, version: int) -> tuple[Writ
 def _when_settled(
     answer: Answer, *, otherwise: Callable[[], Awaitable[Message]]
 ) -> asyncio.Future[Message]:
-    """The reply as a future, so that a write costs no task of its own.
+    """Return the reply as a future, so that a write costs no task of its own.
 
     A write that was not taken because the leadership is on its way to another master goes there
     by `otherwise`: whoever hands over on purpose fails nobody.
@@ -383,7 +383,7 @@ _Start = TypeVar("_Start", bound=SubmitSaved | TriggerSchedule)
 
 
 def _date_given(state: State, command: SubmitSaved, pipeline: str) -> str:
-    """A rerun with the same parameter keeps the date that it had."""
+    """Return the date that the parameters give. A rerun with the same parameter keeps its old date."""
     saved = state.pipelines.get(pipeline)
     version = saved and saved.versions.get(command.version or saved.latest.number)
     if not version or not (day := date_parameter(version.inputs)):

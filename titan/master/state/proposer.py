@@ -51,7 +51,7 @@ Answer = asyncio.Future[Settled]
 
 
 def write_done(settled: Settled) -> WriteDone:
-    """What the client hears that asked for it."""
+    """Convert a command's outcome to the reply for its client."""
     outcome = settled.outcome
     if isinstance(outcome, Rejected):
         return WriteDone(index=settled.index, rejected=outcome.code, why=outcome.why)
@@ -97,7 +97,6 @@ class Proposer:
 
     @property
     def leads(self) -> bool:
-        """Whether proposals are accepted now."""
         return self._epoch != 0
 
     async def open_epoch(self, command: OpenEpoch) -> Settled:
@@ -115,7 +114,7 @@ class Proposer:
         self._open_listeners.append(listener)
 
     def close_epoch(self) -> None:
-        """The leadership is over: refuse what waits and what comes."""
+        """Refuse waiting and future proposals, because the leadership has ended."""
         self._epoch = 0
         waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
         for one in (*waiting, *self._held_back.clear()):
@@ -253,13 +252,13 @@ class Proposer:
 
 
 def _request_of(one: _Waiting) -> tuple[str, int] | None:
-    """What a client's retries have in common."""
+    """Return the client and request number, which all retries of a write share."""
     proposal = msgspec.msgpack.decode(one.proposal, type=Proposal)
     return (proposal.client, proposal.request) if proposal.client else None
 
 
 def _is_essential(proposal: bytes) -> bool:
-    """Whether it may use the reserve of a full disk."""
+    """Return whether the proposal may use the reserve of a full disk."""
     command = msgspec.msgpack.decode(proposal, type=Proposal).command
     steps = command.essential_steps()
     return steps > 0 and (len(proposal) <= steps * ESSENTIAL_BYTES_MAX or not command.client_may)
@@ -291,7 +290,7 @@ class DeferredProposals:
         self._count += 1
 
     def take_free(self, unsettled: Container[RunId]) -> list[_Waiting]:
-        """The next proposals about runs that are settled, some of each."""
+        """Remove and return the next few proposals of each run that has settled."""
         free: list[_Waiting] = []
         for run in [run for run in self._by_run if run not in unsettled]:
             line = self._by_run[run]
@@ -302,7 +301,7 @@ class DeferredProposals:
         return free
 
     def clear(self) -> list[_Waiting]:
-        """All of them, by run."""
+        """Remove and return all proposals, grouped by run."""
         every = [one for line in self._by_run.values() for one in line]
         self._by_run, self._count = {}, 0
         return every

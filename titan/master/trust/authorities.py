@@ -1,4 +1,4 @@
-"""Replacing the cluster's authority while everybody works: the leader's side.
+"""Rotates the cluster's CA on the leader, without interrupting work.
 
 A rotation is one command; all that follows is derived from the state, by whoever leads. Workers are told to
 renew, masters and people renew by themselves (`titan/master/trust/tls.py`), and an old authority is dropped
@@ -100,7 +100,7 @@ class Authorities:
             )
 
     def _left_over(self) -> Key | None:
-        """The key of a leader that died before it could announce it."""
+        """Return the key of a leader that died before it could announce it."""
         newest = self._keyring.newest(AUTHORITY)
         return None if newest is None or newest.id in self._state().trust.roots else newest
 
@@ -145,7 +145,8 @@ class CaRotation(LeaderService):
                     log.info("CA %s is no longer in use", digest[:12])
 
     def _who_needs(self, digest: str) -> Iterator[str]:
-        """Masters always count: whoever is off could not come back. Others do unless there is a hurry."""
+        """Yield the holders that need a CA. Offline masters always count, as they could not come back.
+        Other offline holders count unless the rotation is urgent."""
         state, members = self.term.state, self.members()
         yield from (f"master/{one}" for one in members if f"master/{one}" not in state.certificates)
         for holder in holders(state, digest):
@@ -161,7 +162,7 @@ class CaRotation(LeaderService):
         return role == "worker" and worker is not None and worker.online
 
     async def _forget_keys(self) -> None:
-        """Keys of authorities that were dropped; a newer one may be about to be announced."""
+        """Delete the keys of dropped authorities. Keep newer ones, which may be about to be announced."""
         trust = self.term.state.trust
         if trust.issuer not in self.keyring:
             return

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def need_sign_ins(sign_ins: SignIns | None) -> SignIns:
-    """Raises `Conflict` in an open cluster."""
+    """Return `sign_ins`, or raise `Conflict` in an open cluster."""
     if sign_ins is None:
         raise Conflict(
             "this cluster is insecure: authentication is disabled",
@@ -39,7 +39,7 @@ def need_sign_ins(sign_ins: SignIns | None) -> SignIns:
 
 
 class JoinerHandler(Refusing):
-    """The handler of a connection of somebody who is not known yet, or who renews."""
+    """Serves a caller that has no certificate yet, or renews one."""
 
     def __init__(
         self, security: Security, routes: LeaderForwarding, *, now_ms: Callable[[], int]

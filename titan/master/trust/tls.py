@@ -115,7 +115,7 @@ _SPEAKS_AS: Final = {"worker": ROLE_WORKER, "master": ROLE_PEER}  # in its own n
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cluster:
-    """What `Security` needs of the parts that are made after it, because they use its certificate."""
+    """Gives `Security` the parts that are created after it, because they use its certificate."""
 
     routes: LeaderForwarding
     leads: Callable[[], bool]  # whether this master does
@@ -127,7 +127,7 @@ class Cluster:
 
 
 class Security:
-    """Of one master in a secure cluster. `state` is this master's own."""
+    """Manages a master's certificates and authenticates its callers. `state` is this master's own."""
 
     cluster: Cluster  # set before `prepare`
 
@@ -178,7 +178,7 @@ class Security:
             self._certify_itself(authority)
 
     def _certify_itself(self, authority: Authority) -> None:
-        """A new certificate by the key ring: after days without power nobody else has a valid one."""
+        """Issue a certificate from the key ring: after days without power, no peer has a valid one."""
         known = self.credentials.roots if self.credentials.exist else authority.certificate
         made, key = self._made_by(authority)
         try:
@@ -201,8 +201,8 @@ class Security:
         return made, certificates.key_pem(key)
 
     def _own_authority(self) -> Authority | None:
-        """The one that signed this master's certificate, else the newest of the key ring: also when that
-        was put here, machines and people whom it let in stay in."""
+        """Return the CA that signed this master's certificate, or else the newest in the key ring. Machines
+        and users that it admitted keep their access, even if the key ring was copied here."""
         issuer = (
             certificates.issuer_of(self.credentials.certificate) if self.credentials.exist else ""
         )
@@ -234,7 +234,7 @@ class Security:
                     await self._has_changed.wait()
 
     async def _look_after(self) -> bool:
-        """Whether nothing is left to do before the next look."""
+        """Bring the CA and certificates up to date, and return whether nothing is left to do."""
         if self.credentials.own_files is not None:
             return await self._trust_own()
         if not self._state().trust.issuer:
@@ -263,7 +263,7 @@ class Security:
         return True
 
     async def _repeat_rotations(self) -> None:
-        """A restored backup can be older than CA rotations that the key ring and all clients have seen."""
+        """Repeat the CA rotations that a restored backup lacks, but the key ring and clients have seen."""
         issuer = self.keyring.get(self._state().trust.issuer)
         newer = [k for k in self.keyring.keys if k.kind == AUTHORITY and k.made_ms > issuer.made_ms]
         if not newer or not self.credentials.exist:
@@ -284,8 +284,8 @@ class Security:
         self._is_locked_out = is_locked_out
 
     async def _announce_again(self) -> None:
-        """A restored backup names an authority that was replaced since: everybody has certificates of the
-        one in the key ring. Raises `KeyringMissing` without any, `NotLeader` where others do this."""
+        """Announce the key ring's CA, whose certificates everybody has, if a restored backup names an older
+        one. Raises `KeyringMissing` without a CA, and `NotLeader` on a follower."""
         mine = self.keyring.newest(AUTHORITY)
         if mine is None:
             raise KeyringMissing(
@@ -304,7 +304,7 @@ class Security:
         )
 
     async def _trust_own(self) -> bool:
-        """The company's authority signs for everybody; the cluster only notes that it is a safe one."""
+        """Record the external CA that signs for everybody, which only marks the cluster as secure."""
         roots = self.credentials.roots
         digest = next(iter(certificates.digests_of(roots)), "")
         if digest not in self._state().trust.roots and self.cluster.leads():
@@ -331,7 +331,7 @@ class Security:
         await self._record(Holder("master", self._member_id), issuer, self.credentials.certificate)
 
     def _certify_pages(self, trust: Trust) -> None:
-        """Programs that have the old authority in a file go on until it is dropped."""
+        """Serve HTTPS under the old CA until it is dropped, for programs that have it in a file."""
         old = [
             digest for digest in trust.roots if digest != trust.issuer and digest in self.keyring
         ]
@@ -372,7 +372,7 @@ class Security:
         await self._invite(mine.id)
 
     def _lacks_admin(self) -> bool:
-        """Whether nobody can let anybody in any more: the first tokens ended before they were used."""
+        """Return whether nobody can grant access any more, as the first tokens expired unused."""
         trust, now_ms = self._state().trust, int(_now().timestamp() * 1000)
         has_token = any(
             one.role == "admin" and not one.is_over(now_ms=now_ms) for one in trust.tokens.values()
@@ -401,7 +401,7 @@ class Security:
         self._is_invited.set()
 
     async def invited(self, installer_url: str) -> tuple[str, ...]:
-        """How others join; waits until this master has made tokens for it, for ever where it does not."""
+        """Return the instructions for joining once this master has made tokens, which may be never."""
         await self._is_invited.wait()
         self._is_invited.clear()
         master, worker, admin = self._tokens
@@ -430,7 +430,7 @@ class Security:
     # --- others -------------------------------------------------------------------------------
 
     def admit(self, connection: Connection, hello: Hello) -> Principal:
-        """Whom the greeting comes from, as its certificate proves. Raises `AccessDenied`."""
+        """Authenticate a greeting by its certificate. Raises `AccessDenied`."""
         if not connection.is_encrypted:
             if self._config.is_lenient:
                 return EVERYBODY
@@ -473,7 +473,7 @@ class Security:
         return certificates.holder_of(connection.peer_names)
 
     def _is_trusted(self, issuer: str) -> bool:
-        """For connections that are older than a change: TLS has checked the signature of others."""
+        """Check the issuer of a connection that predates a change of CAs. TLS has checked newer ones."""
         roots = self._state().trust.roots.values()
         if not issuer or self.credentials.own_files is not None:
             return True
@@ -481,12 +481,12 @@ class Security:
 
     @property
     def authorities(self) -> tuple[str, ...]:
-        """The digests of those that count; the first one signs."""
+        """Return the digests of the trusted CAs, with the signing one first."""
         trust = self._state().trust
         return (*filter(None, [trust.issuer]), *(one for one in trust.roots if one != trust.issuer))
 
     def review(self, connections: Iterable[Connection]) -> None:
-        """The trust has changed: end connections of those who may now do something else, or nothing."""
+        """Close the connections whose callers have other rights, or none, after a change of trust."""
         self._has_changed.set()
         for connection in tuple(connections):
             if connection.is_closed or connection not in self._let_in:
@@ -532,29 +532,29 @@ class Security:
         return of_user(holder.id, user, how="certificate")
 
     def _refusal(self, reason: str, **facts: str) -> TitanError:
-        """What the state says against somebody; a master that was off may be told otherwise in a moment."""
+        """Build a refusal, or a retryable error if this master's access rules may be out of date."""
         if time.monotonic() - self._caught_up_s > FRESH_S:
             self._has_changed.set()
             return Unavailable("this master is still syncing access rules from the other masters")
         return distrust(reason, **facts)
 
     def joiner(self) -> JoinerHandler:
-        """The handler for somebody who is not known yet."""
+        """Create the handler for a caller that has no certificate yet."""
         return JoinerHandler(
             self, self.cluster.routes, now_ms=lambda: int(_now().timestamp() * 1000)
         )
 
     def roots(self) -> bytes:
-        """The authorities that count, as PEM."""
+        """Return the trusted CAs as PEM."""
         return b"".join(root.certificate for root in self._state().trust.roots.values())
 
     def vouched_roots(self) -> bytes:
-        """The same, and what older ones say of newer ones: for whoever was away meanwhile."""
+        """Return the trusted CAs with their cross-signatures, for callers that missed a rotation."""
         vouchers = (root.voucher for root in self._state().trust.roots.values())
         return (self.roots() or self.credentials.roots) + b"".join(vouchers)
 
     async def enrolled(self, message: Enroll) -> Enrolled:
-        """A certificate for whoever shows a token that works."""
+        """Issue a certificate to a caller with a valid token."""
         token = Token.parse(message.token)
         is_named = bool(message.id) or token.role == "user"  # an invitation has its own name
         if not is_named or len(message.id) > NAME_CHARS_MAX or not message.id.isprintable():
@@ -591,7 +591,7 @@ class Security:
         return await self._issued(message.request, holder, hosts=message.hosts, keys=keys)
 
     def launch_token(self, launch: str) -> str:
-        """By which the worker of a launch joins, and nobody else; "" where workers need none."""
+        """Return the token with which only this launch's worker can join; "" if workers need none."""
         issuer = self._state().trust.issuer
         if not issuer or self.credentials.own_files is not None:
             return ""
@@ -607,7 +607,7 @@ class Security:
         return await self._issued(message.request, holder, hosts=(), keys=b"", launch=launch)
 
     async def renewed(self, connection: Connection, message: Renew) -> Enrolled:
-        """The next certificate for whom the present one names."""
+        """Issue a new certificate to the holder of the present one."""
         if not connection.peer_names:
             raise AccessDenied("only the holder of a certificate can renew it")
         await self.cluster.catch_up()  # an older state would lead back to an older authority
@@ -634,7 +634,7 @@ class Security:
         return issued
 
     async def certify(self, name: str, request: bytes) -> Enrolled:
-        """A certificate for somebody whom a provider knows, for as long as a session lasts."""
+        """Issue a certificate to a single sign-on user, valid for the length of a session."""
         holder = Holder("client", name, since=self._state().trust.users[name].added_at)
         return await self._issued(request, holder, hosts=(), keys=b"", valid=SESSION)
 
@@ -666,7 +666,7 @@ class Security:
 
 
 def new_authority_key(listen: str, *, now: datetime.datetime) -> Key:
-    """A new authority, for the key ring."""
+    """Create a new CA for the key ring."""
     made = Authority.found(f"Titan cluster of {listen}", now=now)
     return Key(
         id=certificates.digest_of(made.certificate),
@@ -678,7 +678,7 @@ def new_authority_key(listen: str, *, now: datetime.datetime) -> Key:
 
 
 def rotation(old: Key, new: Key, *, keep_ms: int = 0) -> RotateAuthority:
-    """The command that replaces one CA by another, cross-signed for clients that are offline."""
+    """Build the command that replaces one CA by another, cross-signed for clients that are offline."""
     return RotateAuthority(
         digest=new.id,
         certificate=new.certificate,
