@@ -1,5 +1,5 @@
-"""Open runs, the calls of tasks, and the items that generators yield. Handlers: `open_runs.py` and
-`added.py` in `titan/fsm/runs`, and `titan/fsm/tasks/call_records.py`."""
+"""Open runs, the calls of tasks, and the items that generators yield. Handlers: `runs/open_runs.py`,
+`inputs/added_jobs.py` and `tasks/call_records.py` in `titan/fsm`."""
 
 from __future__ import annotations
 

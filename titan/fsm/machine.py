@@ -136,7 +136,7 @@ class Result(msgspec.Struct, frozen=True):
 
     outcomes: tuple[Outcome, ...]  # one per proposal, in order
     events: tuple[AnyEvent, ...]  # of all of them, in order
-    steps: int = 0  # how many edges and jobs their effects reached; see `propagation/pending.py`
+    steps: int = 0  # how many edges and jobs their effects reached; see `graph/propagation.py`
 
 
 class Machine:

@@ -60,7 +60,7 @@ def deadline_of(deadline: Duration | None, deadline_s: float | None) -> float:
 class ClientCore:
     """One client of a cluster: its session and its transport. Belongs to one event loop.
 
-    `masters`: "host:port,host:port" or a list; by default from the environment (`discovery.py`).
+    `masters`: "host:port,host:port" or a list; by default from the environment (`transport/discovery.py`).
     `deadline`: how long every call is retried through failovers. `who`: what it says of itself in the
     audit, by default the program, the user and the machine.
     Inside a task every write carries the id of the attempt that this process is just then, and is

@@ -2495,7 +2495,7 @@ class TitanClient(ClientBase):
         """
         self._call(self._there().delete_volume(name, allow_two_writers=allow_two_writers))
 
-    # --- transport/session.py ---------------------------------------------------------------------
+    # --- session.py -------------------------------------------------------------------------------
 
     @property
     def namespace(self) -> str:

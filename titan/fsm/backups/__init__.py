@@ -1,1 +1,1 @@
-"""Backups that the cluster makes by itself: where, when, and how they went."""
+"""Records scheduled backups and their outcomes, and advances the counters of a restored state."""

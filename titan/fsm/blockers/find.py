@@ -31,7 +31,7 @@ from titan.spec.namespaces import plain
 _WORKER: Final = Blocker(BlockerKind.WORKER, Wake.CAPACITY_FREED)
 EXIT: Final = Blocker(
     BlockerKind.DELAY, Wake.JOB_ENDS
-)  # of an earlier process: `services/exits.py`
+)  # of an earlier process: `replicas/exits.py`
 _DATE: Final = Blocker(BlockerKind.DATE, Wake.RUN_ENDS)
 
 

@@ -1,1 +1,1 @@
-"""Budgets: what trees of runs may use, who pays for a job, and what waits for money."""
+"""Tracks what trees of runs may use and have spent. `jobs/payments.py` pays for waiting jobs."""

@@ -1,4 +1,4 @@
-"""Budgets: what a tree of runs may use, and the debits. `payments.py` lets people and time change it.
+"""Budgets: what a tree of runs may use, and the debits. `jobs/payments.py` lets people and time change it.
 
 A run is under its own budget, those of the run that started it (a sub-run, or one that a task has
 submitted) and that of its agent run. Jobs are debited in the very apply that adds them, once: retries

@@ -3,7 +3,7 @@
 Only pipelines that have a date trigger, or are upstream of one, have a ledger. It outlasts their runs, so
 retention neither blocks a date nor runs it twice. Here runs are held when they begin, and results become
 outdated when what they were made from changes. The leader reads the ledger, and proposes to release and
-start runs (`dates.py`): since it compares states and not events, order and repeats do not matter.
+start runs (`triggers/dates.py`): since it compares states and not events, order and repeats do not matter.
 """
 
 from __future__ import annotations

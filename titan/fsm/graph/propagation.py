@@ -23,7 +23,7 @@ command back and proposes it again when the run is settled. Of a lock inside the
 commands inside the state, the first needs no second kind of outcome and no order of its own.
 
 Owns the bookkeeping. What the work does is in `jobs/lifecycle.py`, `cancel.py`, `retry.py` and `apply.py`;
-`resume.py` goes on with it.
+`runs/resume.py` goes on with it.
 """
 
 from __future__ import annotations

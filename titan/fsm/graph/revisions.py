@@ -1,7 +1,8 @@
 """Revisions, the history of a run's graph: what changed, newest last, within bounds.
 Runs that never change have none.
 
-Owns `State.histories`. What a revision did is told by `views.py`, and undone by `edits.py`.
+Owns `State.histories`. What a revision did is told by `mutations/views.py`, and undone by
+`mutations/edits.py`.
 """
 
 from __future__ import annotations

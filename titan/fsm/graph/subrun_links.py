@@ -2,7 +2,7 @@
 
 Ending a sub-run ends a job elsewhere, and cancelling a job cancels runs below it. Neither happens within
 the same command: the pair is noted here as a timer that is due, so that a command never reaches further
-than its own run. What the look does is in `subruns.py`.
+than its own run. What the look does is in `pipelines/subruns.py`.
 """
 
 from __future__ import annotations

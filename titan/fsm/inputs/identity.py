@@ -1,7 +1,8 @@
 """`input_identity`: the one definition of what a job is given.
 
-Cached results (`cache.py`) and checkpoints, steps, recorded waits and added jobs (`progress.py`) are valid
-only under it. A foreach item is part of its instance's environment; `lists.py` keeps it current.
+Cached results (`jobs/cache.py`) and checkpoints, steps, recorded waits and added jobs (`progress.py`) are
+valid only under it. A foreach item is part of its instance's environment; `mutations/foreach_lists.py`
+keeps it current.
 """
 
 from __future__ import annotations

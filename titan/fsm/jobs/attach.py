@@ -1,6 +1,7 @@
 """Jobs join a run: numbers, edges and counts. The run may be visible or still under construction.
 
-The jobs have been checked, one by one by `admission.py` and as a graph by `graph.py`. No handlers here.
+The jobs have been checked, one by one by `rules/admission.py` and as a graph by `graph/validation.py`. No
+handlers here.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The result cache: a job with `cache` is not run if an earlier run had the same input identity.
 
 An entry points to the job that has the result, or has a copy once that run is archived: see
-`cached_results.py`.
+`inputs/cached_results.py`.
 """
 
 from __future__ import annotations

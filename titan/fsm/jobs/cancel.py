@@ -1,6 +1,6 @@
 """Cancels a run, or a job with all that depends on it. What is cancelled stays so until retried.
 
-Either may reach further than one entry does: then it is an operation of its run (`propagation/pending.py`).
+Either may reach further than one entry does: then it is an operation of its run (`graph/propagation.py`).
 """
 
 from __future__ import annotations

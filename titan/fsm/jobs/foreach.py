@@ -4,9 +4,9 @@ Nothing runs for the job itself. Once its trigger holds and `when` lets it, the 
 rerun changes it (`titan/fsm/mutations/foreach_lists.py`).
 Instances named `<id>.0`, `<id>.1`, … join the run in pieces that one entry can afford, with the
 parents of the job; they start as they come. With the last of them the job waits for all of them
-(`all_done`) instead, and then ends as they did. Each step is an answer of `conditions.py`, to a question
-that is asked at a settled run only, as jobs are added. The revision of the run stays what it was: nobody
-changed what was declared.
+(`all_done`) instead, and then ends as they did. Each step is an answer of `runs/conditions.py`, to a
+question that is asked at a settled run only, as jobs are added. The revision of the run stays what it was:
+nobody changed what was declared.
 """
 
 from __future__ import annotations

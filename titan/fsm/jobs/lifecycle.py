@@ -1,8 +1,9 @@
 """The life of a job: the one place where its state changes and counts, indices and events follow.
 
 Graphs come from users and may be 100,000 wide or deep, so effects travel along edges by a queue, never by
-recursion, and no further in one entry than its budget allows (`pending.py`). No handlers here: `submit.py`,
-`attempts.py`, `runs/cancel.py`, `runs/retry.py` and `due_timers.py` decide, this module carries out.
+recursion, and no further in one entry than its budget allows (`graph/propagation.py`). No handlers here:
+`submit.py`, `attempts.py`, `cancel.py`, `retry.py` and `cluster/due_timers.py` decide, this module carries
+out.
 """
 
 from __future__ import annotations

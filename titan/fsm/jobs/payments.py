@@ -180,7 +180,7 @@ def charge_cpu(turn: Turn, run: Run, cpu_us: int) -> None:
 
 
 def _cancel_all(turn: Turn, budget: RunBudget) -> None:
-    """Let every live run under the budget be cancelled, each in its turn (`runs/subrun_links.py`)."""
+    """Let every live run under the budget be cancelled, each in its turn (`graph/subrun_links.py`)."""
     why = f"budget {budget.name}: {budgets.why_empty(turn.state, budget)}"
     for name in budget.runs:
         if not turn.state.runs[name].ended_ms:

@@ -2,7 +2,7 @@
 
 The consumer is blocked and only the producer is reopened. If the producer's own inputs are gone too, the
 same happens when it is about to start, and so on up the lineage. The producer keeps its output and manifest
-meanwhile: other jobs go on seeing them, and `consistency.py` compares the new result with them.
+meanwhile: other jobs go on seeing them, and `transient/consistency.py` compares the new result with them.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ A sub-run goes with the run at the top of its family: until then it is not in `o
 The leader enforces limits by size, per namespace and per pipeline with `ExpireRuns`, and also the counts
 once several namespaces share them; the timer only passes over the runs that are kept longer.
 From version 8 on, a limit that nobody has set deletes nothing here:
-the leader moves the runs beyond it to the archive (`archive.py`).
+the leader moves the runs beyond it to the archive (`archive/segments.py`).
 """
 
 from __future__ import annotations

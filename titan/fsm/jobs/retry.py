@@ -4,7 +4,7 @@
 all descendants along: those that completed, and those that run now, which start over.
 
 A job is reopened only once every candidate above it is decided, so each is decided from states alone:
-parents that were reopened are PENDING by then. It may take several entries (`propagation/pending.py`).
+parents that were reopened are PENDING by then. It may take several entries (`graph/propagation.py`).
 """
 
 from __future__ import annotations

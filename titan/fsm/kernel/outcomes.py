@@ -27,7 +27,7 @@ class Rejected(msgspec.Struct, frozen=True):
     """The command had no effect. `code` is stable; `why` is for people, and no code may parse it.
 
     `settling` is no answer for anybody but the leader: it proposes the command again once `run` is
-    settled (`propagation/pending.py`). So it is not remembered either.
+    settled (`graph/propagation.py`). So it is not remembered either.
 
     Codes: unknown_run, unknown_job, unknown_worker, unknown_attempt, attempt_not_live, run_exists,
     run_over, duplicate_job, unknown_parent, cycle, invalid_job, not_supported, stage_incomplete,

@@ -1,7 +1,8 @@
 """The heap of timers: setting one, telling whether it still counts, sweeping out those that do not.
 
 A timer is never taken out of the middle of the heap. It counts only while the record it is about still
-names its due time, so a stale one fires into nothing. What a timer does when it is due: `due_timers.py`.
+names its due time, so a stale one fires into nothing. What a timer does when it is due:
+`cluster/due_timers.py`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Mutations of a live run: what a checked draft asks for happens in one piece, and the revision is noted.
 
-The graph changes within the entry. What follows along its edges may take several (`pending.py`): then it
-is an operation of the run, carried out in the order of `Mutating`. Adding jobs alone is `runs.add_jobs`.
+The graph changes within the entry. What follows along its edges may take several (`graph/propagation.py`):
+then it is an operation of the run, carried out in the order of `Mutating`. Adding jobs alone is
+`runs.add_jobs`.
 """
 
 from __future__ import annotations

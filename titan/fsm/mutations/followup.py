@@ -1,6 +1,6 @@
 """What follows from a change along the edges of a run: jobs that hear of it, are cancelled or run again.
 
-It may take several entries (`propagation/pending.py`), in the order of `Mutating`.
+It may take several entries (`graph/propagation.py`), in the order of `Mutating`.
 """
 
 from __future__ import annotations

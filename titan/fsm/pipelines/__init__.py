@@ -1,1 +1,1 @@
-"""Saved pipelines and their versions."""
+"""Stores saved pipelines and their versions, and starts them as runs and sub-runs."""

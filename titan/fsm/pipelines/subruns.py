@@ -1,8 +1,8 @@
 """Sub-runs: a job of type `pipeline` is a run of its own, made of a saved pipeline.
 
 The job starts it by itself, without a worker or a slot, is RUNNING while it lives, and ends as it does.
-What ends or cancels the other side is left to an entry of its own (`subrun_links.py`). A pipeline that
-runs itself ends at `SUBRUN_DEPTH_MAX`, one that does so twice at `SUBRUNS_PER_RUN_MAX`.
+What ends or cancels the other side is left to an entry of its own (`graph/subrun_links.py`). A pipeline
+that runs itself ends at `SUBRUN_DEPTH_MAX`, one that does so twice at `SUBRUNS_PER_RUN_MAX`.
 """
 
 from __future__ import annotations

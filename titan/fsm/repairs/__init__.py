@@ -1,1 +1,1 @@
-"""Repairs of runs: what one would do, and doing it."""
+"""Plans and applies repairs of runs. The preview is in `queries/repairs.py`."""

@@ -1,7 +1,8 @@
 """`RepairRun`: one run's part in a repair.
 
 `check` turns it into the same draft that `titan rerun`, `skip` and `dlq replay` make of their edits, and
-says what that will do. The preview (`views.py`) and the handler share it, so they cannot disagree.
+says what that will do. The preview (`queries/repairs.py`) and the handler share it, so they cannot
+disagree.
 """
 
 from __future__ import annotations

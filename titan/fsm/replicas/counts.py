@@ -1,7 +1,7 @@
 """The replicas of a service: which jobs they are, and how many there should be. Changes nothing.
 
 A version of a service is a run, and its replicas are jobs of that run. The declared job, `web`, lives as
-long as the version. The others, `web.1` and so on, are added and ended by `reconcile.py`.
+long as the version. The others, `web.1` and so on, are added and ended by `services/reconcile.py`.
 """
 
 from __future__ import annotations

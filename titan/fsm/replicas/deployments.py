@@ -1,5 +1,5 @@
 """Deployments of services: which version counts when one of the two ends. Changes no job but by timers, so
-that the life of jobs can call it. Beginning and finishing a replacement: `handlers.py`.
+that the life of jobs can call it. Beginning and finishing a replacement: `services/handlers.py`.
 """
 
 from __future__ import annotations

@@ -163,7 +163,7 @@ def _allowance(turn: Turn, run: Run, spec: JobSpec) -> str:
 
 
 def stop_soon(turn: Turn, run: Run, name: JobId) -> None:
-    """Have the live instances of a foreach job cancelled once the run is settled (`fail_fast.py`)."""
+    """Have the live instances of a foreach job cancelled once the run is settled (`jobs/fail_fast.py`)."""
     if name not in run.failing:
         run.failing[name] = turn.at.now_ms
         timers.set_timer(turn.state, timers.FAIL_FAST, run.id, name, due_ms=turn.at.now_ms)

@@ -27,7 +27,7 @@ def named(state: State, name: str, token: str = "") -> Author:
     user = state.trust.users.get(name)
     if user is not None:
         return Author(name, token, user.generation)
-    # The request may have been admitted just before the deletion: see `former.py`.
+    # The request may have been admitted just before the deletion: see `security/former.py`.
     keys = (key.split("/", 2) for key in reversed(state.trust.former))
     return Author(name, token, next((int(key[1]) for key in keys if key[2:] == [name]), 0))
 

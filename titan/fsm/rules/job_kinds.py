@@ -2,9 +2,9 @@
 
 Their demand asks for nothing and nobody, so they are told from others without reading their
 declaration. When nothing else is missing such a job is held (`Job.not_before_ms`) until the timer of
-that moment, and `due_timers.py` opens the gate or starts the sub-run: so one entry never begins more
-than a few, however many become ready at once. It is never ready in the planner's sense. Pure questions,
-no handlers.
+that moment, and `cluster/due_timers.py` opens the gate or starts the sub-run: so one entry never begins
+more than a few, however many become ready at once. It is never ready in the planner's sense. Pure
+questions, no handlers.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Multi-node jobs: one `Attempt` per rank, each on its own worker. `attempts.py` opens and closes them.
+"""Multi-node jobs have one `Attempt` per rank, each on its own worker. See `jobs/attempts.py`.
 
 The ranks of a try have consecutive ids and share a number and a fence. Rank 0 stands for the job: it is
 `Job.live`, holds the rendezvous port, records how the other ranks end, and supplies the output.

@@ -1,6 +1,6 @@
 """The five trigger rules: given its parents, may a job start, must it wait, or can it never start.
 
-Pure questions about a run. `lifecycle.py` acts on the answers.
+Pure questions about a run. `jobs/lifecycle.py` acts on the answers.
 """
 
 from __future__ import annotations

@@ -445,7 +445,7 @@ def _grown(turn: Turn, run: Run, cmd: AddJobs, *, count: int, again: Sequence[Jo
 
 # A task whose inputs have changed adds one of its jobs again, with another declaration.
 #
-# The job keeps its id, its history and its children. `added.py` decides when this is allowed.
+# The job keeps its id, its history and its children. `inputs/added_jobs.py` decides when this is allowed.
 
 
 def _why_not_replace(

@@ -3,7 +3,7 @@
 A run claims its keys when it is submitted or revived, a job once nothing else keeps it from starting; both
 hold them until they end. Keys are taken one by one, the smallest limit first, then by name: with one order
 for all, claims on several keys neither deadlock nor starve. Ending whoever is over a limit reaches into
-another run, so it is left to a timer (`eviction.py`).
+another run, so it is left to a timer (`jobs/eviction.py`).
 
 A holder lends its place to one descendant at a time (`holder_above`). A sub-run with its parent's key
 therefore starts, and its siblings still respect the limit.

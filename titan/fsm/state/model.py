@@ -211,7 +211,7 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     skipped: Since6[bool] = False  # as a whole, by `on_limit`: it has achieved nothing
     is_backfill: Since7[bool] = False  # started by a backfill of its schedule
     source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
-    # What was submitted: see `runs/submitted.py`.
+    # What was submitted: see `graph/submitted.py`.
     submitted_jobs: Since7[int] = 0  # the first so many of `jobs`; 0: not recorded
     submitted_specs: Since7[dict[JobId, bytes] | None] = None  # of those that have changed since
     submitted_budget: Since7[BudgetSpec | None] = None
@@ -226,17 +226,17 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
     rollout: Since7[Rollout | None] = None
     open_until_ms: Since7[int] = 0  # see `runs/open_runs.py`
     rerun_of: Since7[RunId] = RunId("")  # the run whose submission it repeats
-    saved_rules: Since8[int] = 0  # those of its saved pipeline: see `pipelines/rules.py`
+    saved_rules: Since8[int] = 0  # those of its saved pipeline: see `rules/declared_versions.py`
     description: Since8[str] = ""  # of its pipeline
     is_command: Since8[bool] = False  # see `RunView`
     authors: Since8[Authors] = ()  # of its jobs, unless that is `owner` alone
     date: Since8[str] = ""  # that it is for, such as 2026-12-01: see `titan/spec/dates.py`
     interval: Since8[Interval | None] = None  # only with a date, and only from a schedule's times
-    # See `jobs/tolerance.py`.
+    # See `results/tolerance.py`.
     tolerated: Since8[dict[JobId, JobId]] = {}  # failed job → its foreach job or caller, or ""
     partial: Since8[dict[JobId, int]] = {}  # completed job → how many of its parts have failed
     failing: Since8[dict[JobId, int]] = {}  # foreach job → when its instances are cancelled
-    # Not None while it waits for other dates (`triggers/ledger.py`): the timers that wait with it.
+    # Not None while it waits for other dates (`dates/ledger.py`): the timers that wait with it.
     held_timers: Since8[list[tuple[int, int, str, tuple[str, ...]]] | None] = None
     stopped: Since8[dict[JobId, None]] = {}  # the instances that `fail_fast` has cancelled
 
@@ -245,16 +245,16 @@ class Run(msgspec.Struct, kw_only=True, array_like=True):
         """Whether it starts nothing until its pipeline's date trigger releases it."""
         return self.held_timers is not None
 
-    marks: Since8[dict[JobId, Mark]] = {}  # see `jobs/marks.py`
+    marks: Since8[dict[JobId, Mark]] = {}  # see `graph/marks.py`
     kept: Since8[dict[JobId, int]] = {}  # completed jobs → the older version that they ran
-    replaced_by: Since8[RunId] = RunId("")  # see `repairs/superseded.py`
+    replaced_by: Since8[RunId] = RunId("")  # see `dates/superseded.py`
     uses_dates: Since8[bool] = False  # see `inputs/dated.py`
-    sources: Since8[ParameterSources | None] = None  # see `pipelines/parameters.py`
+    sources: Since8[ParameterSources | None] = None  # see `dates/parameters.py`
     generation: Since8[int] = 0  # of `owner`
     repeats_date: Since8[bool] = False  # its date may have run before: see `inputs/dated.py`
     cause: Since8[RunId] = RunId("")  # the run with a date whose end has triggered it
     is_uncached: Since8[bool] = (
-        False  # it builds on an exception in another run: see `inputs/cache.py`
+        False  # it builds on an exception in another run: see `jobs/cache.py`
     )
     spells: Since8[dict[int, Spell] | None] = None  # of attempts that their jobs have dropped
     is_detached: Since10[bool] = False  # its first job is a detached call
@@ -281,12 +281,12 @@ class Attempt(msgspec.Struct, kw_only=True):
     returns: Since6[int] = 0  # how often it has got its slot back
     borrows_cards: Since6[bool] = False  # it may have been given GPUs of attempts that wait
     prepaid: Since6[dict[str, int]] = {}  # by rate that it spends of: the rest of its estimate
-    rank: Since7[int] = 0  # in a multi-node job: see `jobs/ranks.py`
+    rank: Since7[int] = 0  # in a multi-node job: see `rules/ranks.py`
     ranks: Since7[tuple[RankRecord, ...]] = ()  # of rank 0 only: all of them
     building: Since7[str] = ""  # its environment or setup, while it waits for that
     rank_files: Since8[dict[int, Manifest]] = {}  # of rank 0 only: what the ranks have left so far
     authors: Since8[Authors] = ()  # its job's, when it was assigned
-    process: Since10[str] = ""  # that it shares with other calls: see `workers/overlap.py`
+    process: Since10[str] = ""  # that it shares with other calls: see `rules/shared_slots.py`
 
 
 class LostAttempt(msgspec.Struct, kw_only=True):
@@ -298,7 +298,7 @@ class LostAttempt(msgspec.Struct, kw_only=True):
 
 
 class UnconfirmedJob(msgspec.Struct, kw_only=True):
-    """A closed attempt of a deploy's job that may still run; see `services/unconfirmed.py`."""
+    """A closed attempt of a deploy's job that may still run; see `replicas/unconfirmed.py`."""
 
     since: ClassVar[int] = 8
     run: RunId
@@ -360,7 +360,7 @@ class Worker(msgspec.Struct, kw_only=True):
     # From where it reaches the masters, if nobody gave it a `host`, which is then loopback.
     found_host: Since8[str] = ""
     is_awaited: Since8[bool] = False  # it has not reported its folders since the cluster's restore
-    stopping: Since8[dict[AttemptId, Exiting]] = {}  # see `services/unconfirmed.py`
+    stopping: Since8[dict[AttemptId, Exiting]] = {}  # see `replicas/unconfirmed.py`
     unconfirmed: Since8[dict[AttemptId, UnconfirmedJob]] = {}
     shared: Since10[dict[str, int]] = {}  # an index: attempts that are not lent, by their `process`
 
@@ -502,7 +502,7 @@ class State(msgspec.Struct, kw_only=True):
     schedules: Annotated[dict[str, Schedule], Table(ROWS, BY_NAME, ("name", "pipeline"))] = {}
     triggers: Annotated[dict[str, Trigger], Table(CUSTOM, BY_NAME, ("name", "pipeline"))] = {}
     ledgers: Annotated[dict[str, Ledger], Table(CUSTOM, BY_NAME)] = {}  # by pipeline
-    # sub-runs to look at (`runs/subrun_links.py`)
+    # sub-runs to look at (`graph/subrun_links.py`)
     kin: Annotated[dict[RunId, SubrunLink], Table(ROWS, BY_RUN)] = {}
     pools: Annotated[dict[str, Pool], Table(ROWS, SHARED)] = {}
     launches: Annotated[dict[str, Launch], Table(ROWS, SHARED)] = {}  # oldest first
@@ -513,8 +513,8 @@ class State(msgspec.Struct, kw_only=True):
     namespace_retention: Annotated[dict[str, NamespaceRetention], Table(ROWS, HIDDEN)] = {}
     # by namespace, the latest last
     history_cuts: Annotated[dict[str, tuple[HistoryCut, ...]], Table(ROWS, HIDDEN)] = {}
-    segments: Annotated[dict[Digest, Segment], Table(CUSTOM, HIDDEN)] = {}  # `runs/archive.py`
-    forget_due_ms: int = 0  # when `runs/retention.py` looks at them again; 0: never
+    segments: Annotated[dict[Digest, Segment], Table(CUSTOM, HIDDEN)] = {}  # `archive/segments.py`
+    forget_due_ms: int = 0  # when `jobs/retention.py` looks at them again; 0: never
     services: Annotated[dict[str, Deployment], Table(ROWS, BY_NAME)] = {}  # by name
     timers: Annotated[list[Timer], Table(CUSTOM, HIDDEN)] = []  # a heap; stale ones are skipped
     timers_sweep_at: int = 1024  # stale timers are swept out when the heap is this long

@@ -1,7 +1,7 @@
 """What is under way at a run: effects that one entry could not carry along all of their edges.
 
 A record names jobs and says how far it got, never refers to one, so it is in snapshots as it stands and
-a new leader goes on where the old one stopped. What the work does: `propagation/pending.py`.
+a new leader goes on where the old one stopped. What the work does: `graph/propagation.py`.
 """
 
 from __future__ import annotations

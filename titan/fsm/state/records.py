@@ -139,7 +139,7 @@ class Author(msgspec.Struct, frozen=True, array_like=True, gc=False):
     generation: int = 0  # see `User.generation`
 
 
-Authors = tuple[Author, ...]  # see `security/authors.py`
+Authors = tuple[Author, ...]  # see `rules/authors.py`
 
 
 class Added(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -260,7 +260,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     concurrency: Since6[tuple[Concurrency, ...]] = ()  # of each of its runs
     source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
-    rules: Since8[int] = 0  # see `pipelines/rules.py`
+    rules: Since8[int] = 0  # see `rules/declared_versions.py`
     description: Since8[str] = ""
     authors: Since8[Authors] = ()  # who saved it
     saved_at: Since8[int] = 0  # the log index

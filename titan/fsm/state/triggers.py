@@ -119,7 +119,7 @@ class DateRecord(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Ledger(msgspec.Struct, kw_only=True):
-    """The dates of a pipeline that has a date trigger or is upstream of one: `triggers/ledger.py`."""
+    """The dates of a pipeline that has a date trigger or is upstream of one: `dates/ledger.py`."""
 
     since: ClassVar[int] = 8
     dates: dict[str, DateRecord] = {}  # least recently changed first

@@ -1,1 +1,1 @@
-"""Transient results: where they are, who consumes them, and how lost ones are recomputed."""
+"""Tracks where transient results are, who consumes them, and whether recomputed ones match."""

@@ -1,7 +1,8 @@
 """Which worker holds which transient result.
 
 A transient result has a manifest like any other, but no master has its blobs. It is available while it has
-a row in `State.held_results`. Otherwise it was freed or lost, and `recompute.py` makes it again on demand.
+a row in `State.held_results`. Otherwise it was freed or lost, and `jobs/recompute.py` makes it again on
+demand.
 """
 
 from __future__ import annotations

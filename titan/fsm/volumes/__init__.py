@@ -1,1 +1,1 @@
-"""Persistent volumes: where they are, who writes to them, and their snapshots."""
+"""Tracks where persistent volumes are and who writes to them. Commands are in `workers/volumes.py`."""

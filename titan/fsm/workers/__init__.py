@@ -1,1 +1,1 @@
-"""Workers as the cluster knows them, what they hold, and the pools that start them."""
+"""Tracks workers, their attempts and volumes, and the pools that start them."""

@@ -1,6 +1,6 @@
 """Gets a request of a client or of another master to where it is served, as its `rules` say.
 
-The gateway knows no topic: `request_routes.py` has the table. The master that a client reaches checks
+The gateway knows no topic: `wiring.py` has the table. The master that a client reaches checks
 its permissions, and the leader believes what another master forwards.
 """
 

@@ -1,7 +1,7 @@
 """Limits what a worker's certificate allows. Jobs may be able to read it, so it has no role.
 
 It registers the worker within the policy of its join token, uploads files, stores logs and checkpoints,
-reports on its own volumes, and downloads the inputs of the worker's live attempts (`blobs/access.py`).
+reports on its own volumes, and downloads the inputs of the worker's live attempts (`blobs.py`).
 """
 
 from __future__ import annotations

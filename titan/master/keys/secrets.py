@@ -1,7 +1,7 @@
 """Secrets on the leader: it alone encrypts them for the log and decrypts them for the orders to workers.
 
 Owns no state. What is encrypted lies in the replicated state, the keys in the key rings of the masters
-(`key_exchange.py`). A value is in the memory of this process only while it is on its way.
+(`exchange.py`). A value is in the memory of this process only while it is on its way.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Kubernetes: the API client, worker Pods, and the Secret through which masters form a cluster."""
+"""Provides the Kubernetes API client and builds worker Pods."""

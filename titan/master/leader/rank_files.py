@@ -3,7 +3,7 @@
 The leader does it, because listings are blobs, which the state machine cannot read. Consumers, clients and
 the cache then see an ordinary result. Where ranks disagree about a path, every version is kept under
 `rank-N/`. The path itself has that of the lowest rank. From edition 2, a job that takes it fails
-(`dispatch.py`), as it does among `foreach` instances.
+(`dispatch/orders.py`), as it does among `foreach` instances.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Which masters there are, how one joins or leaves, and what one is called."""
+"""Tracks which masters there are, how they join and leave, and their status."""

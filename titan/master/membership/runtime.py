@@ -1,4 +1,4 @@
-"""Abstracts what a master takes from its machine: the disk, clocks, randomness and the network.
+"""Abstracts what a master takes from its machine: the disk, clocks, randomness and process exit.
 
 The defaults are the real ones. A simulation gives its own, which is how whole clusters run on virtual
 time with disks that fail. Owns nothing and decides nothing.

@@ -1,7 +1,8 @@
 """How late this master's loop runs, and what it was busy with.
 
 A loop that stands still for longer than an election takes costs the leadership, so the lag is measured all
-the time, shown among the metrics, and explained in the log when it matters. `admission.py` acts on it.
+the time, shown among the metrics, and explained in the log when it matters. `access/admission.py` acts on
+it.
 """
 
 from __future__ import annotations

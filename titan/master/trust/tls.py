@@ -510,7 +510,7 @@ class Security:
             raise self._refusal("barred", holder=f"this {holder.role}", id=holder.id)
         if holder.role == "master":
             return MASTER
-        if holder.role == "worker":  # see `worker_access.py`
+        if holder.role == "worker":  # see `access/worker_access.py`
             return Principal(
                 f"worker {holder.id}",
                 frozenset(),
