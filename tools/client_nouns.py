@@ -197,8 +197,9 @@ def verb_of(noun: str, verb: str) -> tuple[ast.FunctionDef | ast.AsyncFunctionDe
     for one in (*parameters.args[1:], *parameters.kwonlyargs):
         older = one.arg
         passed[older] = _renamed(one, parameters, flat)
-    # From Python 3.13 on, `__doc__` lacks the indentation of the source.
-    doc = _docstring(ast.get_docstring(function, clean=False) or "", set(passed), flat)
+    doc = _docstring(ast.get_docstring(function) or "", set(passed), flat)
+    if "\n" in doc:
+        doc += "\n"  # The closing quotes get their own line.
     is_awaited = inspect.iscoroutinefunction(method)
     filters = _add_filters(f"{noun} {verb}", parameters, passed)
     lines = _resolving(noun, verb, parameters, is_awaited=is_awaited)
@@ -325,4 +326,4 @@ def _docstring(text: str, arguments: set[str], flat: str) -> str:
             return f"`{canonical(name, flat)}`{found[2] or ''}"
         return f"`{_PATHS.get(name, name) if '_' in name else name}`{found[2] or ''}"
 
-    return re.sub(r"`(\w+)`( seconds)?", named, text).replace("\n    ", "\n")
+    return re.sub(r"`(\w+)`( seconds)?", named, text)

@@ -181,7 +181,8 @@ class Plain(ast.NodeTransformer):
 
 
 def plain_text(text: str) -> str:
-    """A docstring that speaks of the other side's names."""
+    """Rewrite a docstring for the synchronous client, including its examples."""
+    text = text.replace("  await client.", "  client.")
     for name, (_, plain) in RENAMED.items():
         text = text.replace(name, plain)
     return text.replace("an `async with`", "a `with`").replace("`async with`", "`with`")
@@ -440,7 +441,7 @@ class _SyncVerb(Plain):
 
 def _finished(about: str, parts: list[str]) -> str:
     header = (
-        f'"""{about}\n\nGenerated from `tools/client_nouns.py` by `{COMMAND}`.\n"""\n\n'
+        f'"""{about}\n\nGenerated from `tools/client_nouns.py` by `{COMMAND}`. Do not edit.\n"""\n\n'
         "# ruff: noqa: A002, E501, RUF100\nfrom __future__ import annotations\n\n"
     )
     fixes = ["--fix-only", "--select", "I,F401", "--quiet"]

@@ -26,6 +26,9 @@ T = TypeVar("T")
 class TitanExecutor(Executor):
     """Runs any callable as a job of one open run. Functions and values travel by cloudpickle.
 
+        with TitanExecutor() as executor:
+            list(executor.map(abs, [-1, -2]))  # [1, 2]
+
     - `max_workers`: how many calls are in the cluster at once; by default enough to keep it busy.
     - `initializer`, `initargs`: called once in each process, before its first call.
     - `client`, `name`, `project`, `labels`: as in `OpenRun`.

@@ -54,6 +54,9 @@ class AsyncClient(
 ):
     """An asyncio client for a Titan cluster, bound to one event loop.
 
+        async with AsyncClient() as client:
+            print(await client.runs.list(limit=5))
+
     `masters`, `namespace` and `deadline` work as in `TitanClient`. Each call is retried across
     failovers until the `deadline` and takes effect once. Close the client when you are done, or use
     it in an `async with` block.

@@ -47,8 +47,19 @@ class BudgetsApi(ClientCore):
     ) -> BudgetView:
         """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
 
-        `budget` is a run or a budget id. Omitted limits are unchanged; -1 removes a limit. Raises
-        `NotFound` if the run has no budget.
+            await client.budgets.set(agent_run_id="book-1", jobs=500, units={"tokens": 100_000})
+
+        Pass either `budget`, which is a run or a budget ID, or `agent_run_id`.
+
+        - `jobs`: how many jobs the covered runs may have in total.
+        - `depth`: how deeply runs may be nested. 0 allows no nested runs.
+        - `wall_s`: the time from submission after which the runs are cancelled.
+        - `cpu_s`: the CPU time that their attempts may use.
+        - `units`: limits on the units that tasks report with `spend`.
+        - `on_limit`: whether new jobs "fail", "queue" or wait at a "gate" once the number of jobs or
+          the CPU time is exhausted. A new budget has "fail".
+
+        Omitted limits are unchanged, and -1 removes a limit. Raises `NotFound` if the run has no budget.
         """
         if (budget is None) == (agent_run_id is None):
             raise ValueError("specify either a run or an agent_run_id")

@@ -238,9 +238,18 @@ class FleetApi(ClientCore):
     ) -> str:
         """Creates or updates an autoscaling pool. Returns "made" or "changed".
 
-        `provider` is local, webhook, ssh, slurm, kubernetes or an installed plug-in, which checks
-        `options`. `namespaces` and `require_isolation` restrict the jobs that its workers accept.
-        With `time_limit_s`, each worker leaves after that time and gets only jobs that fit.
+        Omitted options are reset to their defaults.
+
+        - `provider`: local, webhook, ssh, slurm, kubernetes or a plug-in, which checks `options`.
+        - `min`, `max`: the smallest and largest number of workers.
+        - `capabilities`, `slots`, `resources`: what each worker offers.
+        - `idle_s`: how long a worker may be idle before it exits. With `permanent`, it stays.
+        - `cooldown_s`: the shortest time between launches.
+        - `register_s`: how long a new worker may take to register before its launch fails.
+        - `time_limit_s`: each worker leaves after this time, and gets only jobs that fit.
+        - `namespaces`, `require_isolation`: restrict the jobs that the workers accept.
+        - `url`: the address of a webhook provider. Requests are signed with `secret`, or with the
+          cluster's secret `secret_name`.
         """
         answer = await self._write(
             SetPool(

@@ -197,6 +197,8 @@ class PipelinesApi(CallsApi):
     ) -> AsyncRunHandle:
         """Runs a saved pipeline, by default its latest version, and returns the run's handle.
 
+            await client.pipelines.run("etl", parameters={"region": "eu"}, wait=True)
+
         `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
         even if their results are cached. `idempotency_key` and `date` are as in `submit_dag`.
 

@@ -95,6 +95,10 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     ) -> AsyncRunHandle:
         """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
 
+            await client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
+
+        - `agent_run_id`: groups runs as the stages of one agent run.
+        - `parameters`: named values of the run, which jobs get as `TITAN_PARAM_<NAME>`.
         - `project`: a folder that contains the jobs' files, to upload as a whole.
         - `budget`: limits for the run and its sub-runs:
           `{jobs, depth, wall_time, cpu_time, units, on_limit}`.
@@ -156,7 +160,10 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         idempotency_key: str | None = None,
         date: Day | None = None,
     ) -> AsyncRunHandle:
-        """Submits one job as a run of the same name and returns the run's handle."""
+        """Submits one job as a run of the same name and returns the run's handle.
+
+        `labels`, `idempotency_key` and `date` are as in `runs.submit`.
+        """
         return await self.submit_dag(
             job.id, [job], labels=labels, idempotency_key=idempotency_key, date=date
         )
@@ -256,6 +263,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         date: Day | None = None,
     ) -> AsyncRunHandle:
         """Submits a pipeline YAML file and returns the run's handle.
+
+            await client.runs.submit_yaml("etl.yaml", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
         jobs even if their results are cached. `idempotency_key` and `date` are as in `submit_dag`.

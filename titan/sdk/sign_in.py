@@ -46,7 +46,9 @@ class SignInApi(ClientCore):
     ) -> None:
         """Configures single sign-on with an OIDC provider, replacing any previous provider.
 
-        For `client_secret`, None keeps the current secret and "" means no secret.
+        For `client_secret`, None keeps the current secret and "" means no secret. `name_claim` is the
+        claim that becomes the user's name. `scopes` are requested in addition to openid, profile and
+        email. `grants` give roles to all users, or to those with a matching claim.
         """
         provider = Provider(
             issuer=issuer,

@@ -40,6 +40,13 @@ _CREATING = fork_safe_lock()
 class ClientBase(Nouns):
     """A thread-safe client for a Titan cluster.
 
+        with TitanClient() as client:
+            run = client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
+            run.wait()
+            print(client.jobs.logs(run, "greet"))
+
+    Its methods are grouped like the commands: `client.runs.list()` is `titan runs list`.
+
     - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
       `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
     - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".

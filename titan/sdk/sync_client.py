@@ -348,6 +348,13 @@ class TaskContext(TaskBase):
 class TitanClient(ClientBase):
     """A thread-safe client for a Titan cluster.
 
+        with TitanClient() as client:
+            run = client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
+            run.wait()
+            print(client.jobs.logs(run, "greet"))
+
+    Its methods are grouped like the commands: `client.runs.list()` is `titan runs list`.
+
     - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
       `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
     - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
@@ -650,6 +657,8 @@ class TitanClient(ClientBase):
         date: Day | None = None,
     ) -> RunHandle:
         """Runs a saved pipeline, by default its latest version, and returns the run's handle.
+
+            client.pipelines.run("etl", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
         even if their results are cached. `idempotency_key` and `date` are as in `submit_dag`.
@@ -1153,6 +1162,10 @@ class TitanClient(ClientBase):
     ) -> RunHandle:
         """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
 
+            client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
+
+        - `agent_run_id`: groups runs as the stages of one agent run.
+        - `parameters`: named values of the run, which jobs get as `TITAN_PARAM_<NAME>`.
         - `project`: a folder that contains the jobs' files, to upload as a whole.
         - `budget`: limits for the run and its sub-runs:
           `{jobs, depth, wall_time, cpu_time, units, on_limit}`.
@@ -1196,7 +1209,10 @@ class TitanClient(ClientBase):
         idempotency_key: str | None = None,
         date: Day | None = None,
     ) -> RunHandle:
-        """Submits one job as a run of the same name and returns the run's handle."""
+        """Submits one job as a run of the same name and returns the run's handle.
+
+        `labels`, `idempotency_key` and `date` are as in `runs.submit`.
+        """
         made = self._call(
             self._there().submit_job(job, labels=labels, idempotency_key=idempotency_key, date=date)
         )
@@ -1238,6 +1254,8 @@ class TitanClient(ClientBase):
         date: Day | None = None,
     ) -> RunHandle:
         """Submits a pipeline YAML file and returns the run's handle.
+
+            client.runs.submit_yaml("etl.yaml", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
         jobs even if their results are cached. `idempotency_key` and `date` are as in `submit_dag`.
@@ -1865,9 +1883,18 @@ class TitanClient(ClientBase):
     ) -> str:
         """Creates or updates an autoscaling pool. Returns "made" or "changed".
 
-        `provider` is local, webhook, ssh, slurm, kubernetes or an installed plug-in, which checks
-        `options`. `namespaces` and `require_isolation` restrict the jobs that its workers accept.
-        With `time_limit_s`, each worker leaves after that time and gets only jobs that fit.
+        Omitted options are reset to their defaults.
+
+        - `provider`: local, webhook, ssh, slurm, kubernetes or a plug-in, which checks `options`.
+        - `min`, `max`: the smallest and largest number of workers.
+        - `capabilities`, `slots`, `resources`: what each worker offers.
+        - `idle_s`: how long a worker may be idle before it exits. With `permanent`, it stays.
+        - `cooldown_s`: the shortest time between launches.
+        - `register_s`: how long a new worker may take to register before its launch fails.
+        - `time_limit_s`: each worker leaves after this time, and gets only jobs that fit.
+        - `namespaces`, `require_isolation`: restrict the jobs that the workers accept.
+        - `url`: the address of a webhook provider. Requests are signed with `secret`, or with the
+          cluster's secret `secret_name`.
         """
         return self._call(
             self._there().set_pool(
@@ -1961,8 +1988,19 @@ class TitanClient(ClientBase):
     ) -> BudgetView:
         """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
 
-        `budget` is a run or a budget id. Omitted limits are unchanged; -1 removes a limit. Raises
-        `NotFound` if the run has no budget.
+            client.budgets.set(agent_run_id="book-1", jobs=500, units={"tokens": 100_000})
+
+        Pass either `budget`, which is a run or a budget ID, or `agent_run_id`.
+
+        - `jobs`: how many jobs the covered runs may have in total.
+        - `depth`: how deeply runs may be nested. 0 allows no nested runs.
+        - `wall_s`: the time from submission after which the runs are cancelled.
+        - `cpu_s`: the CPU time that their attempts may use.
+        - `units`: limits on the units that tasks report with `spend`.
+        - `on_limit`: whether new jobs "fail", "queue" or wait at a "gate" once the number of jobs or
+          the CPU time is exhausted. A new budget has "fail".
+
+        Omitted limits are unchanged, and -1 removes a limit. Raises `NotFound` if the run has no budget.
         """
         return self._call(
             self._there().set_budget(
@@ -2207,7 +2245,9 @@ class TitanClient(ClientBase):
     ) -> None:
         """Configures single sign-on with an OIDC provider, replacing any previous provider.
 
-        For `client_secret`, None keeps the current secret and "" means no secret.
+        For `client_secret`, None keeps the current secret and "" means no secret. `name_claim` is the
+        claim that becomes the user's name. `scopes` are requested in addition to openid, profile and
+        email. `grants` give roles to all users, or to those with a matching claim.
         """
         self._call(
             self._there().set_sign_in(

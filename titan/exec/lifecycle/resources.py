@@ -4,7 +4,6 @@ Each class connects one store of the worker to the lifecycle. Those over `Holder
 processes, which outlive their calls.
 """
 
-# ruff: noqa: D102 - `Resource` documents these methods
 from __future__ import annotations
 
 import contextlib

@@ -163,6 +163,9 @@ class Submits(Generic[P, R]):
     def submit(self: Any, /, *args: Any, **kwargs: Any) -> TaskFuture[Any]:
         """Runs the call on the cluster, and returns its future at once.
 
+            first = square.submit(3)
+            square.submit(first).result()  # 81
+
         A future among the arguments, at any depth, makes the call wait for it and receive its value.
         Functions and values travel by cloudpickle. An exception is not retried unless the task sets
         `retries` or `retry_on`. Raises `TypeError` if the arguments do not match or cannot be pickled.
@@ -226,6 +229,8 @@ class Submits(Generic[P, R]):
 
     def map(self: Any, /, *iterables: Any, **kwargs: Any) -> TaskFuture[list[Any]]:
         """Submits a call for each item of the iterables, and returns the future of the list of results.
+
+            square.map([1, 2, 3]).result()  # [1, 4, 9]
 
         Iterating or indexing that future gives those of the calls. An iterable may be a future. Every
         call gets the same keyword arguments, and those that are not iterable. If there are only keywords,

@@ -24,6 +24,7 @@ from typing import (
     Protocol,
     TypedDict,
     TypeVar,
+    Unpack,
     cast,
     get_args,
     overload,
@@ -48,8 +49,6 @@ from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
-    from typing import Unpack
-
     from titan.calls.arguments import Arguments
     from titan.calls.parameters import Parameters
     from titan.ids import Digest
@@ -126,7 +125,7 @@ class _OlderOptions(TypedDict, total=False):
 
 
 class TaskOptions(_OlderOptions, total=False):
-    """Options for a task's jobs. See `task` and `TitanJob`."""
+    """The types of a task's options. `task` describes their meanings and defaults."""
 
     id: str
     description: str
@@ -644,7 +643,7 @@ class _Method(functools.partial[Any], Submits[..., Any]):
 
 
 @overload
-def task(function: Callable[P, R], /) -> Task[P, R]: ...
+def task(function: Callable[P, R], /, **options: Unpack[TaskOptions]) -> Task[P, R]: ...
 
 
 @overload
@@ -653,32 +652,95 @@ def task(
 ) -> Callable[[Callable[P, R]], Task[P, R]]: ...
 
 
-def task(function: Any = None, /, **options: Any) -> Any:
-    """Turns a function into a task: `@task`, or `@task(retries=2, worker_tags="GPU")`.
+def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
+    """Turns a function into a task, whose calls can run on the cluster.
 
-    Job options have the same meaning as in `TitanJob`. These are specific to tasks:
+        @task(retries=2, timeout="10m", resources={"cpus": 1})
+        def square(x: int) -> int:
+            return x * x
 
-    - `id`: the base name of its jobs, by default the function's name.
-    - `after`: nodes that must finish first, without passing their results.
-    - `serializer`: `"pickle"` allows any picklable arguments and results. Only the task's processes
-      and clients that request its result unpickle them. `"cloudpickle"` also serializes the function,
-      so it can be a closure or come from a notebook.
-    - `retry_on`: the exception classes to retry, with their subclasses. Any other exception fails
-      the call immediately. Crashes and timeouts are still retried.
-    - `isolated`: runs each call in a new process.
-    - `setup`: a function that runs once per process, before the first call, for example to load a
-      model. `Task.setup_result` returns its result. A string is a command, as in `TitanJob`.
-    - `keep_warm`: how long an idle process waits for the next call, such as `"10m"`. With this or a
-      `setup` function, calls reuse a process even if they have secrets or resource limits.
-    - `calls_per_process`: how many calls one process makes at the same time, on one slot: as asyncio
-      tasks, or in threads for a plain function. It needs edition 3.
-    - `workspace`: gives each call its own empty directory.
-    - `detach`: makes each call a run of its own, which is durable when `submit` returns and outlives
-      its caller. Any process can get its future with `client.future(future.id)`.
-    - `detached`: keeps a call running, in the same run, if the task that submitted it is cancelled
-      or times out.
-    - `idempotency_key`: as in `client.runs.submit`, for a call with `detach`, or for the run that
-      `client.submit` or `client.map` starts.
+        square.submit(3).result()  # 9
+        square.map([1, 2]).result()  # [1, 4]
+
+    An option that names no default is off or empty. A duration is a text such as `"90s"`, a
+    `timedelta` or a number of seconds. `Task.options` changes options for some calls.
+
+    Retries and timeouts:
+
+    - `retries` (int): how often a failed call is repeated. By default, an exception is not retried
+      with `submit`, `map` or a saved task. In a `pipeline` block or `client.submit`, the default is 3.
+    - `retry_on` (exception class or list): the exceptions to retry, with their subclasses. Any other
+      exception fails the call immediately. Crashes and timeouts are still retried.
+    - `retry_backoff` (duration, default 1 second): the delay before the first retry. It then doubles.
+    - `retry_backoff_cap` (duration, default 1 minute or `retry_backoff`): the longest such delay.
+    - `no_retry_exit_codes` (list of int): exit codes that fail the call immediately.
+    - `on_oom` (str or dict): raises `memory` for the retry after an out-of-memory kill, such as `"x2"`.
+    - `timeout` (duration, default 1 day): the limit for each attempt.
+    - `queue_timeout` (duration): how long a call may wait for a worker before it fails.
+    - `stop_timeout` (duration, default set by the worker): the time between SIGTERM and SIGKILL.
+    - `lost_after` (duration, default set by the cluster): how long to wait for a disconnected worker.
+    - `allow_failure` (bool): lets the run complete even if the call fails.
+
+    Packages and settings:
+
+    - `environment` (str or dict, default set by the project): `"auto"` installs the project and its
+      dependencies. A file such as `"uv.lock"` selects where they are declared.
+    - `requirements` (list or str): packages such as `["numpy==2.1.3"]`, or a requirements file.
+    - `python` (str): a version such as `"3.12"`, or an interpreter on the worker.
+    - `env` (dict): environment variables.
+    - `secrets` (list of str): secrets to expose as environment variables of the same names.
+    - `uses` (str or list): services whose addresses the call gets as `TITAN_SERVICE_<NAME>`.
+
+    Processes:
+
+    - `setup` (function, str or dict): a function that runs once per process, for example to load a
+      model. `Task.setup_result` returns its result. Otherwise it is a command, as in `TitanJob`.
+    - `keep_warm` (duration, default 1 minute): how long an idle process waits for the next call.
+    - `calls_per_process` (int, default 1): how many calls one process makes at the same time, on one
+      slot: as asyncio tasks, or in threads for a plain function. It needs edition 3.
+    - `isolated` (bool): runs each call in a new process.
+    - `isolation` (str, default `"process"`): can also be `"sandbox"` or `"container"`.
+    - `image` (str): the container image to run in.
+    - `network` (bool): allows network access from a sandbox or container.
+    - `limits` (dict): limits on `open_files`, `processes` and the size of the log, `output`.
+
+    Results and files:
+
+    - `cache` (duration or dict): how long an equal call reuses the result. With
+      `{"for": "7d", "files": ["data"]}`, changes to other project files do not invalidate it.
+    - `serializer` (str): `"cloudpickle"`, the default of `submit` and `map`, sends the function and
+      any picklable values. With `"pickle"`, workers import the function. Other ways to call use no
+      pickle by default.
+    - `artifacts` (dict): files to keep or receive, such as `{"out": ["model.pt"]}`.
+    - `transient` (bool): keeps a large result on its worker for later calls, instead of storing it.
+    - `volumes` (str, list or dict): named folders that outlive the call, such as `{"models": "data"}`.
+    - `workspace` (bool): gives each call its own empty directory.
+
+    Scheduling:
+
+    - `resources` (dict): what a call needs, such as `{"cpus": 2, "memory": "4GiB", "gpus": 1}`.
+    - `worker_tags` (str or list, default `"GENERAL"`): the tags that its worker must have.
+    - `nodes` (int, default 1): how many workers run the call together.
+    - `priority` (int, default 1): calls with higher values start first.
+    - `preemptible` (bool): lets a job of higher priority interrupt the call, which reruns later.
+    - `affinity` (bool): prefers the worker of a call that this one depends on.
+    - `concurrency` (int, str, dict or list): how many calls may run at once across runs, such as `4`
+      or `{"key": "db", "limit": 4}`.
+    - `rate` (dict): how often calls may start across runs, such as `{"openai": "60/m"}`.
+    - `delay` (duration): how long to wait before starting. Give it a unit: a number is in milliseconds.
+    - `after` (list): futures or nodes that must finish first, without passing their results.
+    - `trigger_rule` (str, default `"all_success"`): the outcomes of its dependencies that let it run.
+
+    Identity and lifetime:
+
+    - `id` (str, default the function's name): the base name of its jobs.
+    - `description` (str): what the task does, for people.
+    - `detach` (bool): makes each call a run of its own, which is durable when `submit` returns and
+      outlives its caller. Any process can get its future with `client.future(future.id)`.
+    - `detached` (bool): keeps a call running, in the same run, if the task that submitted it is
+      cancelled or times out.
+    - `idempotency_key` (str): makes a repeated submission return the first one. It applies to a call
+      with `detach`, and to the run that `client.submit` or `client.map` starts.
 
     `submit` and `map` also work for a partial, a built-in function or a callable object.
     The function may be `async`. The result of a generator is the list of its items, which a call's
@@ -686,12 +748,11 @@ def task(function: Any = None, /, **options: Any) -> Any:
 
     Raises `InvalidSpec` for invalid values and `TypeError` for unknown options.
     """
-    given = cast("TaskOptions", options)
     if isinstance(function, functools.partial) and isinstance(function.func, Task):
-        own = function.func.options(**given).task_options  # such as its resources and secrets
+        own = function.func.options(**options).task_options  # such as its resources and secrets
         return Task(function, own)
     if function is not None:
-        return Task(function, given)
+        return Task(function, options)
     return lambda wrapped: task(wrapped, **options)
 
 

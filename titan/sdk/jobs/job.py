@@ -81,8 +81,17 @@ class _View:
 class TitanJob:
     """The definition of one job in a run. Its arguments are the job fields of a pipeline file.
 
+        fetch = TitanJob("fetch", command="echo 42 > $TITAN_OUTPUT", retries=0)
+        show = TitanJob("show", command=["echo", fetch.output()], depends_on=["fetch"])
+        TitanClient().runs.submit("report", [fetch, show]).wait()
+
+    The signature has each argument's type and default. `None` turns an option off, unless a default
+    is named below.
+
     Program:
 
+    - `id`: the job's name, which is unique in its run.
+    - `type`: `"run"` (the default), `"service"`, `"gate"` or `"pipeline"`.
     - `description`: what the job does, for people.
     - `file`: a local script or executable, uploaded with the run. With `bundle` (a digest from
       `client.artifacts.upload_folder`), a path in that bundle.
@@ -90,7 +99,7 @@ class TitanJob:
       `.py` or `.sh` script, at the top level or in its only folder. `"agent.zip/main.py"` refers to a
       file in the folder uploaded as "agent".
     - `command`: an argument list or a bash command. With `shell="strict"`, a multi-line command stops
-      at the first failure.
+      at the first failure. In edition 3, it always does.
     - `script_content`: an inline script. It is Python unless its `#!` line names a shell.
     - `args`: a list, a string that is split with shell rules, or bytes for a single argument.
     - `requirements`: Python requirements, or the path of a requirements file (local, or in `bundle`).
@@ -100,14 +109,27 @@ class TitanJob:
       `{"run": "npm ci", "key": ["package-lock.json"]}`.
     - `volumes`: named folders that outlive the job, such as `{"warehouse": "data"}` or
       `{"models": {"path": ".cache", "cache": True}}`.
+    - `artifacts`: files to keep and to receive, such as `{"out": ["*.pt"], "in": ["fetch:data.csv"]}`.
+    - `python`: a version such as `"3.12"`, or an interpreter or virtual environment on the worker.
+    - `env`: environment variables.
     - `secrets`: secrets to expose as environment variables of the same names. Values in `env` can
       also contain `${{ secrets.X }}`.
+
+    Isolation:
+
+    - `isolation`: `"process"` (the default), `"sandbox"` or `"container"`.
+    - `image`: a container image. It implies `isolation="container"`.
+    - `network`: allows network access from a sandbox or container.
+    - `limits`: limits on `open_files`, `processes` and the size of the log, `output`.
 
     Control flow:
 
     - `depends_on`: the IDs of the jobs that must finish first.
+    - `trigger_rule`: the outcomes of those jobs that let this one run. The default is `"all_success"`;
+      others include `"all_done"` and `"any_failed"`.
     - `type="gate"`: waits for approval, configured by `approval_message`, `approvers`, `form` and
-      `approval_timeout`. On other job types, `approval_message` adds a gate after the job.
+      `approval_timeout` (two days by default). On other job types, `approval_message` adds a gate
+      after the job.
     - `type="pipeline"`: runs the saved `pipeline` at `version` (0 for the latest) with
       `parameters`.
     - `when`: a condition such as `"outputs.a.n > 3"`, evaluated once `trigger_rule` is met. If it
@@ -124,7 +146,9 @@ class TitanJob:
 
     Retries and timeouts. A duration is a text such as `"90s"`, a `timedelta` or a number of seconds:
 
-    - `retries`: defaults to 3, so a failing job runs up to four times.
+    - `retries`: defaults to 3, so a failing job runs up to four times. Pipeline files and `task` have
+      their own defaults.
+    - `no_retry_exit_codes`: exit codes that fail the job without a retry.
     - `retry_backoff`, `retry_backoff_cap`: the delay before a retry doubles from 1 s up to 1 minute,
       or up to `retry_backoff` if that is longer.
     - `delay`: how long to wait once the job is ready. Give it a unit: a number is in milliseconds.
@@ -137,10 +161,15 @@ class TitanJob:
     Services:
 
     - `port`: 0 lets Titan choose. `"none"` is for a service that does not listen, such as a queue worker.
-    - `update`: `"stop_first"` lets the old version exit before the new one starts.
+    - `health`: the check that a replica must pass, such as `{"http": "/health", "interval": "5s"}`.
+      By default, its port must accept connections.
+    - `restart`: changes how a replica is restarted when it exits, such as `{"limit": 5, "backoff": "2s"}`.
+    - `update`: `"stop_first"` lets the old version exit before the new one starts. The default is
+      `"start_first"`.
     - `stop_signal`, `stop_scope`: such as `"SIGINT"`, and `"main"` to signal only the main process.
-    - `replicas`: a number, or `{"min": 2, "max": 10}` with a `cpu` or `connections` target.
-    - `drain`: how long a replica keeps running for its open connections before it is stopped.
+      By default, all processes get SIGTERM.
+    - `replicas`: a number (1 by default), or `{"min": 2, "max": 10}` with a `cpu` or `connections` target.
+    - `drain`: how long a replica keeps running for its open connections, by default 10 seconds.
     - `lifetime`: `"run"` stops the service once the other jobs of its run have ended.
     - `watch`: the project files whose changes make a deploy replace the service.
 
@@ -151,6 +180,8 @@ class TitanJob:
       code are compared.
     - `worker_tags`, `resources`: what the worker must offer, such as `"GPU"` and
       `{"cpus": 2, "memory": "4GiB"}`.
+    - `priority`: jobs with higher values start first.
+    - `affinity`: runs the job on the worker of a job that it depends on, if that is still available.
     - `nodes`: how many workers run the job together, one rank each, with `resources` on each.
     - `transient`: keeps the artifacts on the worker until their consumers finish, instead of storing
       them. The job runs again if they are lost.

@@ -1,6 +1,6 @@
 """The clients' noun attributes.
 
-Generated from `tools/client_nouns.py` by `python -m tools.generate_sync`.
+Generated from `tools/client_nouns.py` by `python -m tools.generate_sync`. Do not edit.
 """
 
 # ruff: noqa: A002, E501, RUF100

@@ -1,6 +1,6 @@
 """The nouns of `TitanClient`.
 
-Generated from `tools/client_nouns.py` by `python -m tools.generate_sync`.
+Generated from `tools/client_nouns.py` by `python -m tools.generate_sync`. Do not edit.
 """
 
 # ruff: noqa: A002, E501, RUF100
@@ -155,6 +155,10 @@ class Runs:
     ) -> RunHandle:
         """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
 
+            client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
+
+        - `agent_run_id`: groups runs as the stages of one agent run.
+        - `parameters`: named values of the run, which jobs get as `TITAN_PARAM_<NAME>`.
         - `project`: a folder that contains the jobs' files, to upload as a whole.
         - `budget`: limits for the run and its sub-runs:
           `{jobs, depth, wall_time, cpu_time, units, on_limit}`.
@@ -196,7 +200,10 @@ class Runs:
         idempotency_key: str | None = None,
         date: Day | None = None,
     ) -> RunHandle:
-        """Submits one job as a run of the same name and returns the run's handle."""
+        """Submits one job as a run of the same name and returns the run's handle.
+
+        `labels`, `idempotency_key` and `date` are as in `runs.submit`.
+        """
         return TitanClient.submit_job(
             self._client, job=job, labels=labels, idempotency_key=idempotency_key, date=date
         )
@@ -216,6 +223,8 @@ class Runs:
         date: Day | None = None,
     ) -> RunHandle:
         """Submits a pipeline YAML file and returns the run's handle.
+
+            client.runs.submit_yaml("etl.yaml", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
         jobs even if their results are cached. `idempotency_key` and `date` are as in `runs.submit`.
@@ -577,7 +586,7 @@ class Jobs:
     def get(self, target: Any = None, job: Any = None, *, run: Any = None) -> JobView:
         """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
 
-            Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -625,8 +634,8 @@ class Jobs:
     ) -> str:
         """Waits for a job or gate to finish and returns its state.
 
-            `run` defaults to the current task's run, or outside a task to the newest run that has the
-            job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
+        `run` defaults to the current task's run, or outside a task to the newest run that has the
+        job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -649,15 +658,15 @@ class Jobs:
     ) -> str:
         """Returns the log of a job's latest attempt, or "" if the job never started.
 
-            - `run`: defaults to the newest run that has the job.
-            - `attempt`: selects an earlier attempt; 1 is the first.
-            - `rank`: selects a rank of a multi-node job.
-            - `grep`: keeps only lines that contain this text.
-            - `since`, `until`: a time range, in Unix seconds or as `datetime`.
-            - `tail`: keeps only the last so many of these lines.
+        - `run`: defaults to the newest run that has the job.
+        - `attempt`: selects an earlier attempt; 1 is the first.
+        - `rank`: selects a rank of a multi-node job.
+        - `grep`: keeps only lines that contain this text.
+        - `since`, `until`: a time range, in Unix seconds or as `datetime`.
+        - `tail`: keeps only the last so many of these lines.
 
-            Invalid UTF-8 is replaced by U+FFFD. Raises `NotFound`, or `Unavailable` if the log is only on
-            a worker that does not reconnect in time.
+        Invalid UTF-8 is replaced by U+FFFD. Raises `NotFound`, or `Unavailable` if the log is only on
+        a worker that does not reconnect in time.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -687,9 +696,9 @@ class Jobs:
     ) -> Iterator[str]:
         """Streams a job's log from the start of its latest attempt until the job finishes.
 
-            Waits for the job to start, and continues across retries and failovers without gaps or
-            duplicates. If a log is lost with its worker, continues with the next attempt, or raises
-            `NotFound` if there is none. With `tail`, it starts that many lines before the current end.
+        Waits for the job to start, and continues across retries and failovers without gaps or
+        duplicates. If a log is lost with its worker, continues with the next attempt, or raises
+        `NotFound` if there is none. With `tail`, it starts that many lines before the current end.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -718,7 +727,7 @@ class Jobs:
     ) -> Iterator[bytes]:
         """Yields a job's raw log in chunks, without loading it into memory. See `jobs.logs`.
 
-            With `follow`, it behaves like `jobs.follow_logs`, which supports only `tail`.
+        With `follow`, it behaves like `jobs.follow_logs`, which supports only `tail`.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -740,9 +749,9 @@ class Jobs:
     def output(self, target: Any = None, job: Any = None, *, run: Any = None) -> Any:
         """Returns a job's output, or None if it has none.
 
-            For a running job, returns the output set so far. Output that is not JSON is returned as text
-            or bytes. Large outputs are downloaded. A function's result is decoded, and unpickled as in
-            `future`.
+        For a running job, returns the output set so far. Output that is not JSON is returned as text
+        or bytes. Large outputs are downloaded. A function's result is decoded, and unpickled as in
+        `future`.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -765,7 +774,7 @@ class Jobs:
     def why(self, target: Any = None, job: Any = None, *, run: Any = None) -> Why:
         """Returns why a job is not running, and the smallest change that would start it.
 
-            `run` is a run id or a handle.
+        `run` is a run id or a handle.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -903,7 +912,7 @@ class Jobs:
     ) -> builtins.list[JobFile]:
         """Returns a job's artifacts, sorted by path. Raises `NotFound`.
 
-            For a `foreach` job, returns the artifacts of all its instances.
+        For a `foreach` job, returns the artifacts of all its instances.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -962,20 +971,20 @@ class Gates:
     ) -> Decided:
         """Approves a gate and returns its new state. Repeating an approval has no effect.
 
-            `gate` is a gate id, the id of the job that the gate follows, or a `GateView`. `run` defaults
-            to the newest run in which the gate is waiting. `answers` fills in the gate's form. `by`
-            defaults to the user of this process.
+        `gate` is a gate id, the id of the job that the gate follows, or a `GateView`. `run` defaults
+        to the newest run in which the gate is waiting. `answers` fills in the gate's form. `by`
+        defaults to the user of this process.
 
-            Changing a value that others have approved voids their approvals. `seen` holds the form values
-            that the approver reviewed, by default those of `gate` if it is a `GateView`.
+        Changing a value that others have approved voids their approvals. `seen` holds the form values
+        that the approver reviewed, by default those of `gate` if it is a `GateView`.
 
-            Raises:
+        Raises:
 
-            - `NotFound` if the gate does not exist.
-            - `InvalidSpec` if the answers are invalid.
-            - `AccessDenied` if the caller is not an approver.
-            - `Conflict` with the reason `gate_decided` if it is already decided, `not_ready` if it is not
-              waiting yet, or `gate_changed` if a value in `seen` has changed.
+        - `NotFound` if the gate does not exist.
+        - `InvalidSpec` if the answers are invalid.
+        - `AccessDenied` if the caller is not an approver.
+        - `Conflict` with the reason `gate_decided` if it is already decided, `not_ready` if it is not
+          waiting yet, or `gate_changed` if a value in `seen` has changed.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -1092,7 +1101,7 @@ class Dlq:
     def get(self, target: Any = None, job: Any = None, *, run: Any = None) -> JobView:
         """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
 
-            Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
+        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
 
         `target` is the run if a job follows, and otherwise the job.
         """
@@ -1187,6 +1196,8 @@ class Pipelines:
         date: Day | None = None,
     ) -> RunHandle:
         """Runs a saved pipeline, by default its latest version, and returns the run's handle.
+
+            client.pipelines.run("etl", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
         even if their results are cached. `idempotency_key` and `date` are as in `runs.submit`.
@@ -1315,12 +1326,12 @@ class Schedules:
     ) -> ScheduleView:
         """Creates or replaces a cron schedule for a saved pipeline.
 
-            The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
-            mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter`, `paused`, and
-            `every` in place of `cron`. Without `paused`, a schedule stays paused or active as it is.
-            `parameters` can use the run's date: `{"day": "${{ add_days(run.date, -1) }}"}`.
+        The pipeline defaults to the one with the schedule's name. `cron` is an expression, or a
+        mapping as in YAML. `more` accepts `timezone`, `catchup`, `overlap`, `jitter`, `paused`, and
+        `every` in place of `cron`. Without `paused`, a schedule stays paused or active as it is.
+        `parameters` can use the run's date: `{"day": "${{ add_days(run.date, -1) }}"}`.
 
-            Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
+        Raises `InvalidSpec` with all validation errors, or `NotFound` if the pipeline does not exist.
 
         Returns the resulting state, as `schedules.get` does.
         """
@@ -1649,8 +1660,19 @@ class Budgets:
     ) -> BudgetView:
         """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
 
-        `budget` is a run or a budget id. Omitted limits are unchanged; -1 removes a limit. Raises
-        `NotFound` if the run has no budget.
+            client.budgets.set(agent_run_id="book-1", jobs=500, units={"tokens": 100_000})
+
+        Pass either `budget`, which is a run or a budget ID, or `agent_run_id`.
+
+        - `jobs`: how many jobs the covered runs may have in total.
+        - `depth`: how deeply runs may be nested. 0 allows no nested runs.
+        - `wall_time`: the time from submission after which the runs are cancelled.
+        - `cpu_time`: the CPU time that their attempts may use.
+        - `units`: limits on the units that tasks report with `spend`.
+        - `on_limit`: whether new jobs "fail", "queue" or wait at a "gate" once the number of jobs or
+          the CPU time is exhausted. A new budget has "fail".
+
+        Omitted limits are unchanged, and -1 removes a limit. Raises `NotFound` if the run has no budget.
         """
         budget = self._client._call(self._client._there()._run_named(budget, Pick.ACTIVE))
         return TitanClient.set_budget(
@@ -1689,13 +1711,13 @@ class Channels:
     ) -> ChannelView:
         """Creates or updates a notification channel. Raises `UserError` for invalid settings.
 
-            - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`,
-              or only their names. None keeps the current setting, or subscribes a new channel to all events.
-            - `quiet_hours`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
-              they end. `""` disables them.
-            - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
-              (`"08:00"`). `""` disables batching.
-            - `urgent`: the kinds of events that bypass `quiet_hours` and `digest`.
+        - `on`: the cluster-wide events and their delays, such as `{"failed": 0, "late": "30m"}`,
+          or only their names. None keeps the current setting, or subscribes a new channel to all events.
+        - `quiet_hours`: quiet hours in `timezone`, such as `"22:00-07:00"`. Notifications are held until
+          they end. `""` disables them.
+        - `digest`: batches notifications by interval (`"15m"`) or time of day in `timezone`
+          (`"08:00"`). `""` disables batching.
+        - `urgent`: the kinds of events that bypass `quiet_hours` and `digest`.
 
         Returns the resulting state, as `channels.get` does.
         """
@@ -1773,8 +1795,8 @@ class Secrets:
     def set(self, name: str, value: str, *, pipelines: Iterable[str] | None = None) -> SecretView:
         """Creates or updates a secret. Raises `UserError` for invalid input.
 
-            `pipelines` holds name patterns of the pipelines that may use it, such as `"etl-*"`. `"*"`
-            allows all pipelines; None keeps the current setting. An empty list is refused.
+        `pipelines` holds name patterns of the pipelines that may use it, such as `"etl-*"`. `"*"`
+        allows all pipelines; None keeps the current setting. An empty list is refused.
 
         Returns the resulting state, as `secrets.get` does.
         """
@@ -2272,9 +2294,18 @@ class Pools:
     ) -> PoolView:
         """Creates or updates an autoscaling pool.
 
-            `provider` is local, webhook, ssh, slurm, kubernetes or an installed plug-in, which checks
-            `options`. `worker_namespaces` and `require_isolation` restrict the jobs that its workers accept.
-            With `time_limit`, each worker leaves after that time and gets only jobs that fit.
+        Omitted options are reset to their defaults.
+
+        - `provider`: local, webhook, ssh, slurm, kubernetes or a plug-in, which checks `options`.
+        - `min`, `max`: the smallest and largest number of workers.
+        - `tags`, `slots`, `resources`: what each worker offers.
+        - `idle_timeout`: how long a worker may be idle before it exits. With `permanent`, it stays.
+        - `cooldown`: the shortest time between launches.
+        - `register_timeout`: how long a new worker may take to register before its launch fails.
+        - `time_limit`: each worker leaves after this time, and gets only jobs that fit.
+        - `worker_namespaces`, `require_isolation`: restrict the jobs that the workers accept.
+        - `url`: the address of a webhook provider. Requests are signed with `secret_value`, or with the
+          cluster's secret `secret_name`.
 
         Returns the resulting state, as `pools.get` does.
         """
@@ -2350,8 +2381,8 @@ class Namespaces:
     ) -> NamespaceView | None:
         """Sets the fair-share weight and quotas of the namespace `name`.
 
-            Quotas such as `{"gpus": 8, "memory": "4GiB"}` replace the existing ones. None leaves a
-            setting unchanged. Raises `UserError` for invalid values.
+        Quotas such as `{"gpus": 8, "memory": "4GiB"}` replace the existing ones. None leaves a
+        setting unchanged. Raises `UserError` for invalid values.
 
         Returns the resulting state, as `namespaces.get` does.
         It is None if you have no permissions in it.
@@ -2448,11 +2479,11 @@ class Users:
     ) -> UserView:
         """Creates a user, or updates the given fields of an existing one.
 
-            - `role`: viewer, submitter, operator or admin.
-            - `may`: restricts a submitter, as in `tokens.create`. `()` removes the restriction.
-            - `sso`: whether the identity provider's account of this name may sign in as this user.
-            - `in_namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
-              `"*=viewer"`. `()` means only the default namespace.
+        - `role`: viewer, submitter, operator or admin.
+        - `may`: restricts a submitter, as in `tokens.create`. `()` removes the restriction.
+        - `sso`: whether the identity provider's account of this name may sign in as this user.
+        - `in_namespaces`: where the user has permissions, such as `"research"`, `"prod=viewer"` or
+          `"*=viewer"`. `()` means only the default namespace.
 
         Returns the resulting state, as `users.get` does.
         """
@@ -2812,7 +2843,9 @@ class ClusterSso:
     ) -> None:
         """Configures single sign-on with an OIDC provider, replacing any previous provider.
 
-        For `client_secret`, None keeps the current secret and "" means no secret.
+        For `client_secret`, None keeps the current secret and "" means no secret. `name_claim` is the
+        claim that becomes the user's name. `scopes` are requested in addition to openid, profile and
+        email. `grants` give roles to all users, or to those with a matching claim.
         """
         TitanClient.set_sign_in(
             self._client,
@@ -2837,14 +2870,16 @@ class ClusterStorage:
 
     def get(self) -> builtins.list[StorageView]:
         """Returns the usage and budgets of the cluster, named `*`, and of the client's namespace. In the
-        default namespace it returns every namespace."""
+        default namespace it returns every namespace.
+        """
         return TitanClient.storage_usage(self._client)
 
     def set(
         self, name: str = "*", *, memory: int | str | None = None, disk: int | str | None = None
     ) -> None:
         """Sets the budgets of the namespace `name`, or of the cluster. Each is a number of bytes, a size
-        such as `"2GiB"`, or `"default"`; None leaves it unchanged. Raises `UserError`."""
+        such as `"2GiB"`, or `"default"`; None leaves it unchanged. Raises `UserError`.
+        """
         self._client._call(
             self._client._there()._set_storage_budget(name=name, memory=memory, disk=disk)
         )
@@ -2892,7 +2927,8 @@ class ClusterStorage:
 
     def prune(self, *, older_than: Duration) -> int:
         """Deletes the namespace's runs that finished at least `older_than` ago, with their logs
-        and artifacts. Returns how many."""
+        and artifacts. Returns how many.
+        """
         return TitanClient.prune_runs(
             self._client, older_than_s=seconds_of(older_than, "older_than")
         )

@@ -188,7 +188,13 @@ class TaskFacts:
 
 
 def current() -> TaskContext:
-    """Returns the context of the running task. Raises `UserError` outside a task."""
+    """Returns the context of the running task.
+
+        me = current()
+        print(f"attempt {me.number} of job {me.job}")
+
+    Raises `UserError` outside a task.
+    """
     return STAND_IN.task or _context(identity(), os.getpid())
 
 

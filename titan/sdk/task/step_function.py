@@ -61,6 +61,9 @@ def step(name: str, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) 
 def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
     """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
+        ticket = step("draw", random.randrange, 1000)
+        step("save", files=["ticket.txt"])(Path("ticket.txt").write_text, str(ticket))
+
     Later attempts of the job, on any worker, get the recorded result without calling `work`. If
     `work` is an `async def`, await the step. If it returns a stream, the items are recorded once all
     have been read. Outside a task, this simply calls `work`. Raises `Conflict` if the attempt has been
@@ -68,11 +71,11 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
 
     Options come before the function: `step(name, key=turn)(work, *args)`.
 
-    - `key` identifies the step instead of its inputs.
-    - `files` names the files and folders that it writes in the job's folder. They are recorded with
-      its result, and a replay restores them. It needs edition 3.
-    - `undoes` names the steps whose effects it reverses. Once it has begun, no retry gets past the
-      error that led to it. It needs edition 3.
+    - `key` (any plain data, default the step's inputs): identifies the step among those of its name.
+    - `files` (path or list, default none): the files and folders that it writes in the job's folder.
+      They are recorded with its result, and a replay restores them. It needs edition 3.
+    - `undoes` (str or list, default none): the steps whose effects it reverses. Once it has begun, no
+      retry gets past the error that led to it. It needs edition 3.
 
     Keyword arguments after the function are passed on to it. The one exception is `key`, which
     identifies the step if `work` does not accept it.
