@@ -90,6 +90,7 @@ def main() -> None:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         master, (port, _) = quiet_ports(2)
         cluster = LocalCluster(home / "cluster", masters=1, workers=1, slots=2, ports=[master])
+        cluster.workers[0] = cluster.workers[0].with_options("--container-engine", "none")
         stack.callback(cluster.stop)
         cluster.start()
         client = stack.enter_context(TitanClient(list(cluster.addresses)))

@@ -80,7 +80,7 @@ def titan(folder: Path) -> Iterator[System]:
     serve = "-m", "titan.cli.main", "worker", "--masters", masters, "--data", folder / "worker"
     try:
         cluster.start()
-        with running(folder, sys.executable, *serve) as worker:
+        with running(folder, sys.executable, *serve, "--container-engine", "none") as worker:
             yield System((sys.executable, "on_titan.py", masters), worker)
     finally:
         cluster.stop()

@@ -128,6 +128,7 @@ def on_titan(serializer):
     as_task = task(serializer=serializer, retries=0)
     with TemporaryDirectory() as folder:
         cluster = LocalCluster(Path(folder), masters=1, workers=1, slots=1)
+        cluster.workers[0] = cluster.workers[0].with_options("--container-engine", "none")
         cluster.start()
         try:
             with TitanClient(cluster.addresses) as client:

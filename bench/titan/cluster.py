@@ -123,7 +123,8 @@ async def bench_cluster(
         local = LocalCluster(
             Path(folder), masters=masters, workers=workers, slots=slots, ports=ports
         )
-        local.workers = [worker.with_options(*worker_options) for worker in local.workers]
+        options = ("--container-engine", "none", *worker_options)  # A later option wins.
+        local.workers = [worker.with_options(*options) for worker in local.workers]
         far = sites.given()
         if is_installed:
             Path(folder).chmod(0o711)

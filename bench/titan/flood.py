@@ -201,7 +201,8 @@ async def trial(names: list[str], *, seconds: float, masters: int, budget: int) 
         processes = [launch(*node) for node in nodes]
         if as_task or names[0].endswith("outputs"):
             slots = str(TASKS if as_task else 4)
-            launch("worker", "--masters", peers, "--slots", slots, "--data", f"{folder}/w")
+            options = "--slots", slots, "--container-engine", "none"
+            launch("worker", "--masters", peers, *options, "--data", f"{folder}/w")
         async with AsyncClient(masters=addresses) as client:
             if budget:
                 await client._write(SetStorageBudget(name=WHOLE_CLUSTER, memory_bytes=budget))

@@ -64,7 +64,7 @@ def _installed(measure: program.Measure) -> program.Measure:
     async def run(sizes: Sizes) -> program.Figures:
         os.environ["TITAN_EDITION"] = str(sizes.get("edition", 3))
         async with contextlib.AsyncExitStack() as stack:
-            options = ["--container-engine", "none"]
+            options: list[str] = []
             if sizes.get("in_container"):
                 options = stack.enter_context(containers.worker_options())
             cluster = await stack.enter_async_context(

@@ -63,7 +63,7 @@ def _cluster(folder: Path) -> LocalCluster:
     for number in range(1, WORKERS + 1):
         name = f"worker-{number}"
         arguments = ["worker", "--masters", ",".join(local.addresses), "--slots", "2", *KEEPING]
-        arguments += ["--data", str(folder / name), "--name", name]
+        arguments += ["--data", str(folder / name), "--name", name, "--container-engine", "none"]
         local.workers.append(Member(name, arguments, log=folder / f"{name}.log"))
     return local
 
