@@ -53,8 +53,18 @@ class TransportPool(Transport):
                 del self._uses[call]
                 self._idle.append(self._lent.pop(call))
 
+    async def call(
+        self, message: Message, *, timeout_s: float | None = None, slow_s: float = 0
+    ) -> Message:
+        """A request that the master holds takes no turn, because it would keep that for long."""
+        with self._borrowed() if slow_s else contextlib.nullcontext():
+            return await super().call(message, timeout_s=timeout_s, slow_s=slow_s)
+
     async def retry(self, work: Callable[[Connection, float], Awaitable[T]], **how: Any) -> T:
         """Wait for a turn, so that a burst of requests does not open a connection for each."""
+        if OVERLAPPING.get() in self._lent:
+            with self._borrowed() as transport:
+                return await transport.retry(work, **how)
         async with self._line:
             if self._requests >= RECORDS_AT_ONCE:
                 self._has_room.clear()
