@@ -89,6 +89,24 @@ def test_after_a_crash_the_calls_run_apart_and_only_the_culprit_fails():
     assert states == [JobState.COMPLETED, JobState.FAILED, JobState.FAILED]
 
 
+def test_a_crash_divides_a_large_group_until_the_culprit_is_alone():
+    world = World()
+    world.join("w", slots=4)
+    run = world.submit(*calls(32, width=32))
+    for expected in ([32], [8] * 4, [2] * 4, [1] * 2):
+        world.planner = world.rebuilt()
+        world.plan()
+        assert processes(world) == expected
+        crashed = world.live(run, "c0").process
+        for live in list(world.state.attempts.values()):
+            if live.process == crashed:
+                world.must(FinishAttempt(attempt=live.id, exit_code=139, cause=SHARED_CRASH))
+            else:
+                world.end(run, live.job)
+    states = [world.job(run, f"c{n}").state for n in range(32)]
+    assert states == [JobState.FAILED] + [JobState.COMPLETED] * 31
+
+
 def test_a_process_lends_its_slot_only_while_all_its_calls_wait():
     world = Tasks()
     world.join("w")

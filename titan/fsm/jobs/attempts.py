@@ -39,7 +39,7 @@ from titan.fsm.replicas import deployments, exits, ports, routes, unconfirmed
 from titan.fsm.results import tolerance
 from titan.fsm.rules import ranks
 from titan.fsm.rules.retry_policy import decode_spec, encode_spec, policy_of
-from titan.fsm.rules.shared_slots import overlap_of
+from titan.fsm.rules.shared_slots import could_share, overlap_of
 from titan.fsm.rules.worker_policies import accepts
 from titan.fsm.secrets import earlier
 from titan.fsm.secrets import uses as secrets
@@ -427,8 +427,8 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
         if attempt.ranks:
             detail = ranks.with_remarks(attempt, detail)
         _complete(turn, run, job, attempt=attempt, left=cmd.artifacts, detail=detail)
-    elif cause == SHARED_CRASH and attempt.process and _is_first_shared_crash(job):
-        jobs.give_back(turn, run, job)  # it runs alone next, which shows whether it is to blame
+    elif cause == SHARED_CRASH and attempt.process and could_share(job):
+        jobs.give_back(turn, run, job)  # Smaller groups will show whether it is to blame.
     else:
         rank = attempt.rank if ranks.is_rank(attempt) else None
         # A failed recomputation keeps the lost manifest, so that consumers still miss it.
@@ -437,10 +437,6 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
             call_records.note_failure(state, job, attempt=attempt.id, output=cmd.output)
         _fail(turn, run, job, cause=cause, detail=detail, left=left, rank=rank)
     jobs.refresh_run(turn, run)
-
-
-def _is_first_shared_crash(job: Job) -> bool:
-    return all(record.cause != SHARED_CRASH for record in job.history[:-1])
 
 
 def _is_empty_result(state: State, left: Manifest) -> bool:

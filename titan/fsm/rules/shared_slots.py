@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.api.states import SHARED_CRASH
+from titan.api.states import SHARED_CRASH, AttemptRecord
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run
 from titan.spec.model import JobSpec
@@ -57,12 +57,24 @@ def overlap_of(run: Run, job: Job) -> Overlap | None:
 
 
 def calls_max(job: Job, spec: JobSpec | None = None) -> int:
-    """Return how many calls the job's process may have. After a shared crash, the job runs alone."""
+    """Return how many calls the job's process may have. Each shared crash leaves a quarter."""
+    return _calls_after(job.history, job, spec)
+
+
+def could_share(job: Job) -> bool:
+    """Return whether the attempt that has just ended was allowed to run beside other calls."""
+    return _calls_after(job.history[:-1], job) > 1
+
+
+def _calls_after(history: Iterable[AttemptRecord], job: Job, spec: JobSpec | None = None) -> int:
+    """Quarters find the culprit in as few turns as halves, and interrupt the others half as often."""
     if not job.features & Feature.OVERLAPS:
         return 1
-    if any(record.cause == SHARED_CRASH for record in job.history):
-        return 1
-    return (spec or _decode_spec(job.spec)).calls_per_process
+    count = (spec or _decode_spec(job.spec)).calls_per_process
+    for record in history:
+        if record.cause == SHARED_CRASH:
+            count //= 4
+    return max(1, count)
 
 
 def counted_once(attempts: Iterable[Attempt]) -> Iterator[Attempt]:
