@@ -7,11 +7,12 @@ from titan.errors import UserError
 from titan.sdk import pipeline, task
 
 TASKS = """
-import asyncio, os, threading
+import asyncio, decimal, os, threading
 from concurrent.futures import ThreadPoolExecutor
 from titan.sdk import TitanClient, current, step, task
 
 CLIENT = TitanClient()
+decimal.getcontext().prec = 9
 together, in_threads, before_crash = asyncio.Barrier(6), threading.Barrier(4), asyncio.Barrier(3)
 
 def load():
@@ -52,6 +53,26 @@ def in_a_bare_thread():
 async def counting(n):
     for item in range(n):
         yield await asyncio.sleep(0, item)
+
+class Problems(Exception):
+    def __len__(self):
+        return 0
+
+@task(calls_per_process=4)
+async def raising():
+    raise Problems
+
+@task(calls_per_process=4)
+async def raising_later():
+    yield 1
+    raise Problems
+
+@task(calls_per_process=6)
+async def third(digits):
+    if digits:
+        decimal.getcontext().prec = digits
+    await asyncio.wait_for(together.wait(), 20)
+    return str(decimal.Decimal(1) / 3).count("3")
 
 @task(calls_per_process=3)
 async def crashing(n):
@@ -110,6 +131,22 @@ print(json.dumps([CLIENT.future(ticket).result()[0] for ticket in tickets]))
 async def test_a_crash_fails_only_its_culprit(shared, tmp_path):
     code = "print(json.dumps([outcome(f) for f in [crashing.submit(n) for n in range(3)]]))"
     assert (await run(shared, tmp_path, code)).value == ["CallFailed", 2, 2]
+
+
+async def test_an_exception_that_is_false_fails_its_call(shared, tmp_path):
+    code = """
+futures = [raising.submit(), raising_later.submit(), raising.options(detach=True).submit()]
+print(json.dumps([[type(f.exception()).__name__, f.state()] for f in futures]))
+"""
+    assert (await run(shared, tmp_path, code)).value == [["Problems", "FAILED"]] * 3
+
+
+async def test_each_call_of_a_map_has_its_own_decimal_context(shared, tmp_path):
+    code = """
+digits = task(lambda: list(range(6))).submit()
+print(json.dumps(third.map(digits).result()))
+"""
+    assert (await run(shared, tmp_path, code)).value == [9, 1, 2, 3, 4, 5]
 
 
 SCRIPT = """

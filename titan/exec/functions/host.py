@@ -17,10 +17,14 @@ import sys
 import threading
 import time
 import traceback
+from collections.abc import Callable
 from typing import Any, Final, NoReturn
+
+from msgspec.structs import replace
 
 from titan.calls.exceptions import dump_error, make_printable
 from titan.calls.python_version import other_caller
+from titan.calls.values import Noted
 from titan.common import hash_seed
 from titan.common.system_calls import FILE_CLOCK
 from titan.exec.functions.call_logs import CallLogs
@@ -108,27 +112,20 @@ class Host:
     def _perform(self, order: CallOrder) -> CallEnd:
         started_ns = time.perf_counter_ns()
         undo = _enter(order)
-        exit_code, output, detail, cause, is_large = 0, b"", "", "", False
-        digest, notes = "", b""
         before: set[threading.Thread] = set()
-        try:
+
+        def call() -> Noted:
             target = self._functions.find(order)
             if not self._calls:
                 self._report_loaded()
                 self._rss_loaded = _rss_bytes()
                 self._left.pass_over(order.attempt)
-            before = set(threading.enumerate())
-            result = self._functions.call(target, order)
-            notes = notes_of(result, self._value)
-            output, is_large, digest = self._put_out(result.data, order, self._value)
-            del result  # it refers to the memory of arrays, which would count as growth
-        except BaseException as error:
-            exit_code, detail, output = _report(error, order, is_fork=os.getpid() != self._pid)
-            is_final = isinstance(error, CallFailed) or order.rules_out_retry(error)
-            cause = CALL_FAILED if is_final else ""
-        if os.getpid() != self._pid:
-            _end(exit_code)  # a fork that the function let return: the call is not its to answer
-        self._leave(order, undo, is_large=is_large)
+            before.update(threading.enumerate())
+            return self._functions.call(target, order)
+
+        end = self._outcome(order, call, self._value)
+        exit_code, detail = end.exit_code, end.detail
+        self._leave(order, undo)
         duration_us = (time.perf_counter_ns() - started_ns) // 1000
         self._calls += 1
         cpu_us, memory_kb = self._use.ended(duration_us)
@@ -143,24 +140,37 @@ class Host:
             detail = detail or left
         if not exit_code and _finalizers():
             detail = "; ".join(filter(None, (detail, LEFT_FINALIZERS)))
-        return CallEnd(
-            attempt=order.attempt,
-            exit_code=exit_code,
-            output=output,
+        return replace(
+            end,
             detail=detail,
             duration_us=duration_us,
             log_bytes=self._call_logs.close_call(),
             is_last=bool(last_because),
             last_because=last_because,
-            is_large=is_large,
-            cause=cause,
             cpu_us=cpu_us,
             memory_kb=memory_kb,
-            digest=digest,
-            notes=b"" if exit_code else notes,
             libraries=self._imports.news(),
             leaves_log=True,
         )
+
+    def _outcome(self, order: CallOrder, call: Callable[[], Noted], path: str) -> CallEnd:
+        """Return what `call` returns or raises, without measurements. A large result goes to `path`."""
+        end = CallEnd(order.attempt, 0, b"", "", duration_us=0, log_bytes=0, is_last=False)
+        try:
+            result = call()
+            notes = notes_of(result, path)
+            output, is_large, digest = self._put_out(result.data, order, path)
+            end = replace(end, output=output, is_large=is_large, digest=digest, notes=notes)
+        except BaseException as error:
+            exit_code, detail, output = _report(error, order, is_fork=os.getpid() != self._pid)
+            is_final = isinstance(error, CallFailed) or order.rules_out_retry(error)
+            cause = CALL_FAILED if is_final else ""
+            end = replace(end, exit_code=exit_code, output=output, detail=detail, cause=cause)
+        if os.getpid() != self._pid:
+            _end(end.exit_code)  # A fork that the function let return must not answer for the call.
+        if not end.is_large:
+            forget(path)
+        return end
 
     def _report_loaded(self) -> None:
         """From here on, the worker counts changes to the folder as those of calls."""
@@ -189,15 +199,13 @@ class Host:
             self._ask(size)
             os.rename(spare_file(self._logs), self._value)  # noqa: PTH104 - few imports
 
-    def _leave(self, order: CallOrder, undo: dict[str, str | None], *, is_large: bool) -> None:
+    def _leave(self, order: CallOrder, undo: dict[str, str | None]) -> None:
         for name, value in undo.items():
             if value is None:
                 os.environ.pop(name, None)
             else:
                 os.environ[name] = value
         os.chdir(self._folder)
-        if not is_large:
-            forget(self._value)
         if order.workspace:
             shutil.rmtree(_workspace(order), ignore_errors=True)
 

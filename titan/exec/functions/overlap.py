@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import decimal
 import io
 import os
 import socket
@@ -26,15 +27,15 @@ from pathlib import Path
 from types import CoroutineType
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from titan.calls import console, inherited
 from titan.calls.values import Noted
 from titan.common.singletons import OVERLAPPING, OverlappingCall, for_thread
 from titan.common.system_calls import FILE_CLOCK
-from titan.exec.functions.codec import BoundCall, CallFailed
+from titan.exec.functions.codec import BoundCall
 from titan.exec.functions.host import _NO_SIGNAL, Host, _end, _report
-from titan.exec.functions.output import forget, notes_of
 from titan.exec.functions.protocol import (
-    CALL_FAILED,
     DETACHED_POLL_S,
     CallEnd,
     CallOrder,
@@ -117,7 +118,7 @@ class _Call(OverlappingCall):
         self._printing = threading.RLock()
 
     def result(self) -> Noted:
-        value = self.outcome.result()
+        value = _result_of(self.outcome)
         assert self.bound is not None
         return self.bound.finish(value)
 
@@ -238,10 +239,8 @@ class OverlappingHost(Host):
     def _bind(self, call: _Call) -> None:
         """Load the function and its arguments, for one call at a time."""
         order = call.order
-        for (
-            name,
-            value,
-        ) in order.env.items():  # Some change when an idle process gets a new project.
+        # Some variables change when an idle process gets a new project.
+        for name, value in order.env.items():
             if name != traceparent.VARIABLE and os.environ.get(name) != value:
                 os.environ[name] = value
         try:
@@ -309,6 +308,7 @@ class OverlappingHost(Host):
         in_thread: Callable[..., Any] = partial(self._loop.run_in_executor, self._threads)
         context = contextvars.copy_context()  # with what imports and `setup` have set
         context.run(OVERLAPPING.set, call)
+        context.run(decimal.setcontext, decimal.getcontext().copy())  # Calls change it in place.
         if call.bound is None and not call.outcome.done():
             await self._loop.run_in_executor(self._loader, context.run, self._bind, call)
         if (work := await in_thread(context.run, self._begin, call)) is not None:
@@ -323,7 +323,7 @@ class OverlappingHost(Host):
     def _run_on_loop(self, call: _Call, work: Coroutine[Any, Any, Any]) -> Any:
         outcome: Future[Any] = Future()
         asyncio.run_coroutine_threadsafe(call.settle(work, outcome), self._loop)
-        return outcome.result()
+        return _result_of(outcome)
 
     def _begin(self, call: _Call) -> Coroutine[Any, Any, Any] | None:
         """Call the function. Returns its coroutine, or None if the call has ended without one."""
@@ -345,42 +345,30 @@ class OverlappingHost(Host):
         call.thread = threading.current_thread()
         if call.is_stopped:  # Cancelling a coroutine does not stop the threads that it has awaited.
             wait(call.in_threads.copy())
-        order, path = call.order, value_file(call.stem)
-        exit_code, output, detail, cause, is_large = 0, b"", "", "", False
-        digest, notes = "", b""
-        try:
-            result = self._functions.conclude(call.result, order)
-            notes = notes_of(result, path)
-            output, is_large, digest = self._put_out(result.data, order, path)
-        except BaseException as error:
-            exit_code, detail, output = _report(error, order, is_fork=os.getpid() != self._pid)
-            is_final = isinstance(error, CallFailed) or order.rules_out_retry(error)
-            cause = CALL_FAILED if is_final else ""
-        if os.getpid() != self._pid:
-            _end(exit_code)
-        if not is_large:
-            forget(path)
+        order = call.order
+        conclude = partial(self._functions.conclude, call.result, order)
+        end = self._outcome(order, conclude, value_file(call.stem))
         duration_us = round((time.monotonic() - call.began_s) * 1e6)
         with self._measuring:
             cpu_us, memory_kb = self._use.ended(duration_us)
             has_no_setup = order.setup and not self._has_setup
             last_because = "its setup failed" if has_no_setup else self._why_too_large(order)
             libraries = self._imports.news()
-        end = CallEnd(
-            attempt=order.attempt,
-            exit_code=exit_code,
-            output=output,
-            detail="" if call.is_stopped else detail,
+        end = replace(
+            end,
+            detail="" if call.is_stopped else end.detail,
             duration_us=duration_us,
-            log_bytes=0,
             is_last=bool(last_because),
             last_because=last_because,
-            is_large=is_large,
-            cause=cause,
             cpu_us=cpu_us,
             memory_kb=memory_kb,
-            digest=digest,
-            notes=b"" if exit_code else notes,
             libraries=libraries,
         )
         call.end(end)
+
+
+def _result_of(outcome: Future[Any]) -> Any:
+    """Return or raise. `Future.result` returns None for an exception whose truth value is false."""
+    if (error := outcome.exception()) is not None:
+        raise error
+    return outcome.result()

@@ -27,9 +27,8 @@ HEADER: Final = struct.Struct("<I")
 SOCKET_FD: Final = 3  # where a function's process finds its end
 SOCKET_VARIABLE: Final = "TITAN_CALL_SOCKET"  # in a sandbox or container, it connects there instead
 OVERLAP_VARIABLE: Final = "TITAN_CALLS_PER_PROCESS"
-DETACHED_POLL_S: Final = (
-    0.1  # After a worker's restart, overlapping calls are reached through files.
-)
+# After a worker's restart, overlapping calls are reached through files.
+DETACHED_POLL_S: Final = 0.1
 
 
 class CallOrder(msgspec.Struct, array_like=True, frozen=True):

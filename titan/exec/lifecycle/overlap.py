@@ -186,9 +186,8 @@ class OverlapExecutor(Resource[Execution]):
                 end = replace(end, cause=SHARED_CRASH, detail=f"out of memory: {end.detail}")
         if not execution.has_succeeded(end):
             return end, None
-        is_last = (
-            len(shared.members) == 1
-        )  # Until then, a file may be another call's temporary one.
+        # Until the last call ends, a file may be another call's temporary one.
+        is_last = len(shared.members) == 1
         if is_last and folder and (names := [*execution.workspace.strays, *folder.take_names()]):
             end = with_dropped_files(execution, end, names)
         if execution.value is None:
