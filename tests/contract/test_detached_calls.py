@@ -47,6 +47,11 @@ def words():
     yield Reply("second")
 
 @task(detach=True)
+def broken_off():
+    yield Reply("first")
+    raise Refused(7)
+
+@task(detach=True)
 def hand_on():
     follower = answer.submit("later")
     return follower.id, follower.result()
@@ -162,6 +167,18 @@ calls = same.map(range(3))
 print(json.dumps([os.waitpid(child, 0)[1], calls.result(), len({call.run_id for call in calls})]))
 """
     assert await run(shared, tmp_path, main) == [0, [0, 1, 2], 3]
+
+
+async def test_the_author_is_checked_when_a_failed_calls_items_are_read(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    main = """
+future = client.future(broken_off.submit().id)
+assert future.exception() and next(iter(future)).result() == Reply("first")
+os.environ["LOGNAME"] = "somebody-else"  # The call is no longer its own, as after another's repair.
+print(json.dumps(error_of(lambda: next(iter(future)).result())))
+"""
+    assert await run(shared, tmp_path, main) == "UserError"
 
 
 APPLICATION = """

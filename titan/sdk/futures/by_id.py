@@ -35,7 +35,7 @@ from titan.errors import (
     TransientResult,
     UserError,
 )
-from titan.ids import split_call_id
+from titan.ids import JobId, split_call_id
 from titan.limits import CLIENT_BACKOFF_CAP_MS, FIRST_LOOK_S
 from titan.sdk.futures.future import ItemStream, JobFuture, TaskFuture
 from titan.sdk.graph.node import Node
@@ -203,6 +203,11 @@ class FutureById(JobFuture[R]):
             yield from TaskFuture._streamed(self)
         else:
             yield from super()._streamed()
+
+    def _task_of_items(self) -> Task[..., Any]:
+        """Ask again, because another user may have repaired the call with other code."""
+        asking = self._client._there()._may_unpickle(self._run, JobId(self.job_id))
+        return _unknown_task(is_own=self._client._call(asking))
 
     def _parts(self) -> Iterator[TaskFuture[Any]]:
         if self.exception() is None:

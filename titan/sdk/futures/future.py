@@ -432,9 +432,14 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
             items = self._client._call(
                 items_before_failure(self._client._there(), self.run_id, self.job_id)
             )
+            task = self._task_of_items()
         except TitanError:  # the call's own error says more
             return ()
-        return [_Yielded(self._made_by, one, f"{self.job_id}[{n}]") for n, one in enumerate(items)]
+        return [_Yielded(task, item, f"{self.job_id}[{n}]") for n, item in enumerate(items)]
+
+    def _task_of_items(self) -> Task[..., Any]:
+        """Return the task that decodes the items which were just read."""
+        return self._made_by
 
     def _may_fail_unseen(self) -> bool:
         return not self._is_seen and (not Future.done(self) or self in of_attempt(unseen_failures))
