@@ -237,6 +237,11 @@ class Workspace:
         """Remove it whatever is in it. Blocks; for a thread."""
         if self.copy is not None:
             self.copy.close()
+        if not self.root.is_symlink():
+            with contextlib.suppress(OSError):  # Empty folders need no walk of the tree.
+                for folder in (*self._folders, self.root):
+                    folder.rmdir()
+                return
         remove_tree(self.root)
 
 
