@@ -1,4 +1,4 @@
-"""A model is loaded once although its caller writes files and its calls have artifacts."""
+"""Function processes are kept across calls with changed files, artifacts and steps."""
 
 from tests.contract.programs import PYPROJECT, run_main
 
@@ -42,3 +42,28 @@ async def test_nested_calls_of_a_kept_process_get_its_present_files(shared, tmp_
     outcome = await run_main(shared, tmp_path, {**PYPROJECT, "tasks.py": TASKS, "main.py": MAIN})
     for results in outcome.value:
         assert results == [[results[0][0], text] for text in "abc"]
+
+
+STEPS = """
+import json, os
+from titan.errors import UserError
+from titan.sdk import TitanClient, current, step, task
+
+def record():
+    try:
+        value = step("read", os.getenv, "KEPT_STEP_KEY")
+    except UserError:
+        value = "refused"
+    return value, current()._there().steps._spec is not None
+
+with TitanClient() as client:
+    client.set_secret("KEPT_STEP_KEY", "not-for-the-record")
+    plain, keyed = task(record), task(secrets=["KEPT_STEP_KEY"])(record)
+    print(json.dumps([call.submit().result() for call in (plain, keyed, plain)]))
+    client.delete_secret("KEPT_STEP_KEY")
+"""
+
+
+async def test_a_step_reads_its_jobs_spec_only_to_keep_secrets_out(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path, {**PYPROJECT, "main.py": STEPS})
+    assert outcome.value == [[None, False], ["refused", True], [None, False]]

@@ -440,7 +440,7 @@ def test_a_future_is_skipped_only_with_its_task(machine, jobs):
     assert (machine.run_view(run).state, machine.states(run)["bad"]) == ("COMPLETED", "FAILED")
 
 
-def test_the_first_step_of_a_task_does_not_search_its_run(machine, monkeypatch):
+def test_a_first_attempt_without_calls_needs_no_search_of_its_run(machine, monkeypatch):
     class Unsearchable(dict):
         values = None
 
@@ -448,12 +448,6 @@ def test_the_first_step_of_a_task_does_not_search_its_run(machine, monkeypatch):
     attempt = machine.assign(run, "top")
     with monkeypatch.context() as patch:
         patch.setattr("titan.fsm.inputs.added_jobs.read_only", Unsearchable)
-        assert earlier(machine, run) == EarlierCalls(may_have_secrets=False)
+        assert earlier(machine, run) == EarlierCalls()
     machine.do(AddJobs(run=run, jobs=(job("call"),)), attempt=attempt)
     assert list(earlier(machine, run).calls) == ["call"]
-
-
-def test_a_task_with_secrets_is_told_to_look_for_them_in_its_steps(machine, monkeypatch):
-    run, spec = machine.submit([job("top")]), job("top", secrets={"KEY": "${{ secrets.key }}"})
-    monkeypatch.setattr("titan.fsm.inputs.added_jobs.decode_spec", lambda _: spec)
-    assert earlier(machine, run).may_have_secrets

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+import string
+
 import pytest
 
 from titan.exec.python.builds import public_text
@@ -24,3 +27,10 @@ def test_the_tail_of_a_password_is_masked(forms: list[bytes], tail: str) -> None
 
 def test_the_status_of_a_build_has_no_part_of_a_password() -> None:
     assert public_text(URL) == "https://index.example/simple"
+
+
+def test_skipping_the_escapes_of_plain_text_loses_no_form(monkeypatch: pytest.MonkeyPatch) -> None:
+    values = [f"{char}a-long{char}secret{char}" for char in string.printable + "é"]
+    forms = forms_of(values)
+    monkeypatch.setattr("titan.spec.secret_forms._NEVER_ESCAPED", re.compile("(?!)"))
+    assert forms == forms_of(values)

@@ -109,7 +109,6 @@ class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
     has_checkpoint: bool = False
     # What has run below tasks of the same name that were made anew, by task.
     replaced_calls: dict[JobId, tuple[JobId, ...]] = {}
-    may_have_secrets: bool = True  # If not, its first step need not read the job's spec.
 
 
 class StreamView(msgspec.Struct, frozen=True, kw_only=True):

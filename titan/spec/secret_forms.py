@@ -16,6 +16,7 @@ from urllib.parse import quote, quote_plus
 from titan.limits import SECRET_BYTES_MIN, SECRET_ESCAPED_BYTES_MAX, SECRET_LINE_BYTES_MIN
 
 _TAILS_MAX: Final = 4
+_NEVER_ESCAPED: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _URL_PASSWORD: Final = re.compile(r"://[^/:@\s]*:(\S+)@")
 
 
@@ -61,13 +62,15 @@ def _tails(text: str, *, first: int = 1) -> Iterator[str]:
 
 def _forms(text: str) -> Iterator[str]:
     yield text
+    yield from _base64(text.encode())
+    if _NEVER_ESCAPED.fullmatch(text):  # This saves time for the token that every attempt has.
+        return
     escaped = set(_backslashed(text))
     yield from escaped
     if len(text.encode()) <= SECRET_ESCAPED_BYTES_MAX:
         for once in escaped:  # JSON inside a traceback, or a traceback inside a JSON log
             yield from _backslashed(once)
         yield from _quoted(text)
-    yield from _base64(text.encode())
 
 
 def _backslashed(text: str) -> Iterator[str]:

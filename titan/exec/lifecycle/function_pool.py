@@ -42,7 +42,7 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
 from titan.limits import WAITING_KINDS_MAX
-from titan.spec.call_marks import GIVEN_VARIABLE
+from titan.spec.call_marks import GIVEN_VARIABLE, SECRET_COUNT_VARIABLE
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
@@ -270,6 +270,7 @@ class FunctionPool(Resource[Execution]):
         own_stem = process.stem_in(process.seen_root)
         env[b"TITAN_CALL_LOGS"] = os.fsencode(own_stem)
         env[os.fsencode(GIVEN_VARIABLE)] = os.fsencode(given)
+        env[os.fsencode(SECRET_COUNT_VARIABLE)] = b"%d" % len(order.spec.secrets)
         env[os.fsencode(env_vars.OUTPUT_FILE_NAME)] = os.fsencode(value_file(own_stem))
         how: dict[str, Any] = {}
         if process.user is not None:

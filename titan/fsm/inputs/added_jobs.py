@@ -101,7 +101,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         return _is_stale(run, job, task.id) or _runs_again(run, job, task)
 
     progress, steps = progress_of(run, task), steps_of(state, run, task)
-    # Every task with a step asks, so a search of the run would make a map of them quadratic.
+    # A search of the run would make a map of tasks that ask quadratic.
     has_added_nothing = task.attempts == 1 and progress is None
     calls = {
         job.id: EarlierCall(
@@ -129,7 +129,6 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         has_failed=has_raised(task) or _was_not_retried(task),
         has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
         replaced_calls=_replaced_calls(run, task),
-        may_have_secrets=bool(decode_spec(task).secrets),
     )
 
 

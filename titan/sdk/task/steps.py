@@ -76,6 +76,7 @@ from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_previews import preview_of_call, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
+from titan.spec.call_marks import SECRET_COUNT_VARIABLE
 from titan.spec.call_values import CannotTravel
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
@@ -448,8 +449,7 @@ class Steps:
         return record
 
     async def _follow_history(self, doing: Doing, order: CallOrder, *, is_known: bool) -> None:
-        if not (await order.load(self._client)).may_have_secrets:
-            self._secrets = self._secrets or OwnSecrets({})
+        await order.load(self._client)
         order.history.note_places()
         if doing.place is not None:
             doing.secrets = secrets = None if is_known else await self.secrets()
@@ -593,9 +593,10 @@ class Steps:
         )
 
     async def secrets(self) -> OwnSecrets:
-        """Returns the job's secrets. Their declaration is read from the cluster once."""
+        """Returns the job's secrets. Their declaration is read from the cluster at most once."""
         if self._secrets is None:
-            self._secrets = OwnSecrets((await self._job_spec()).secrets)
+            has_none = os.environ.get(SECRET_COUNT_VARIABLE) == "0"
+            self._secrets = OwnSecrets({} if has_none else (await self._job_spec()).secrets)
         return self._secrets
 
     async def is_of_strict_edition(self) -> bool:
