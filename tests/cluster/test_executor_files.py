@@ -281,7 +281,7 @@ def test_later_calls_see_that_a_downloaded_file_was_removed(shared, tmp_path, na
     assert found == ["a", "b", "c"]
 
 
-def test_an_initialized_process_outlasts_a_new_file_of_its_caller(shared, tmp_path, caplog):
+def test_an_older_edition_initializes_a_new_process_after_a_new_file(shared, tmp_path, caplog):
     with (
         TitanClient(shared.addresses) as client,
         TitanExecutor(1, client=client, project=tmp_path, initializer=int) as executor,
@@ -290,7 +290,7 @@ def test_an_initialized_process_outlasts_a_new_file_of_its_caller(shared, tmp_pa
         process = executor.submit(os.getpid).result()
         (tmp_path / "progress").touch()
         assert executor.submit(os.path.exists, "progress").result()
-        assert executor.submit(os.getpid).result() == process
+        assert executor.submit(os.getpid).result() != process
     assert not caplog.messages
 
 

@@ -11,7 +11,7 @@ from tests.cluster import forks
 from tests.cluster.test_safe_cluster import machines  # noqa: F401  a fixture
 from tests.exec.engines import needs_bubblewrap
 from titan.sdk import AsyncClient, TitanJob, pipeline
-from titan.security.credentials import trusting
+from titan.security.roots import trusting
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 

@@ -18,7 +18,8 @@ from titan.cli.local import quiet_ports
 from titan.errors import NotLeader
 from titan.files.data_folders import CREDENTIALS
 from titan.sdk import AsyncClient
-from titan.security.credentials import Credentials, trusting
+from titan.security.credentials import Credentials
+from titan.security.roots import trusting
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import ROLE_CLIENT, GetBlob, GetStorage, Hello, Read, WhoAmI

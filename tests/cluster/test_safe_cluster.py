@@ -16,7 +16,8 @@ from tests.cluster.cluster import CALM, NO_ENGINE, wait_until, written
 from titan.cli.local import quiet_ports
 from titan.errors import NotLeader
 from titan.sdk import AsyncClient
-from titan.security.credentials import Credentials, trusting
+from titan.security.credentials import Credentials
+from titan.security.roots import trusting
 from titan.wire.endpoint import dial
 from titan.wire.handler import Refusing
 from titan.wire.messages import ROLE_MASTER, GetRingKeys, Hello

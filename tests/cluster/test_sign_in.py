@@ -16,7 +16,7 @@ from yarl import URL
 from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
 from tests.oidc import running
 from titan.cli.local import quiet_ports
-from titan.security.credentials import trusting
+from titan.security.roots import trusting
 
 pytestmark = [
     pytest.mark.cluster,

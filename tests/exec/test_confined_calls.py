@@ -18,7 +18,9 @@ from tests.exec.running import bundle, result
 from tests.exec.support import order
 from tests.exec.test_functions import call, digest
 from tests.exec.test_kept_processes import (
+    test_a_process_does_not_outlast_a_change_in_a_folder_that_it_has_listed,
     test_a_process_outlasts_changes_to_files_that_it_never_opened,
+    test_a_project_file_that_a_call_rewrites_as_an_artifact_is_restored,
     test_an_isolated_call_is_forked_with_the_rights_of_a_new_process,
     test_calls_with_artifacts_share_a_process_but_no_files,
 )

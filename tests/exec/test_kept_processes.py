@@ -6,6 +6,7 @@
 import asyncio
 import os
 
+import pytest
 from msgspec.structs import replace
 
 from tests.exec.running import bundle, result
@@ -158,3 +159,91 @@ async def test_a_process_does_not_outlast_a_change_of_its_environment(master, st
     source, files = "__import__('titan_tiny').__name__", {"needs": "titan_tiny"}
     first = await calls.value(source, files=files)
     assert await calls.value(source, files=files | {"result": ""}) == first
+
+
+async def test_a_process_does_not_outlast_a_change_in_a_folder_that_it_has_listed(master, start):
+    await start(slots=1)
+    index = "import os; NAMES = sorted(os.listdir('docs'))"
+    calls, source = Calls(master), "__import__('index').NAMES"
+    files = {"index_py": index, "docs/a": "", "results/old/a": ""}
+    first = await calls.value(source, files=files)
+    for name in ("beside", "results/old/b", "results/old/c", "new/er/a", "new/er/b"):
+        files[name] = ""
+        assert await calls.value(source, files=files) == first
+    files["docs/b"] = ""
+    assert (await calls.value(source, files=files))[1] == ["a", "b"]
+    del files["docs/a"]
+    assert (await calls.value(source, files=files))[1] == ["b"]
+
+
+async def test_an_import_of_an_older_edition_finds_a_file_that_it_had_missed(master, start):
+    await start(slots=1)
+    calls = Calls(master, edition=2)
+    assert (await calls.value("SETTINGS"))[1] == ""
+    assert (await calls.value("SETTINGS", files={"settings": "a"}))[1] == "a"
+
+
+@pytest.mark.parametrize(
+    ("module", "source", "processes"),
+    [
+        ("import os; os.mkdir('out/d')", "sh('echo 1 > out/d/a')", 2),
+        ("open('out/a', 'w').write('1')", "sh('echo >> out/a')", 2),
+        (
+            "from logging import *",
+            "late.basicConfig(filename='out/a', format='1%(msg)s'), late.error('')",
+            2,
+        ),
+        ("import csv", "os.mkdir('out/d'), sh('echo 1 > out/d/a')", 1),
+    ],
+    ids=["folder", "file", "open_file", "nothing"],
+)
+async def test_a_process_is_replaced_if_it_holds_what_a_call_has_left(
+    master, start, module, source, processes
+):
+    await start(slots=1)
+    calls, seen = Calls(master, artifacts_out=("out",)), set()
+    for _ in range(2):
+        ended = await calls.end(
+            f"(lambda late: ({source}))(__import__('late'))", files={"late_py": module}
+        )
+        assert (ended.exit_code, ended.cause) == (0, "")
+        assert list(stored(master, ended).values()) == [b"1\n"]
+        seen.add(decode_result(ended.output)[0])
+    assert len(seen) == processes
+
+
+@pytest.mark.parametrize(
+    ("source", "processes"),
+    [
+        ("__import__('large')", 1),
+        ("__import__('csv'), setattr(os, 'kept', b'x' * (60 << 20)), __import__('small')", 2),
+    ],
+    ids=["imported", "kept"],
+)
+async def test_imports_in_a_call_do_not_count_as_kept_memory(master, start, source, processes):
+    await start(slots=1)
+    calls = Calls(master, resources={"memory_mb": 200})
+    files = {"large_py": "DATA = b'x' * (60 << 20); import small", "small_py": ""}
+    seen = {await calls.value(f"bool(({source}))", files=files) for _ in range(2)}
+    assert len(seen) == processes
+
+
+async def test_authors_share_no_process_on_a_secure_cluster(master, start):
+    await start(slots=1)
+    calls = Calls(master)
+    ann, other_pipeline, bob = [
+        await calls.value("0", token="a-token", authority=authority)
+        for authority in (b"ann.....first", b"ann.....second", b"bob.....first")
+    ]
+    assert ann == other_pipeline != bob
+
+
+async def test_a_project_file_that_a_call_rewrites_as_an_artifact_is_restored(master, start):
+    await start(slots=1)
+    calls, seen = Calls(master, artifacts_out=("data/table",)), set()
+    for text in "ab":
+        source = f"sh('printf {text} >> data/table && rm other')"
+        ended = await calls.end(source, files={"data/table": "head ", "other": ""})
+        assert stored(master, ended) == {"data/table": f"head {text}".encode()}
+        seen.add(decode_result(ended.output)[0])
+    assert len(seen) == 1

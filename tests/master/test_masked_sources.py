@@ -7,7 +7,7 @@ from tests.cluster.test_safe_cluster import Machines
 from titan.errors import AccessDenied
 from titan.master.http.sources import masked_file, masked_text
 from titan.sdk import AsyncClient
-from titan.security.credentials import trusting
+from titan.security.roots import trusting
 
 YAML = "name: p\ntriggers:\n  t:\n    files: %s\njobs: [{id: a, command: 'true'}]  # ann@x\n"
 

@@ -16,10 +16,11 @@ from titan.master.process.config import MasterConfig
 from titan.master.state.proposer import Settled
 from titan.master.trust import tls as security
 from titan.security import certificates as c
-from titan.security.credentials import Credentials, trusting
+from titan.security.credentials import Credentials
 from titan.security.enrolling import enroll, enroll_if_needed
 from titan.security.keyring import AUTHORITY, new_secrets_key
 from titan.security.own_files import OwnFiles
+from titan.security.roots import trusting
 from titan.security.tokens import ACCESS, JOIN, Token
 from titan.wire.distrust import REASONS
 from titan.wire.endpoint import dial, listen

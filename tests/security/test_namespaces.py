@@ -42,7 +42,7 @@ from titan.fsm.state.security import AccessToken, User
 from titan.master.access.rights import of_user
 from titan.sdk import AsyncClient, TitanJob
 from titan.security import permissions as p
-from titan.security.credentials import trusting
+from titan.security.roots import trusting
 from titan.security.tokens import ACCESS, Token
 from titan.spec.namespaces import qualified, read_roles
 from titan.spec.scopes import read_scopes

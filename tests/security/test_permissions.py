@@ -29,8 +29,9 @@ from titan.master.http.routes import ENDPOINTS
 from titan.security import certificates
 from titan.security import permissions as p
 from titan.security.certificates import Authority, Holder
-from titan.security.credentials import Credentials, trusting
+from titan.security.credentials import Credentials
 from titan.security.keyring import AUTHORITY, Keyring
+from titan.security.roots import trusting
 from titan.security.tokens import ACCESS, Token
 from titan.spec.model import JobSpec
 from titan.wire import messages

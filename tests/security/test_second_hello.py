@@ -50,7 +50,7 @@ async def master(tmp_path, monkeypatch):
     made.first, made.second = made.start()[1], made.start()[1]
     monkeypatch.delenv("TITAN_CREDENTIALS", raising=False)
     monkeypatch.setenv("TITAN_ROOTS", "")
-    monkeypatch.setattr("titan.security.credentials.following", lambda _roots: None)
+    monkeypatch.setattr("titan.security.roots.following", lambda _roots: None)
     listener = await listen("127.0.0.1:0", made.on_hello)
     made.transport = Transport([listener.address], client_id="c")
     assert await made.attempt_of(made.jobs.token_of(made.first)) == made.first.id

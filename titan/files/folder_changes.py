@@ -45,10 +45,18 @@ class FolderChanges:
         self._made: set[str] = set()  # modules that the program has written
         self._opened: set[str] = set()
         self.used: set[str] = set()  # entries that were opened or changed, as of the last `take`
+        self.listed: set[str] = set()  # folders below the root that may have been listed
         self._has_lost_events = False
         self._mapped_count = 0
         self._has_blind_maps = is_in_memory(root)  # tmpfs does not stamp such writes
         self.entries = dict(self._walk(""))  # as of the last `take`
+        self.ignore_listings(self.entries)
+
+    def ignore_listings(self, names: Collection[str]) -> None:
+        """Forget that these folders were opened since the last `take`, as the observer did that."""
+        if names and self._events is not None:
+            self._events.deliver()
+            self._inbox.listed.difference_update(names)
 
     @property
     def is_watched(self) -> bool:
@@ -57,7 +65,7 @@ class FolderChanges:
 
     @property
     def knows_uses(self) -> bool:
-        """Whether `used` is complete."""
+        """Whether `used` and `listed` are complete."""
         return self.is_watched and not self._has_lost_events
 
     @property
@@ -79,6 +87,9 @@ class FolderChanges:
             self._compare_below("", changes)
         for name in inbox.folders:
             self._compare_below(name, changes)
+        # Folders inside a new folder had no watch so far, so they do count as listed.
+        self.ignore_listings(inbox.folders)
+        self.listed.update(name for name in inbox.listed if name in self.entries)
         for name in inbox.written:
             self._update(name, self.entry(name), changes)
         self._opened.update(one for one in inbox.opened if not one.endswith((".py", ".pyc")))

@@ -265,6 +265,7 @@ class Inbox:
         self.is_incomplete = False  # events were lost
         self.written: set[str] = set()
         self.opened: set[str] = set()
+        self.listed: set[str] = set()  # folders that were opened
         self.folders: set[str] = set()  # they were added, removed or changed themselves
 
     def take(self) -> Inbox:
@@ -327,10 +328,11 @@ class FolderEvents:
                 inbox.has_news = inbox.is_incomplete = True
         elif watch in self._watches and mask & _REMOVED:
             self._drop(watch)
-        elif watch in self._watches and entry and ~mask & (_OPEN | _IS_FOLDER):
+        elif watch in self._watches and entry:
             prefix, inbox = self._watches[watch]
             files = inbox.opened if mask & _OPEN else inbox.written
-            (inbox.folders if mask & _IS_FOLDER else files).add(prefix + entry)
+            folders = inbox.listed if mask & _OPEN else inbox.folders
+            (folders if mask & _IS_FOLDER else files).add(prefix + entry)
             inbox.has_news = True
 
     def _drop(self, watch: int) -> None:

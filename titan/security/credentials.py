@@ -24,6 +24,7 @@ from titan.common.system_calls import HAS_PROC, memory_file
 from titan.errors import Fatal, TitanError
 from titan.security import certificates
 from titan.security.own_files import OwnFiles, read_note, write_note
+from titan.security.roots import new_context, successors
 from titan.wire.contexts import LatestContext
 from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots
@@ -186,7 +187,7 @@ class Credentials:
 
     async def learn(self, address: str) -> bool:
         """The authority has changed while this process was away: believe the new one if ours vouches."""
-        new, is_known = await _successors(self.roots + self._learnt, address)
+        new, is_known = await successors(self.roots + self._learnt, address)
         if new:
             try:
                 self.trust(self.roots + new)
@@ -214,7 +215,7 @@ class Credentials:
 
     def for_workers(self) -> ssl.SSLContext:
         """For dialling a worker. Its certificate names no host, so the caller must check its id."""
-        context = _context(ssl.PROTOCOL_TLS_CLIENT)
+        context = new_context(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname = False
         context.load_verify_locations(cadata=(self.roots + self._learnt).decode("ascii"))
         key = None if self.own_files is None else self.own_files.key
@@ -253,7 +254,7 @@ class Credentials:
         return tuple(found)
 
     def _load(self) -> dict[str, ssl.SSLContext]:
-        made = {face: _context(protocol) for face, protocol in _FACES.items()}
+        made = {face: new_context(protocol) for face, protocol in _FACES.items()}
         if not self.exist:
             return made  # nobody gets through a handshake yet
         # Some webhook senders and load balancers lack TLS 1.3, which the cluster port requires.
@@ -278,52 +279,6 @@ class Credentials:
                 context.load_cert_chain(self._certificate, key)
         self._roots = self._roots_file.read_bytes()
         return made
-
-
-def trusting(roots: bytes) -> ssl.SSLContext:
-    """For a client that has no certificate of its own."""
-    context = _context(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cadata=roots.decode("ascii"))
-    return context
-
-
-@functools.lru_cache(maxsize=1)  # A process with overlapping calls has many connections.
-def following(roots: bytes) -> ssl.SSLContext:
-    """The same for a process that may outlive these authorities, as a job."""
-    return _Followed(roots).context
-
-
-class _Followed:
-    def __init__(self, roots: bytes) -> None:
-        self._roots, self._latest = roots, trusting(roots)
-        self.context = LatestContext(ssl.PROTOCOL_TLS_CLIENT, lambda: self._latest, self)
-
-    async def learn(self, address: str) -> bool:
-        new, is_known = await _successors(self._roots, address)
-        if new:
-            self._roots += new
-            self._latest = trusting(self._roots)
-        return is_known
-
-    async def objection(self, address: str, *, role: str) -> TitanError | None:
-        return None  # it shows no certificate
-
-
-async def _successors(known: bytes, address: str) -> tuple[bytes, bool]:
-    """Authorities there for which known ones vouch, and whether any of theirs is known now: another
-    connection, or another process, may have learnt of it a moment ago."""
-    offered = (await ask_roots(address)).certificates
-    new = certificates.vouched(known, offered)
-    if new:
-        log.info("trusting the cluster's new CA, which is signed by the old one")
-    theirs = certificates.digests_of(offered)
-    return new, not set(certificates.digests_of(known + new)).isdisjoint(theirs)
-
-
-def _context(protocol: ssl._SSLMethod) -> ssl.SSLContext:
-    context = ssl.SSLContext(protocol)
-    context.minimum_version = ssl.TLSVersion.TLSv1_3
-    return context
 
 
 def write_private(path: Path, data: bytes) -> None:

@@ -13,8 +13,9 @@ from collections.abc import Callable, Sequence
 
 from titan.errors import AccessDenied, TitanError, Unavailable
 from titan.security import certificates
-from titan.security.credentials import Credentials, trusting
+from titan.security.credentials import Credentials
 from titan.security.enrolling import TIMEOUT_S
+from titan.security.roots import trusting
 from titan.spec.version_gates import Since
 from titan.wire.dial_errors import dial_error
 from titan.wire.endpoint import ask_roots, dial

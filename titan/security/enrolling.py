@@ -23,7 +23,8 @@ from titan.errors import (
     UserError,
 )
 from titan.security import certificates
-from titan.security.credentials import Credentials, trusting
+from titan.security.credentials import Credentials
+from titan.security.roots import trusting
 from titan.security.tokens import JOIN, Token
 from titan.wire.dial_errors import dial_error
 from titan.wire.distrust import distrust

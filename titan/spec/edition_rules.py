@@ -302,6 +302,13 @@ class Rule:
         now="It shares a process with calls that have the same",
         before="It gets a new process, unless it has `setup` or `keep_warm` and no artifacts",
     )
+    UPDATED_PROJECT: Final = EditionRule(
+        3,
+        "Calls",
+        case="A project file changes that a function process has neither opened nor listed",
+        now="The process gets the new file and continues",
+        before="Calls get a new process, which repeats imports and `setup`",
+    )
     OVERLAPPING_CALLS: Final = EditionRule(
         3,
         "Calls",

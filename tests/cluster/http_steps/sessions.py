@@ -10,7 +10,7 @@ import aiohttp
 import pytest
 
 from titan.master.access.identities import COOKIE, SESSION_MS
-from titan.security.credentials import trusting
+from titan.security.roots import trusting
 from titan.security.seals import PREFIX
 
 if TYPE_CHECKING:

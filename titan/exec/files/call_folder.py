@@ -109,11 +109,14 @@ class CallFolder:
     def unobserved(self) -> Iterator[None]:
         """Let the worker read and write here between calls. What it leaves counts as unchanged."""
         self._refresh()
-        used = set(self.changes.used)
+        self._refresh()  # The first one may have walked folders that count as listed.
+        used, listed = set(self.changes.used), set(self.changes.listed)
         yield
         self._refresh()
         entries = self.changes.entries
         self.changes.used = {name for name in used if name in entries or name in self.made_by_load}
+        self.changes.ignore_listings(entries)
+        self.changes.listed = {name for name in listed if name in entries}
         self._since_load.clear()
         self._unreported.clear()
 

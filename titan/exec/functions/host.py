@@ -30,6 +30,7 @@ from titan.common.system_calls import FILE_CLOCK
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
 from titan.exec.functions.import_path import keep_from_job
+from titan.exec.functions.late_imports import HeldFiles, ImportedMemory
 from titan.exec.functions.left_processes import LeftProcesses
 from titan.exec.functions.left_threads import left_thread
 from titan.exec.functions.libraries import Imports
@@ -89,6 +90,8 @@ class Host:
         self._use = Use()
         self._imports = Imports(self._root)
         self._left = LeftProcesses()
+        self._held: HeldFiles | None = None
+        self._imported = ImportedMemory()
 
     def serve(self) -> None:
         """Until the worker hangs up, or this process has grown old."""
@@ -120,7 +123,11 @@ class Host:
                 self._report_loaded()
                 self._rss_loaded = _rss_bytes()
                 self._left.pass_over(order.attempt)
+                self._held = HeldFiles(self._root) if order.has_artifacts else None
             before.update(threading.enumerate())
+            if order.memory_mb and not self._calls:
+                with self._imported.measuring():
+                    return self._functions.call(target, order)
             return self._functions.call(target, order)
 
         end = self._outcome(order, call, self._value)
@@ -151,6 +158,7 @@ class Host:
             memory_kb=memory_kb,
             libraries=self._imports.news(),
             leaves_log=True,
+            held_inodes=self._held.take_inodes() if self._held else (),
         )
 
     def _outcome(self, order: CallOrder, call: Callable[[], Noted], path: str) -> CallEnd:
@@ -218,7 +226,7 @@ class Host:
         if self._calls >= CALLS_PER_PROCESS_MAX and not order.is_warm:
             return f"it has made {self._calls} calls"
         if order.memory_mb and not order.is_warm:  # What calls leave must not fail a later one.
-            rss_max = self._rss_loaded + order.memory_mb * MIB // 4
+            rss_max = self._rss_loaded + self._imported.size_bytes + order.memory_mb * MIB // 4
             if _rss_bytes() > rss_max:
                 gc.collect()
                 if _rss_bytes() > rss_max:

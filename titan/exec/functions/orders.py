@@ -103,6 +103,7 @@ def call_of(
         input_jobs=call.inputs if len(order.results) != len(call.inputs) else (),
         has_last_inputs=bool(order.last_inputs) and not is_confined,
         is_confined=is_confined,
+        has_artifacts=bool(order.spec.artifacts_in or order.spec.artifacts_out),
         memory_mb=order.spec.resources.get("memory_mb", 0),
         large_inputs={n: paths[one.digest] for n, one in order.large_results.items()},
     )

@@ -71,6 +71,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     memory_mb: int = 0  # the limit of its process
     project: bytes = b""  # for a process of its own: the project's paths, with NUL between
     hidden: tuple[bytes, ...] = ()  # what an overlapping call masks in its own log
+    has_artifacts: bool = False  # the worker removes its files after the call
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""
@@ -114,6 +115,7 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     libraries: tuple[bytes, ...] = ()  # newly imported: see `libraries.py`
     # False from an environment with its own Titan of 0.4.0, which switches masked logs itself.
     leaves_log: bool = False
+    held_inodes: tuple[int, ...] = ()  # after a call with artifacts: see `late_imports.py`
 
 
 class News(enum.IntEnum):

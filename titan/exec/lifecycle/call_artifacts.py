@@ -9,9 +9,11 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import tempfile
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from functools import partial
+from pathlib import Path
 
 from msgspec.structs import replace
 
@@ -133,6 +135,15 @@ class CallArtifacts(Resource[Execution]):
         )
 
 
+def _can_restore(name: str, process: FunctionProcess) -> bool:
+    """Tell whether this is a file of the project that the call found as it was submitted."""
+    folder, project = process.folder, process.project
+    if folder is None or project is None or process.order.spec.setup:
+        return False
+    is_built = any(f"{name}/".startswith(f"{path}/") for path in process.workspace.provided)
+    return name in project.mtimes and not is_built and folder.has_loaded_without((name,))
+
+
 async def _collect(
     process: FunctionProcess, exchange: _Exchange, *, patterns: tuple[str, ...]
 ) -> None:
@@ -148,18 +159,33 @@ async def _collect(
         if exchange.is_first or first_match(patterns, to_text(name)) is not None
     )
     names = {name for name in (*changed, *of_load) if not name.startswith(ABOVE)}
-    lasting = [name for name, existed in changed.items() if existed and name not in exchange.added]
+    rewritten = {
+        name for name, existed in changed.items() if existed and name not in exchange.added
+    }
+    lasting = [name for name in rewritten if not _can_restore(name, process)]
+    removed, entries = {*changed, *exchange.added}, folder.changes.entries
+    inodes = set(process.end.held_inodes if process.end else ())
+    held = (name for name in removed if name in entries and entries[name].inode in inodes)
     if name := min([*lasting, *above, *filter(is_code, changed)], default=""):
         process.last_because = f"a call with artifacts changed {readable(name)}"
+    elif name := min(held, default=""):
+        process.last_because = f"a call left {readable(name)} open, or used it in an import"
     elif not folder.has_loaded_without(exchange.added):
         process.last_because = "its imports or setup may depend on the inputs of a call"
 
     def copy_and_undo() -> None:
-        mirror(names, process.tree, Tree(exchange.workspace.cwd))
-        if not process.last_because:
-            with contextlib.suppress(OSError):
-                process.tree.remove({*changed, *exchange.added})
-                process.has_call_files = False
+        private = originals = Tree(exchange.workspace.cwd)
+        with contextlib.ExitStack() as stack:
+            if rewritten and not process.last_because:
+                spare = tempfile.TemporaryDirectory(dir=exchange.workspace.root)
+                originals = Tree(Path(stack.enter_context(spare)))
+                mirror(rewritten, private, originals)
+            mirror(names, process.tree, private)
+            if not process.last_because:
+                with contextlib.suppress(OSError):
+                    process.tree.remove(removed)
+                    mirror(rewritten, originals, process.tree)
+                    process.has_call_files = False
 
     with process.editing_folder():
         await undisturbed(copy_and_undo)

@@ -28,6 +28,7 @@ from titan.limits import (
 )
 from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.durations import in_words
+from titan.spec.edition_rules import Rule
 from titan.spec.file_names import readable
 from titan.spec.warm_calls import setup_key
 from titan.wire.messages import RunAttempt
@@ -42,6 +43,7 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
 
     A call can leave code in its process, which then sees the arguments and the token of later calls. So
     wherever jobs are protected from each other, only calls with the same authority share a process.
+    Elsewhere on a secure cluster, they need the same authors and access tokens.
     """
     spec, call = order.spec, order.spec.call
     assert call is not None
@@ -60,6 +62,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
         spans_runs = call.keep_warm_ms or spec.program.startswith(DETACHED_PREFIX)
         run = None if spans_runs else order.run
         key += (order.authority or order.attempt, run, spec.isolation, spec.image, spec.network)
+    else:
+        key += (order.authority[: order.AUTHORS_BYTES],)
     if spec.artifacts_in or spec.artifacts_out:  # What a later import creates would be removed.
         key += (call.module, call.name, call.path)
     if order.process:  # These apply to the whole process.
@@ -100,6 +104,8 @@ class IdleProcesses:
         self, order: RunAttempt, gpus: Iterable[tuple[str, int]], *, cluster: tuple[str, ...]
     ) -> FunctionProcess | None:
         """Like `take`, for a process that differs only in its project, and has not left the order's."""
+        if not Rule.UPDATED_PROJECT.applies(order.spec.edition):
+            return None
         key, cards = self._kind(order, dict(gpus))
         similar = (
             waiting

@@ -1,10 +1,13 @@
 """Brings an idle function process to another version of its project, if it never opened what has changed.
 
-The kernel reports opened files, but not which names a process has listed or tested. Files may therefore
-come and go only between the calls of one program, which would not repeat its imports locally either.
+The kernel reports opened files and listed folders. It does not report which names a process has tested, and
+Python itself lists the folders on `sys.path`. Files may therefore come and go only between the calls of one
+program, which would not repeat its imports locally either, and only in an edition whose contract says so.
 """
 
 from __future__ import annotations
+
+import os
 
 from titan.exec.files.call_folder import is_code
 from titan.exec.lifecycle.function_process import FunctionProcess
@@ -13,6 +16,7 @@ from titan.exec.workspaces.mirror import Tree, mirror
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.projects import FOLDER, Project
 from titan.exec.workspaces.working_copy import Tenant
+from titan.project import import_roots
 from titan.spec.call_marks import BUNDLE_VARIABLE, EACH_RUN, LOADED_VARIABLE
 from titan.spec.file_names import readable
 from titan.wire.in_threads import undisturbed
@@ -44,8 +48,10 @@ async def update_project(
         )
         if not folder.changes.knows_uses:
             return "the project has changed, and the kernel has not reported all opened files"
+        roots = import_roots.folders(str(private.cwd))
+        listed = folder.changes.listed - {os.path.relpath(root, private.cwd) for root in roots}
         for name in changed:
-            if _matters(name, old, new, process, is_same_program=is_same_program):
+            if _matters(name, old, new, process, listed=listed, is_same_program=is_same_program):
                 return f"{readable(name)} has changed"
         if not await process.python.suits(order, cwd=private.cwd):
             return "the project has changed, and the environment depends on it"
@@ -81,7 +87,13 @@ def _is_made(name: str, process: FunctionProcess) -> bool:
 
 
 def _matters(
-    name: str, old: Project, new: Project, process: FunctionProcess, *, is_same_program: bool
+    name: str,
+    old: Project,
+    new: Project,
+    process: FunctionProcess,
+    *,
+    listed: set[str],
+    is_same_program: bool,
 ) -> bool:
     """Tell whether the process may depend on the old state of a path."""
     assert process.folder is not None
@@ -91,4 +103,5 @@ def _matters(
     is_link = any(item and item.target for item in (before, now))
     is_rewritten = name in old.mtimes and name in new.mtimes
     is_used = name in process.folder.changes.used or is_code(name) or name.startswith(".titan/")
-    return is_used or is_link or not (is_rewritten or is_same_program)
+    is_listed = name in listed or name.rpartition("/")[0] in listed
+    return is_used or is_listed or is_link or not (is_rewritten or is_same_program)

@@ -231,8 +231,11 @@ def _authority(state: State, run: Run, attempt: Attempt) -> bytes:
     """Digest what decides the attempt's rights and the secrets that it may ask for."""
     if state.version < Since.CONFINED_CALLS:
         return b""
-    parts = (run.name, run.pipeline, attempt.authors or authors.of_run(run))
-    return hashlib.blake2b(msgspec.msgpack.encode(parts), digest_size=16).digest()
+    people = msgspec.msgpack.encode(attempt.authors or authors.of_run(run))
+    whole = people + msgspec.msgpack.encode((run.name, run.pipeline))
+    verified = people if state.trust.issuer else b""  # On an open cluster, names are only claims.
+    prefix = hashlib.blake2b(verified, digest_size=RunAttempt.AUTHORS_BYTES).digest()
+    return prefix + hashlib.blake2b(whole, digest_size=16).digest()
 
 
 def result_notes(state: State, ended: AttemptEnded, *, reads: int) -> bytes:

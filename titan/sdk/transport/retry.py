@@ -454,7 +454,7 @@ class Transport:
         self._credentials = None if self._token else _credentials(self._masters)
         self._tls = None if self._credentials is None else self._credentials.client
         if self._token:
-            from titan.security.credentials import following
+            from titan.security.roots import following
 
             self._tls = following(os.environ["TITAN_ROOTS"].encode("ascii"))
 

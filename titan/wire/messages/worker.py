@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import ClassVar
+
 import msgspec
 
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
@@ -209,6 +211,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     submitted_ms: int = 0  # of the run, if it has had other code
     # Equal for calls with the same authors, access tokens and pipeline. Older leaders send none.
     authority: bytes = msgspec.field(default=b"", name="by")
+    AUTHORS_BYTES: ClassVar[int] = 8  # So much of its beginning does not depend on the pipeline.
     process: str = ""  # calls with the same name share one process and its slots
 
     @property
