@@ -8,7 +8,7 @@ from tests.sizes import LONG
 SWEEPS = {
     "agents": "stateful approved concurrent delegating custom streamed caught",
     "graphs": "conversation approvals breakpoints streams forms tokens left functional "
-    "equal_steps unsaved deleted in_memory",
+    "equal_steps unsaved deleted forgotten",
 }
 
 

@@ -10,6 +10,7 @@ import time
 from typing import Annotated, TypedDict
 from unittest import mock
 
+import pytest
 from langchain_core.messages import HumanMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.func import entrypoint, task
@@ -17,6 +18,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command, interrupt
 
 from tests.frameworks.kills import check, die, effect, is_retry, retried
+from titan.errors import UserError
 from titan.integrations.langgraph import TitanSaver, durable
 from titan.sdk import current, step
 
@@ -72,17 +74,6 @@ def conversation(wrap, config):
     graph.update_state(config, {"messages": ["note"]})
     state = asyncio.run(graph.ainvoke({"messages": ["b"]}, config))
     return before, [message.content for message in state["messages"]]
-
-
-@as_plain
-def in_memory(wrap, _config):
-    """Every case uses the same thread, which only the graphs of one saver may share."""
-    shared, config = InMemorySaver(), {"configurable": {"thread_id": "1"}}
-    savers = {"a": shared, "b": InMemorySaver(), "c": shared}
-    graphs = [chain(**{name: None}).compile(saver) for name, saver in savers.items()]
-    if wrap is durable:
-        graphs = [*map(durable, graphs)]
-    return [graph.invoke({"log": []}, config) for graph in graphs]
 
 
 @as_plain
@@ -184,7 +175,18 @@ def deleted(case):
     return [graph.invoke({"log": [n]}, {"configurable": {"thread_id": case}}) for n in (1, 2)]
 
 
-RETRIED = {deleted: REFUSED, unsaved: [[1, 1], [2, 1]], tokens: ["in a", "in b"]}
+def forgotten(case):
+    """An `InMemorySaver` is refused. Without it, a step deletes the thread as the manual says."""
+    builder = chain(a=lambda state: die() if state["log"] == [2] and not is_retry() else {})
+    with pytest.raises(UserError):
+        durable(builder.compile(InMemorySaver()))
+    app, config = durable(builder.compile()), {"configurable": {"thread_id": case}}
+    app.invoke({"log": [1]}, config)
+    step("forget", lambda: app.graph.checkpointer.delete_thread(case))
+    return app.invoke({"log": [2]}, config)["log"]
+
+
+RETRIED = {deleted: REFUSED, forgotten: [2], unsaved: [[1, 1], [2, 1]], tokens: ["in a", "in b"]}
 
 
 def main(agents):

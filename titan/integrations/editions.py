@@ -60,8 +60,3 @@ def is_in_job() -> bool:
             raise
         return False
     return True
-
-
-def running_step() -> str:
-    """Return the key of the step that this code is part of, or "" if there is none."""
-    return current()._running_step() if is_in_job() else ""

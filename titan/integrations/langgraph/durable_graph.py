@@ -10,44 +10,33 @@ import asyncio
 import copy
 import functools
 from collections.abc import AsyncIterator, Iterator, Sequence
-from typing import Any, Final, Self, cast
-from weakref import WeakKeyDictionary
+from typing import Any, Self, cast
 
 from langchain_core.runnables import Runnable, RunnableConfig
-from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.config import get_config
 from langgraph.types import StateSnapshot, StateUpdate
 
 from titan.errors import UserError
 from titan.integrations.editions import frozen_class, is_in_job, new_object
 from titan.integrations.langgraph.graph_calls import Graph, GraphCall, place_in
-from titan.integrations.langgraph.saver import CALL_MARK, PrivateSaver, TitanSaver
+from titan.integrations.langgraph.saver import CALL_MARK, TitanSaver
 from titan.sdk import current, step
-from titan.sdk.edition import follows_contract
-
-# Graphs that share a saver also share its replacement.
-_replacements: Final[WeakKeyDictionary[InMemorySaver, TitanSaver]] = WeakKeyDictionary()
 
 
 def durable(graph: Graph) -> DurableGraph:
     """Returns a compiled graph whose calls a retry of the job starts, resumes or replays as needed.
 
-    A graph without a checkpointer gets a `TitanSaver`. In edition 3, one with private threads replaces
-    an empty `InMemorySaver`.
+    A graph without a checkpointer gets a `TitanSaver`.
     """
     if not hasattr(graph, "checkpointer"):
         raise UserError(
             f"durable takes a compiled graph, not a {type(graph).__name__}",
             hint="call builder.compile(), or invoke other runnables in a step",
         )
-    given = graph.checkpointer
-    if not given:
-        saver = TitanSaver()
-        saver.is_default = True
-    elif type(given) is InMemorySaver and follows_contract() and not any(given.list(None, limit=1)):
-        saver = _replacements.setdefault(given, PrivateSaver(serde=given.serde))
-    else:
+    if graph.checkpointer:
         return DurableGraph(graph)
+    saver = TitanSaver()
+    saver.is_default = True
     graph = copy.copy(graph)  # its own `copy` loses the classes of its state and output
     graph.checkpointer = saver
     return DurableGraph(graph)

@@ -20,9 +20,8 @@ from langgraph.constants import START
 from langgraph.pregel import Pregel
 from langgraph.types import Command, StateSnapshot
 
-from titan.errors import Conflict, UserError
-from titan.integrations.editions import running_step
-from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK, PrivateSaver, TitanSaver
+from titan.errors import Conflict
+from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK, TitanSaver
 from titan.integrations.langgraph.stream_items import StreamItems
 from titan.sdk import current, step
 
@@ -45,11 +44,6 @@ class GraphCall:
         self._start: dict[str, Any] = {}  # the value of its first step
         self._is_new = False  # no earlier attempt has begun it
         self._items: StreamItems | None = None
-        if isinstance(self._saver, PrivateSaver) and self._saver.step != running_step():
-            raise UserError(
-                "a graph with an InMemorySaver would lose this call when the step around it is replayed",
-                hint="create both inside that step, or compile the graph without a checkpointer",
-            )
 
     def begin(self) -> None:
         """Take the call's first step."""
@@ -75,7 +69,6 @@ class GraphCall:
         """Describe the thread as the call finds it."""
         self._is_new = True
         start: dict[str, Any] = {"token": uuid.uuid4().hex, "head": None}
-        start["stored_name"] = self._saver._stored_name(self._thread or start["token"])
         if not self._thread:
             return start
         if (left := self._saver.streams.pop(self._thread, None)) is not None:
@@ -91,8 +84,6 @@ class GraphCall:
     def _adopt(self, start: dict[str, Any]) -> None:
         self._start, self.token = start, start["token"]
         self._thread = self._thread or self.token
-        if isinstance(self._saver, PrivateSaver):
-            self._saver.names[self._thread] = start["stored_name"]
         mark: RunnableConfig = {"metadata": {CALL_MARK: self.token}}
         self.config = merge_configs(self.config, self._on_thread(), mark)
         if self._kind == "stream":

@@ -15,7 +15,6 @@ import builtins
 import contextlib
 import hashlib
 import threading
-import uuid
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple, Self, cast
@@ -37,7 +36,7 @@ from langgraph.checkpoint.serde.base import SerializerProtocol
 from titan.common.record_threads import in_record_thread
 from titan.common.singletons import attempt_variables
 from titan.errors import UserError
-from titan.integrations.editions import frozen_class, new_object, running_step
+from titan.integrations.editions import frozen_class, new_object
 from titan.integrations.langgraph.chunks import Chunks, Ref
 from titan.integrations.langgraph.stream_items import StreamItems
 from titan.limits import SAVER_CACHED_THREADS_MAX
@@ -285,10 +284,6 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
 
     # --- for durable calls --------------------------------------------------------------------
 
-    def _stored_name(self, thread: str) -> str:
-        """Return the name that the thread has in the store."""
-        return thread
-
     def _newest(self, thread: str, namespace: str) -> tuple[str | None, str | None]:
         """Return the ID of the newest checkpoint, and the token of the call that wrote it."""
         for item in self._client.store_list(self._key(thread, "c", namespace), limit=1):
@@ -442,7 +437,7 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
 
     def _key(self, thread: str, kind: str, namespace: str | None = None, *rest: str) -> str:
         within = () if namespace is None else (_namespace_part(namespace),)
-        parts = self._stored_name(thread), kind, *within, *rest
+        parts = thread, kind, *within, *rest
         return "/".join([self._prefix, *(quote(part, safe="") for part in parts), ""])
 
     def _row_key(self, thread: str, row: _Row) -> str:
@@ -507,24 +502,6 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
 
     def _delete(self, keys: Sequence[str]) -> None:
         self._client._call(self._client._there()._store_many(dict.fromkeys(keys)))
-
-
-class PrivateSaver(TitanSaver):
-    """Replaces an `InMemorySaver`, whose threads no other saver or program shares.
-
-    Each thread is stored under a random name. A durable call records it, and its replay sets it again.
-    """
-
-    def __init__(self, *, serde: SerializerProtocol) -> None:
-        super().__init__(serde=serde)
-        self.names: dict[str, str] = {}
-        self.step = running_step()  # in which it was created
-
-    def _stored_name(self, thread: str) -> str:
-        return self.names.get(thread) or self.names.setdefault(thread, f"{thread}.{uuid.uuid4()}")
-
-    def _threads(self) -> Iterator[str]:
-        return iter([*self.names])
 
 
 def _place(config: RunnableConfig) -> tuple[str, str, str | None]:

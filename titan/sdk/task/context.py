@@ -143,10 +143,6 @@ class TaskFacts:
 
         return moved(recorded)
 
-    def _running_step(self) -> str:
-        """Return the key of the step that this code is part of, for an adapter."""
-        return current_step.get()
-
     def _digest_of_inputs(self, *args: Any) -> str:
         """For an adapter's keys."""
         from titan.sdk.task.steps import digest_of_inputs
