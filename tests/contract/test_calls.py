@@ -301,3 +301,23 @@ except ValueError:
     start = "import atexit, os; atexit.register(lambda: (sys.stdout.flush(), os._exit(0)))\n"
     outcome = await run(shared, tmp_path, start + main + ending)
     assert await shared.client.wait(outcome.value, timeout=60) == state
+
+
+RUNS_OF_MAPS = """
+import json
+from titan.errors import UserError
+from titan.sdk import task
+
+calls, detached = task(abs).map([1, 2]), task(abs, detach=True).map([1, 2])
+found = [calls.run_id == calls[1].run_id != "", task(abs).map([]).run_id]
+try:
+    found.append(detached.run_id)
+except UserError:
+    found.append("refused")
+print(json.dumps([*found, calls.result(), detached.result()]))
+"""
+
+
+async def test_a_map_has_a_run_id_unless_its_calls_are_in_several_runs(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path / "project", PYPROJECT | {"main.py": RUNS_OF_MAPS})
+    assert outcome[0] == [True, "", "refused", [1, 2], [1, 2]]

@@ -111,6 +111,17 @@ class TaskFuture(AskedFuture[R]):
         return self._given[0]
 
     @property
+    def run_id(self) -> str:
+        """The run of its calls. Waits until the cluster has them, and is "" if none was sent.
+
+        Raises `UserError` if they are in several runs, as those of a detached map are.
+        """
+        runs = {call.run_id for call in self._calls()} - {""}
+        if len(runs) > 1:
+            raise UserError(f"{self!r} has {len(runs)} runs", hint="read the run_id of each item")
+        return runs.pop() if runs else ""
+
+    @property
     def id(self) -> str:
         """The ID for `client.future`. Waits until the cluster has the call.
 
