@@ -7,6 +7,7 @@ import inspect
 import operator
 import os
 import re
+import uuid
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
 from itertools import chain, islice, repeat
@@ -15,7 +16,7 @@ from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, cast
 
 from titan.errors import LimitExceeded
-from titan.integrations.initializer import Initializer, call_initialized
+from titan.integrations.initializer import Initializer, call_initialized, initialize_imported
 from titan.sdk import OpenRun, Task, TitanClient
 from titan.sdk.edition import follows_contract
 
@@ -74,7 +75,8 @@ class TitanExecutor(Executor):
                 self._initializer = Initializer(initializer, self._initargs, task=call)
                 call = call.options(setup=self._initializer.setup)
             except TypeError as error:
-                self._check_import(initializer, error)
+                if not self._can_import(initializer):
+                    raise _with_remedy(error, initializer) from None
                 self._always_imports = True
         self._task_named = functools.lru_cache(maxsize=256)(functools.partial(_named, call))
         self._run = OpenRun(
@@ -110,30 +112,42 @@ class TitanExecutor(Executor):
                 try:
                     return self._run.submit(self._task_named(_name_of(fn)), *call, *args, **kwargs)
                 except TypeError as error:
-                    self._check_import(fn, error)
-            return self._submit_by_name(functools.partial(fn, *args, **kwargs))
+                    if not self._can_import(fn):
+                        raise _with_remedy(error, fn) from None
+            bound = _flattened(fn, args, kwargs)
+            return self._submit_by_name(bound) if self._may_import else self._submit_imported(bound)
         except (TypeError, LimitExceeded) as error:  # where a process pool reports them
             return self._run._unsent(_name_of(fn), error)
 
-    def _check_import(self, fn: object, error: TypeError) -> None:
-        """Raise the error, unless a global has caused it and workers may make their own."""
-        variable = Task._unsendable_variable(fn)
-        if variable and self._may_import:
-            return
-        if variable:
-            error.add_note(
-                f"hint: {_name_of(fn)} uses {variable!r}; with TitanExecutor(serializer='pickle'),"
-                " workers import the script and make their own globals. For a lambda, initargs or a"
-                " notebook, create it in a module and use it as `module.name`"
+    def _can_import(self, fn: Callable[..., object]) -> bool:
+        """Tell whether the function has a global that cannot be copied, and workers may make their own."""
+        if not Task._unsendable_variable(fn):
+            return False
+        function = _flattened(fn, (), {}).func
+        return self._may_import or bool(self._importing_task and Task._imported(function))
+
+    @functools.cached_property
+    def _importing_task(self) -> Callable[[str], Task[..., Any]] | None:
+        """Give the task of `_submit_imported` by name. It is None if the initializer rules that out."""
+        call = Task[..., Any](operator.call, {}).options(**self._options)
+        if self._setup is not None:
+            if self._initargs or not (setup := Task._imported(self._setup, is_initializer=True)):
+                return None
+            call = call.options(
+                setup=functools.partial(initialize_imported, uuid.uuid4().hex, setup)
             )
-        raise error
+        return functools.cache(functools.partial(_named, call))
+
+    def _submit_imported(self, call: functools.partial[T]) -> Future[T]:
+        """Submit it as `Task.submit` does in editions 1 and 2, which import the script unasked."""
+        if not self._importing_task or not (function := Task._imported(call.func)):
+            error = TypeError(f"workers cannot import {_name_of(call)} with the initializer")
+            raise _with_remedy(error, self._setup)
+        task = self._importing_task(_name_of(call))
+        return self._run.submit(task, function, *call.args, **call.keywords)
 
     def _submit_by_name(self, call: functools.partial[T]) -> Future[T]:
         """Submit it as a task that workers import, with the initializer as its setup function."""
-        while isinstance(inner := call.func, functools.partial):
-            call = functools.partial(
-                inner.func, *inner.args, *call.args, **(inner.keywords | call.keywords)
-            )
         if self._initargs or not inspect.isfunction(call.func) or "<" in call.func.__qualname__:
             raise TypeError(
                 "an executor with serializer='pickle' takes only top-level functions, and no initargs"
@@ -166,8 +180,7 @@ class TitanExecutor(Executor):
         """As `Executor.map`. Each job makes `chunksize` calls."""
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
-        is_by_name = self._always_imports or (self._may_import and Task._unsendable_variable(fn))
-        if chunksize == 1 or is_by_name or _is_task(fn):
+        if chunksize == 1 or self._always_imports or _is_task(fn) or self._can_import(fn):
             with self._run._mapping(fn, iterables):
                 return super().map(fn, *iterables, timeout=timeout, **options)
 
@@ -228,6 +241,25 @@ def cluster_slots(client: TitanClient | None = None) -> int:
         with TitanClient() as own:
             return cluster_slots(own)
     return sum(one.slots for one in client.list_workers() if one.state == "online")
+
+
+def _with_remedy(error: TypeError, fn: object) -> TypeError:
+    """Add a hint to the error if the function has a global that cannot be copied."""
+    if variable := Task._unsendable_variable(fn):
+        error.add_note(
+            f"hint: {_name_of(fn)} uses {variable!r}; with TitanExecutor(serializer='pickle'),"
+            " workers import the script and make their own globals. For a lambda, initargs or a"
+            " notebook, create it in a module and use it as `module.name`"
+        )
+    return error
+
+
+def _flattened(fn: Callable[..., T], args: Any, kwargs: Any) -> functools.partial[T]:
+    """Bind the arguments to the function inside any partials."""
+    while isinstance(fn, functools.partial):
+        args, kwargs = (*fn.args, *args), fn.keywords | kwargs
+        fn = fn.func
+    return functools.partial(fn, *args, **kwargs)
 
 
 def _is_task(fn: object) -> bool:

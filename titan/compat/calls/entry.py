@@ -41,6 +41,7 @@ __all__ = [
     "check_function",
     "check_guard",
     "code_in",
+    "imported_for_executor",
     "inherited_variables",
     "is_as_imported",
     "is_printing",
@@ -109,6 +110,19 @@ def submit_map(
         return submit((function, {}), *rest, *script, revise=with_globals)
 
     return _sent_or_imported(task, send, lambda: code)
+
+
+def imported_for_executor(function: Any, *, is_initializer: bool) -> Callable[..., Any] | None:
+    """Return what pickles as this function of the imported script, or None if that would differ."""
+    try:
+        imported = maps.once(function, "imported", lambda: Imported(function))
+    except CannotImport:
+        return None
+    values = {**carried_globals(function, imported.functions), **imported.values}
+    if not values:
+        return imported
+    # The globals that a call carries would replace what the initializer has made of them.
+    return None if is_initializer else _WithGlobals(imported, values)
 
 
 def prepare_saved(

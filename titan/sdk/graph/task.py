@@ -476,6 +476,15 @@ class Task(Submits[P, R]):
             function = function.func
         return unsendable_variable(function)
 
+    @staticmethod
+    def _imported(function: object, *, is_initializer: bool = False) -> Callable[..., Any] | None:
+        """Return a script's function for workers to import, where editions 1 and 2 allow that."""
+        if follows_contract() or not inspect.isfunction(function):
+            return None
+        from titan.compat.calls import entry
+
+        return entry.imported_for_executor(function, is_initializer=is_initializer)
+
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
         """Raises `CannotTravel` for the first argument that cannot be pickled."""
         from titan.calls.pickles import serialize
