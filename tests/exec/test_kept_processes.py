@@ -189,11 +189,11 @@ async def test_an_import_of_an_older_edition_finds_a_file_that_it_had_missed(mas
         ("import os; os.mkdir('out/d')", "sh('echo 1 > out/d/a')", 2),
         ("open('out/a', 'w').write('1')", "sh('echo >> out/a')", 2),
         (
-            "from logging import *",
+            "logging",
             "late.basicConfig(filename='out/a', format='1%(msg)s'), late.error('')",
             2,
         ),
-        ("import csv", "os.mkdir('out/d'), sh('echo 1 > out/d/a')", 1),
+        ("csv", "os.mkdir('out/d'), sh('echo 1 > out/d/a')", 1),
     ],
     ids=["folder", "file", "open_file", "nothing"],
 )
@@ -202,29 +202,14 @@ async def test_a_process_is_replaced_if_it_holds_what_a_call_has_left(
 ):
     await start(slots=1)
     calls, seen = Calls(master, artifacts_out=("out",)), set()
+    name = module if module.isidentifier() else "late"  # a library, or a module of the project
     for _ in range(2):
         ended = await calls.end(
-            f"(lambda late: ({source}))(__import__('late'))", files={"late_py": module}
+            f"(lambda late: ({source}))(__import__({name!r}))", files={"late_py": module}
         )
         assert (ended.exit_code, ended.cause) == (0, "")
         assert list(stored(master, ended).values()) == [b"1\n"]
         seen.add(decode_result(ended.output)[0])
-    assert len(seen) == processes
-
-
-@pytest.mark.parametrize(
-    ("source", "processes"),
-    [
-        ("__import__('large')", 1),
-        ("__import__('csv'), setattr(os, 'kept', b'x' * (60 << 20)), __import__('small')", 2),
-    ],
-    ids=["imported", "kept"],
-)
-async def test_imports_in_a_call_do_not_count_as_kept_memory(master, start, source, processes):
-    await start(slots=1)
-    calls = Calls(master, resources={"memory_mb": 200})
-    files = {"large_py": "DATA = b'x' * (60 << 20); import small", "small_py": ""}
-    seen = {await calls.value(f"bool(({source}))", files=files) for _ in range(2)}
     assert len(seen) == processes
 
 

@@ -29,8 +29,8 @@ from titan.common import hash_seed
 from titan.common.system_calls import FILE_CLOCK
 from titan.exec.functions.call_logs import CallLogs
 from titan.exec.functions.codec import CallFailed, Functions
+from titan.exec.functions.held_files import new_project_module, open_inodes
 from titan.exec.functions.import_path import keep_from_job
-from titan.exec.functions.late_imports import HeldFiles, ImportedMemory
 from titan.exec.functions.left_processes import LeftProcesses
 from titan.exec.functions.left_threads import left_thread
 from titan.exec.functions.libraries import Imports
@@ -90,8 +90,7 @@ class Host:
         self._use = Use()
         self._imports = Imports(self._root)
         self._left = LeftProcesses()
-        self._held: HeldFiles | None = None
-        self._imported = ImportedMemory()
+        self._modules: set[str] = set()  # before the body of a call with artifacts
 
     def serve(self) -> None:
         """Until the worker hangs up, or this process has grown old."""
@@ -123,11 +122,8 @@ class Host:
                 self._report_loaded()
                 self._rss_loaded = _rss_bytes()
                 self._left.pass_over(order.attempt)
-                self._held = HeldFiles(self._root) if order.has_artifacts else None
             before.update(threading.enumerate())
-            if order.memory_mb and not self._calls:
-                with self._imported.measuring():
-                    return self._functions.call(target, order)
+            self._modules = set(sys.modules) if order.has_artifacts else set()
             return self._functions.call(target, order)
 
         end = self._outcome(order, call, self._value)
@@ -158,7 +154,7 @@ class Host:
             memory_kb=memory_kb,
             libraries=self._imports.news(),
             leaves_log=True,
-            held_inodes=self._held.take_inodes() if self._held else (),
+            held_inodes=open_inodes() if order.has_artifacts else (),
         )
 
     def _outcome(self, order: CallOrder, call: Callable[[], Noted], path: str) -> CallEnd:
@@ -223,10 +219,12 @@ class Host:
             return "its setup failed"
         if thread := left_thread(before, module=order.module):
             return f"the call left thread {thread!r} running"
+        if self._modules and (module := new_project_module(self._modules, root=self._root)):
+            return f"a call with artifacts imported {module} in its body"
         if self._calls >= CALLS_PER_PROCESS_MAX and not order.is_warm:
             return f"it has made {self._calls} calls"
         if order.memory_mb and not order.is_warm:  # What calls leave must not fail a later one.
-            rss_max = self._rss_loaded + self._imported.size_bytes + order.memory_mb * MIB // 4
+            rss_max = self._rss_loaded + order.memory_mb * MIB // 4
             if _rss_bytes() > rss_max:
                 gc.collect()
                 if _rss_bytes() > rss_max:

@@ -115,7 +115,7 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     libraries: tuple[bytes, ...] = ()  # newly imported: see `libraries.py`
     # False from an environment with its own Titan of 0.4.0, which switches masked logs itself.
     leaves_log: bool = False
-    held_inodes: tuple[int, ...] = ()  # after a call with artifacts: see `late_imports.py`
+    held_inodes: tuple[int, ...] = ()  # after a call with artifacts: see `held_files.py`
 
 
 class News(enum.IntEnum):

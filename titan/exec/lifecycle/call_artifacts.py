@@ -169,7 +169,7 @@ async def _collect(
     if name := min([*lasting, *above, *filter(is_code, changed)], default=""):
         process.last_because = f"a call with artifacts changed {readable(name)}"
     elif name := min(held, default=""):
-        process.last_because = f"a call left {readable(name)} open, or used it in an import"
+        process.last_because = f"a call left {readable(name)} open"
     elif not folder.has_loaded_without(exchange.added):
         process.last_because = "its imports or setup may depend on the inputs of a call"
 
