@@ -17,6 +17,7 @@ from titan.api.steps import RecordStep
 from titan.errors import UserError
 from titan.fsm.queries.views import read
 from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state import lookups
 from titan.master.dispatch.orders import run_message
 from titan.spec import partial
 from titan.spec.call_marks import BY_VALUE
@@ -226,7 +227,9 @@ def test_a_single_job_gets_what_it_got_in_the_earlier_run(machine):
 
 def test_results_are_not_taken_from_another_namespace(machine):
     earlier = failed_run(machine)
+    lookups.forget_run(machine.state.named_runs, machine.run(earlier))
     machine.run(earlier).namespace = "other"
+    lookups.remember_run(machine.state.named_runs, machine.run(earlier))
     machine.state.namespaces["other"] = 1
     run = machine.submit([job("get", result_from=earlier)])
     tick(machine)

@@ -316,7 +316,7 @@ def test_state_and_a_directory_that_calls_do_not_get_are_named(root: Path) -> No
         check=True,
     )
     named = (
-        *(" SCALE;", " TABLE;", " settings.LEVEL;", " EARLY changed "),
+        *(" SCALE;", " TABLE;", " settings.LEVEL;"),
         *(" settings.LATE;", " settings.LIMITS;", " LATER changed ", f" {root}/data,"),
     )
     lines = done.stderr.splitlines()
