@@ -7,12 +7,13 @@ each is woken only if a worker still has room for it when its turn comes.
 from __future__ import annotations
 
 import heapq
+import math
 from collections.abc import Callable
 from itertools import filterfalse
 
 from titan import limits
-from titan.sched.ready.lane import Lane, Standing
-from titan.sched.ready.queue import ReadyQueue
+from titan.sched.ready.lane import Lane, Room
+from titan.sched.ready.queue import ReadyQueue, Turn
 from titan.sched.reserving.reservations import Reservations
 from titan.sched.work import COMPARISONS_PER_UNIT, DECISION
 from titan.sched.workers import filters
@@ -38,7 +39,7 @@ class Offers:
         self._taken: WorkerLoad | None = None  # for which a lane was woken last
         self._woken: dict[Lane, list[WorkerLoad]] = {}  # with the workers that may have room for it
         self._unranked: list[Lane] = []
-        self._turns: list[tuple[Standing, int, Lane]] = []  # a heap
+        self._turns: list[Turn] = []  # a heap
         self._reranked = 0  # since a lane was last served
 
     def wake_lanes(self, *, work_max: float) -> None:
@@ -62,7 +63,11 @@ class Offers:
         """
         if (offered := self._woken.get(lane)) is None:
             return None
-        return [*offered, *filter(None, map(self._fleet.loads.get, self._fleet.reserved))]
+        loads = [*offered, *filter(None, map(self._fleet.loads.get, self._fleet.reserved))]
+        for name, amount in lane.need.others:
+            if name not in filters.CARD_RESOURCES:
+                loads = [load for load in loads if load.free.get(name, 0) >= amount]
+        return loads
 
     def _offer(self, load: WorkerLoad) -> None:
         if self._woken:
@@ -77,7 +82,7 @@ class Offers:
                 self._queue.wake(lane)
         for room in () if load.is_closed else load.rooms:
             if len(room) > limits.LANES_WOKEN_AT_ONCE_MAX:
-                self._offer_in_turn(load, list(room.values()))
+                self._offer_in_turn(load, self._fitting(load, room))
                 continue
             self._fleet.work.done += len(room) * DECISION
             for lane in list(room.values()):
@@ -85,7 +90,6 @@ class Offers:
                     self._queue.wake(lane)
 
     def _offer_in_turn(self, load: WorkerLoad, lanes: list[Lane]) -> None:
-        lanes = self._fitting(load, lanes)
         if len(self._offered) >= limits.OFFERS_PER_LANE_MAX:
             self._fleet.work.done += len(lanes)
             for lane in lanes:
@@ -96,33 +100,35 @@ class Offers:
             self._unranked += filterfalse(self.pending.__contains__, lanes)
             self.pending.update(fitting)
 
-    def _fitting(self, load: WorkerLoad, lanes: list[Lane]) -> list[Lane]:
-        """Filter lanes of one pool, which ask for the same resources in the same order."""
-        self._fleet.work.done += 2 * len(lanes) // COMPARISONS_PER_UNIT
-        for position, (name, _) in enumerate(lanes[0].need.others if lanes else ()):
-            if name not in filters.CARD_RESOURCES:
-                free = max(0, load.room_for(name))
-                lanes = [lane for lane in lanes if lane.amounts[position] <= free]
-        return lanes
+    def _fitting(self, load: WorkerLoad, room: Room) -> list[Lane]:
+        """Filter the lanes of one pool, which ask for the same resources in the same order."""
+        self._fleet.work.done += 2 * len(room) // COMPARISONS_PER_UNIT
+        free = [
+            math.inf if name in filters.CARD_RESOURCES else max(0, load.room_for(name))
+            for name, _ in room.by_check[0].need.others
+        ]
+        return room.fitting(free)
 
     def _rank_some(self) -> None:
-        count = 1 + limits.PLAN_WORK_MAX // (4 * self._queue.standing_work)
-        lanes, standing = self._unranked[-count:], self._queue.standing
+        count = 1 + limits.PLAN_WORK_MAX // 8
+        lanes = self._unranked[-count:]
         del self._unranked[-count:]
-        self._fleet.work.done += len(lanes) * self._queue.standing_work
-        for lane in lanes:
+        self._fleet.work.done += 2 * len(lanes) + len(self._turns) // COMPARISONS_PER_UNIT
+        parked = [lane for lane in lanes if lane.parked_in is not None]
+        for lane in lanes if len(parked) < len(lanes) else ():
             if lane.parked_in is None:
                 del self.pending[lane]
-            else:
-                heapq.heappush(self._turns, (lane.ranked or standing(lane), lane.number, lane))
+        self._turns += self._queue.early_standings(parked)
+        heapq.heapify(self._turns)
 
     def _withdraw(self, load: WorkerLoad) -> None:
         """A job has taken room on the worker. Drop all lanes at once that no longer fit anywhere."""
         before = self._offered.pop(load, {})
         fitting = {
             lane: None
-            for room in load.rooms
-            for lane in self._fitting(load, [lane for lane in before if lane.parked_in is room])
+            for room in filter(None, load.rooms)
+            for lane in self._fitting(load, room)
+            if lane in before
         }
         if fitting:
             self._offered[load] = fitting
@@ -130,19 +136,23 @@ class Offers:
         for lanes in self._offered.values():
             left |= lanes
             self._fleet.work.done += len(lanes) // COMPARISONS_PER_UNIT
-        self._turns = [turn for turn in self._turns if turn[2] in left]
-        self.pending = {lane: None for _, _, lane in self._turns}
+        self._turns = [turn for turn in self._turns if turn[3] in left] if left else []
+        self.pending = {lane: None for _, _, _, lane in self._turns}
         heapq.heapify(self._turns)
 
     def _take_turn(self) -> bool:
         """Let the first lane look at its offers. Return False if a lane that is awake is next."""
-        known, _, lane = self._turns[0]
+        ranks, head, _, lane = self._turns[0]
         best = self._queue.best()
-        if best is not None and self._queue.standing(best) < known:
+        if best is not None and self._queue.standing(best) < (ranks, head):
             return False
         if self._taken is not None and len(self._offered) <= limits.LANES_WOKEN_AT_ONCE_MAX:
             self._withdraw(self._taken)
             self._taken = None
+            return True
+        if head is None and lane.parked_in is not None:
+            self._fleet.work.done += self._queue.standing_work
+            heapq.heapreplace(self._turns, (*self._queue.standing(lane), lane.number, lane))
             return True
         self._fleet.work.done += len(self._offered) // COMPARISONS_PER_UNIT
         offered = [load for load, lanes in self._offered.items() if lane in lanes]
@@ -153,14 +163,15 @@ class Offers:
             del self.pending[lane]
             return True
         self._fleet.work.done += 3 * self._queue.standing_work
-        now = self._queue.standing(lane)
+        assert head is not None
+        known, now = (ranks, head), self._queue.standing(lane)
         # As in `FairRace`, priorities always hold, and the ranks of many lanes only nearly.
         is_close_enough = (
             self._reranked >= limits.TURNS_RERANKED_MAX and now[1].urgency == known[1].urgency
         )
         if now > known and not is_close_enough:
             self._reranked += 1
-            heapq.heapreplace(self._turns, (now, lane.number, lane))
+            heapq.heapreplace(self._turns, (*now, lane.number, lane))
             return True
         heapq.heappop(self._turns)
         del self.pending[lane]

@@ -19,7 +19,7 @@ from titan.ids import WorkerId
 from titan.sched.demand import Need
 from titan.sched.hold import JobKey
 from titan.sched.placing.deep_prefill import DeepPrefill
-from titan.sched.ready.lane import Lane
+from titan.sched.ready.lane import Lane, Room
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
 from titan.sched.reserving.backfill import holds_of
@@ -199,7 +199,7 @@ class Placement:
             self._pool.restore()
         self._pool = self._lane = None
 
-    def waiting_room(self, lane: Lane) -> dict[int, Lane]:
+    def waiting_room(self, lane: Lane) -> Room:
         """Where a lane without a place waits: at the one worker it wants, or at its pool."""
         pinned = pinned_load(self._fleet, lane)
         return self._fleet.pool(lane.need.shape).parked if pinned is None else pinned.waiting

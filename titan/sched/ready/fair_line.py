@@ -68,6 +68,11 @@ class FairLine:
             ranks += account.rank, account.number
         return ranks, self._lines[leaf].first()
 
+    def best_ranks(self, teams: list[Account]) -> tuple[float, ...]:
+        """Return a cheap lower bound of the standing, given all waiting teams in their order."""
+        team = next(filter(self._root.branches.__contains__, teams))
+        return self._root.urgency, team.rank, team.number
+
     def has_team(self, team: str) -> bool:
         """Whether the team has entries here, including stale ones."""
         return self._turns.root.children.get(team) in self._root.branches
@@ -85,6 +90,7 @@ class FairLine:
 
     def _leaf(self, lowest: Account, *, urgency: int) -> _Branch:
         branch = self._root
+        branch.urgency = min(branch.urgency, urgency) if branch.branches else urgency
         for account in lowest.path:
             if account not in branch.branches:
                 branch.branches[account] = _Branch(account, branch, urgency=urgency)
@@ -133,3 +139,4 @@ class FairLine:
                 del branch.parent.branches[branch.account]
                 branch.account.stop_waiting()
             branch = branch.parent
+        branch.urgency = min(map(_URGENCY, branch.branches.values()), default=0)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Iterable, Sequence
+from operator import attrgetter, le
 from typing import Final
 
 from titan.fsm.rules.shared_slots import Overlap
@@ -21,6 +23,8 @@ LaneKey = tuple[
 Limit = str | tuple[WindowId, ...]  # the quota of a team, or all rates of a job
 Standing = tuple[tuple[float, ...], ReadyJob]  # the lowest goes first
 NO_SERVICE: Final = -1  # in place of a port
+_LAST_AMOUNT: Final = attrgetter("last_amount")
+CHECKED: Final = attrgetter("checked")
 
 
 class Lane:
@@ -28,13 +32,14 @@ class Lane:
 
     __slots__ = (
         "ahead",
-        "amounts",
         "avoids",
         "behind",
         "checked",
         "entered",
+        "first_amounts",
         "is_of_services",
         "key",
+        "last_amount",
         "limit",
         "line",
         "need",
@@ -54,7 +59,8 @@ class Lane:
         self.key = key
         self.need = need
         # What a worker must have free, for scans of many lanes. A call may join a running process.
-        self.amounts = [0 if need.overlap else amount for _, amount in need.others]
+        amounts = [0 if need.overlap else amount for _, amount in need.others] or [0]
+        self.first_amounts, self.last_amount = tuple(amounts[:-1]), amounts[-1]
         self.number = number
         self.prefers: WorkerId = key[1]
         self.port = key[2]  # that services must have; 0 when any will do
@@ -68,7 +74,7 @@ class Lane:
         self.entered: ReadyJob | None = None  # the head it competes with
         self.ranked: Standing | None = None  # cached until its jobs change, unless turns decide
         self.size = 0  # live entries
-        self.parked_in: dict[int, Lane] | None = None  # the waiting room, while parked
+        self.parked_in: Room | None = None  # the waiting room, while parked
         self.parked_with: ReadyJob | None = None  # the head that found no room
         self.ahead: dict[int, Lane] = {}  # parked lanes to which it left a place, by number
         self.behind: dict[int, Lane] = {}  # those that did so for this one
@@ -91,21 +97,61 @@ class Lane:
         """Leave the waiting room; answers whether it was in one."""
         if self.parked_in is None:
             return False
-        del self.parked_in[self.number]
+        self.parked_in.remove(self)
         self.parked_in = None
         for other in self.ahead.values():
             del other.behind[self.number]
         self.ahead = {}
         return True
 
-    def park(self, room: dict[int, Lane], *, head: ReadyJob) -> None:
+    def park(self, room: Room, *, head: ReadyJob) -> None:
         """Wait in `room`, where there is none for `head`, until somebody wakes it."""
         self.parked_with = head
         self.parked_in = room
-        room[self.number] = self
+        room.add(self)
 
     def give_way(self, others: Iterable[Lane]) -> None:
         """While parked: wake as well when one of these, parked with more urgent heads, does."""
         for other in others:
             self.ahead[other.number] = other
             other.behind[self.number] = self
+
+
+class Room(dict[int, Lane]):
+    """Parked lanes by number, with indexes that spare a job's end a pass over all of them."""
+
+    __slots__ = ("_by_size", "by_check")
+
+    def __init__(self) -> None:
+        self.by_check: list[Lane] = []  # sorted by `Lane.checked`
+        self._by_size: dict[tuple[int, ...], list[Lane]] = {}  # each sorted by its last amount
+
+    def add(self, lane: Lane) -> None:
+        """Take in a lane that is being parked."""
+        self[lane.number] = lane
+        insort(self.by_check, lane, key=CHECKED)
+        insort(self._by_size.setdefault(lane.first_amounts, []), lane, key=_LAST_AMOUNT)
+
+    def remove(self, lane: Lane) -> None:
+        """Forget a lane that has woken."""
+        del self[lane.number]
+        lanes = self.by_check
+        del lanes[lanes.index(lane, bisect_left(lanes, lane.checked, key=CHECKED))]
+        lanes = self._by_size[lane.first_amounts]
+        del lanes[lanes.index(lane, bisect_left(lanes, lane.last_amount, key=_LAST_AMOUNT))]
+        if not lanes:
+            del self._by_size[lane.first_amounts]
+
+    def mark_checked(self, lane: Lane, check: int) -> None:
+        """Record the newest check for whether the lane should reserve."""
+        lane.checked = check
+        self.by_check.remove(lane)
+        self.by_check.append(lane)
+
+    def fitting(self, free: Sequence[float]) -> list[Lane]:
+        """Return the lanes that need at most these amounts. All must ask for the same resources."""
+        found: list[Lane] = []
+        for amounts, lanes in self._by_size.items():
+            if all(map(le, amounts, free)):
+                found += lanes[: bisect_right(lanes, free[-1] if free else 0, key=_LAST_AMOUNT)]
+        return found

@@ -11,6 +11,8 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable, Iterator
 from itertools import islice
+from operator import attrgetter
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -27,6 +29,9 @@ from titan.sched.ready.priority_line import PriorityLine, ReadyJob
 from titan.sched.ready.turns import Flow, Turns
 from titan.sched.work import DECISION
 from titan.spec.worker_policy import JobTraits
+
+# The parts of a standing, or only its first ranks and None; then the lane's number, and the lane.
+Turn = tuple[tuple[float, ...], ReadyJob | None, int, Lane]
 
 
 class ReadyQueue:
@@ -130,6 +135,8 @@ class ReadyQueue:
 
     def head(self, lane: Lane) -> ReadyJob:
         """The lane's most urgent job."""
+        if lane.ranked is not None:
+            return lane.ranked[1]
         line = lane.line
         first = line.first()
         while not self._is_live(first, lane):
@@ -149,6 +156,18 @@ class ReadyQueue:
         if lane.ranked is None:
             lane.ranked = (), self.head(lane)
         return lane.ranked
+
+    def early_standings(self, lanes: list[Lane]) -> list[Turn]:
+        """Return keys for a heap of many lanes. No lane's turn comes earlier than its key says."""
+        if self.turns is None:
+            return [
+                ((), (lane.ranked or self.standing(lane))[1], lane.number, lane) for lane in lanes
+            ]
+        teams = sorted(self.turns.root.waiting, key=attrgetter("rank", "number"))
+        return [
+            (cast("FairLine", lane.line).best_ranks(teams), None, lane.number, lane)
+            for lane in lanes
+        ]
 
     @property
     def standing_work(self) -> int:

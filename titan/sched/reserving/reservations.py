@@ -8,6 +8,7 @@ leader starts without reservations.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Iterator, Sequence
 from copy import copy
 from itertools import chain, islice
@@ -20,7 +21,7 @@ from titan.fsm.state.model import State
 from titan.ids import WorkerId
 from titan.sched.demand import Need
 from titan.sched.hold import JobKey
-from titan.sched.ready.lane import Lane, LaneKey
+from titan.sched.ready.lane import CHECKED, Lane, LaneKey
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
 from titan.sched.reserving.backfill import (
@@ -101,8 +102,7 @@ class Reservations:
         for one in list(self.by_lane.values()):
             one.windows = {}
             lane = self._queue.lanes.get(one.key)
-            loads = map(self._fleet.loads.get, one.workers)
-            if not self._is_waiting(one) or any(load is None or load.is_closed for load in loads):
+            if not self._is_waiting(one, lane) or self._has_lost_worker(one):
                 self._release(one)
                 continue
             if lane is not None:
@@ -127,10 +127,16 @@ class Reservations:
                     work.done += len(lane.parked_in or ())  # these lanes will ask again
                     self._widen(reservation, lane)
 
-    def _is_waiting(self, one: Reservation) -> bool:
+    def _has_lost_worker(self, reservation: Reservation) -> bool:
+        for worker in reservation.workers:
+            if (load := self._fleet.loads.get(worker)) is None or load.is_closed:
+                return True
+        return False
+
+    def _is_waiting(self, one: Reservation, lane: Lane | None) -> bool:
         if self._original is not None:
             return True
-        lane = self._queue.lanes.get(one.key) or self._rate_lane(one)
+        lane = lane or self._rate_lane(one)
         return lane is not None and one.idle.may_keep(lane, now_ms=self._now_ms)
 
     def _rate_lane(self, one: Reservation) -> Lane | None:
@@ -187,10 +193,10 @@ class Reservations:
 
     def keeps_out(self, lane: Lane, head: ReadyJob, load: WorkerLoad) -> bool:
         """Whether the worker already has a reservation that the job may not pass."""
-        if load.id not in self._fleet.reserved or not self.is_for_another(load, lane, head):
+        one = self._of(load)
+        if one is None or one.key == lane.key or self._outranks(head, one):
             return False
         self._fleet.work.done += DECISION
-        one = self.by_lane[self._fleet.reserved[load.id]]
         if not self._is_valid(one) or one.idle.is_stalled:
             return False
         return self._how_to_pass(one, load, lane.need, head) is None
@@ -280,20 +286,21 @@ class Reservations:
 
     def _lanes_to_check(self, load: WorkerLoad, *, beside: Lane) -> list[Lane]:
         """Return parked lanes without a reservation that fit the idle worker. Many take turns."""
-        parked = [lane for room in (load.waiting, *load.rooms) for lane in room.values()]
-        self._fleet.work.done += 2 * len(parked) // COMPARISONS_PER_UNIT
+        rooms = [room.by_check for room in (load.waiting, *load.rooms) if room]
+        self._fleet.work.done += sum(map(len, rooms)) // COMPARISONS_PER_UNIT
         able = (
             lane
-            for lane in sorted(parked, key=attrgetter("checked"))
+            for lane in heapq.merge(*rooms, key=CHECKED)
             if lane is not beside
             and lane.key not in self.by_lane
-            and lane.key not in self._hopeless
+            and not (self._hopeless and lane.key in self._hopeless)
             and not filters.too_small(load, lane.need)
         )
         lanes = list(islice(able, self._share(limits.RESERVATION_LANES_MAX)))
         self._checks += 1
         for lane in lanes:
-            lane.checked = self._checks
+            assert lane.parked_in is not None
+            lane.parked_in.mark_checked(lane, self._checks)
         return lanes
 
     def _share(self, most: int) -> int:
@@ -423,14 +430,18 @@ class Reservations:
         self, one: Reservation, load: WorkerLoad, need: Need, job: ReadyJob
     ) -> Pass | None:
         window = one.windows[load.id]
+        open_ms, awaited = max(window.open_ms, one.idle.rate_open_ms), window.awaited
+        if len(one.windows) > 1:
+            open_ms = max(open_ms, one.nth(_open_ms).open_ms)
+            awaited = {key: None for other in one.windows.values() for key in other.awaited}
         return how_to_pass(
             self._state,
             self._estimates,
             job,
             taken(need.demand.resources, load.totals),
             window=window,
-            open_ms=max(window.open_ms, one.nth(_open_ms).open_ms, one.idle.rate_open_ms),
-            awaited={key: None for other in one.windows.values() for key in other.awaited},
+            open_ms=open_ms,
+            awaited=awaited,
         )
 
     def _release(self, one: Reservation) -> None:

@@ -15,7 +15,7 @@ from titan.ids import AttemptId, WorkerId
 from titan.limits import POOLS_IDLE_MAX, PREFILL_COVER_US, PREFILL_COVER_US_MAX, PREFILL_ROUND_TRIPS
 from titan.sched.demand import Need, Shape
 from titan.sched.hold import Hold, JobKey
-from titan.sched.ready.lane import Lane, LaneKey
+from titan.sched.ready.lane import Lane, LaneKey, Room
 from titan.sched.work import COMPARISONS_PER_UNIT, Work
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import FULL, OUT_OF_USE, Clock, WorkerLoad
@@ -33,7 +33,7 @@ class Pool:
         self.shape = shape
         self._work = work
         self.members: dict[WorkerId, WorkerLoad] = {}
-        self.parked: dict[int, Lane] = {}  # lanes that wait for room here, by number
+        self.parked = Room()  # lanes that wait for room here
         self._heap: list[tuple[int, WorkerId, WorkerLoad]] = []
         self._aside: list[tuple[int, WorkerId, WorkerLoad]] = []
         self._narrowed: list[tuple[int, WorkerId, WorkerLoad]] | None = None  # until `restore`

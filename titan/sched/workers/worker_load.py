@@ -16,7 +16,7 @@ from titan.limits import (
 )
 from titan.sched.demand import Need
 from titan.sched.hold import Hold, JobKey
-from titan.sched.ready.lane import Lane
+from titan.sched.ready.lane import Room
 from titan.sched.ready.volumes import tags_of
 from titan.sched.workers.cards import Cards
 from titan.sched.workers.shared_processes import SharedProcesses
@@ -115,8 +115,8 @@ class WorkerLoad:
         self.started: dict[AttemptId, None] = {}  # what the worker said it has started
         self.shared = SharedProcesses()
         self.level = OUT_OF_USE
-        self.rooms: list[dict[int, Lane]] = []  # the parked lanes of each pool that it is in
-        self.waiting: dict[int, Lane] = {}  # lanes that want this worker and no other
+        self.rooms: list[Room] = []  # the parked lanes of each pool that it is in
+        self.waiting = Room()  # lanes that want this worker and no other
 
     def __lt__(self, other: WorkerLoad) -> bool:
         """Breaks ties of index entries for two lives of one worker."""
