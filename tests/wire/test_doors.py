@@ -5,6 +5,7 @@ import contextlib
 import gc
 import socket
 import ssl
+import time
 
 import pytest
 import uvloop
@@ -103,3 +104,27 @@ async def test_the_newest_callers_of_a_crowd_get_their_tls_handshakes_first(monk
             assert len(served) - before <= HANDSHAKES_PER_TURN
     assert served.index(58) < served.index(10)
     assert 59 not in served
+
+
+@pytest.mark.parametrize("new_loop", [asyncio.SelectorEventLoop, uvloop.new_event_loop])
+def test_a_handshake_that_times_out_during_a_stall_ends_cleanly(new_loop, monkeypatch, caplog):
+    monkeypatch.setattr("titan.wire.endpoint.HELLO_TIMEOUT_S", 0.05)
+
+    def stall():
+        time.sleep(0.06)
+        return asyncio.Protocol()
+
+    async def call():
+        door = Door(stall, tls=ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), has_room=lambda _: True)
+        address = "127.0.0.1", door.open("127.0.0.1", 0, backlog=1)
+        with contextlib.closing(door), socket.create_connection(address) as caller:
+            caller.send(b"\x16")
+            caller.setblocking(False)
+            async with asyncio.timeout(30):
+                with contextlib.suppress(ConnectionResetError):
+                    assert await asyncio.get_running_loop().sock_recv(caller, 1) == b""
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(call())
+    gc.collect(1)  # warns of a transport that was only dropped
+    assert not caplog.records

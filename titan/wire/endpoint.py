@@ -9,6 +9,7 @@ once.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import logging
 import select
@@ -397,9 +398,14 @@ class Door:
                 tls = self._tls if came.recv(1, socket.MSG_PEEK) == _TLS_GREETING else None
                 if tls is not None and _has_hung_up(came):
                     raise ConnectionAbortedError
-                await loop.connect_accepted_socket(self._accept, came, ssl=tls)
-        except (OSError, TimeoutError):  # it left, said nothing, or was refused by its certificate
+        except OSError:  # it left or said nothing
             came.close()
+            return
+        # The transport now owns the socket, and closes it if the handshake fails or times out.
+        with contextlib.suppress(OSError):
+            await loop.connect_accepted_socket(
+                self._accept, came, ssl=tls, ssl_handshake_timeout=HELLO_TIMEOUT_S if tls else None
+            )
 
     def _spawn(self, work: object, *, name: str) -> None:
         assert asyncio.iscoroutine(work)
