@@ -40,7 +40,8 @@ from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import SubmitRun
 from titan.api.schedules import SetSchedule
-from titan.api.security import AddAccessToken, SetUser
+from titan.api.security import AddAccessToken, HandOver, SetUser
+from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.api.workers import JoinWorker
 from titan.fsm.kernel.outcomes import Applied
@@ -62,10 +63,10 @@ HOME_PAGE = ("activity", "attention", "pauses", "activity/timeline")
 OTHER_PAGES = (
     "pipelines", "schedules", "triggers", "activity/pipelines", "pipelines/p0/history", "runs",
     "runs?name=none", "search/runs", "search/jobs?word=a", "fleet", "fleet?whole=true", "workers",
-    "namespaces", "gates", "services", "dead",
+    "namespaces", "gates", "services", "dead", "usage",
 )  # fmt: skip
 _TRIGGERS = {"input": TriggerSpec(on="key", what="input")}
-PARTS = ("jobs", "sync", "pages", "dashboards", "snapshot", "workers", "schedules")
+PARTS = ("jobs", "sync", "changes", "pages", "dashboards", "snapshot", "workers", "schedules")
 
 
 class Site:
@@ -151,12 +152,13 @@ class Site:
             await self.planned()
 
     async def sync(self, pipelines: int) -> None:
-        """Deploy a new commit of the first namespace's pipelines."""
+        """Deploy a new commit of the first namespace's pipelines, which changes their triggers."""
+        triggers = {"other": TriggerSpec(on="key", what="other")}
         steps: list[SavePipeline | SetTriggers] = []
         for number in range(0, pipelines, len(self._namespaces)):
             steps += (
                 _pipeline(number, description="new"),
-                SetTriggers(pipeline=f"p{number}", triggers=_TRIGGERS),
+                SetTriggers(pipeline=f"p{number}", triggers=triggers),
             )
         await self.commit([(0, ApplyPipelineChanges(steps=tuple(steps)))])
 
@@ -230,6 +232,7 @@ def _registration(worker: Worker) -> Register:
         holds=tuple(worker.live),
         epoch_seen=0,
         version=worker.version,
+        reads=VERSION,
     )
 
 
@@ -334,6 +337,13 @@ class Benchmark:
 
     async def _sync(self, site: Site) -> None:
         await report("a sync of one namespace", site.sync(self.scaled(10_000)))
+
+    async def _changes(self, site: Site) -> None:
+        jobs = (JobSpec(id=JobId("web"), shell=b"true", type="service"),)
+        deploy = DeployServices(run=run_id_of(10**9), name="web", jobs=jobs, wait_ms=600_000)
+        await report("a service's deploy", site.commit([(0, deploy)]))
+        hand_over = HandOver(name="former", successor="ops")
+        await report("handing over a user's work", site.commit([(0, hand_over)]))
 
     async def _schedules(self, site: Site) -> None:
         await report("a fifth of the schedules", site.fire(self.scaled(2000)))

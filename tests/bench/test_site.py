@@ -17,6 +17,7 @@ import pytest
 from msgspec.msgpack import encode
 
 from bench.titan.site import Site, open_site
+from tests.sched.world import World, job
 from titan import limits
 from titan.api.activity import SearchJobs, SearchRuns
 from titan.api.attention import GetAttention
@@ -27,15 +28,18 @@ from titan.api.repairs import PlanRepair, Repair
 from titan.api.runs import CancelRun, ListRuns
 from titan.api.schedules import ListSchedules
 from titan.api.triggers import ListTriggers, SetTriggers
+from titan.api.usage import GetUsage
 from titan.errors import NotFound, UserError
 from titan.fsm.dates import needs, seams
 from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.queries import views
+from titan.fsm.services.handlers import live_runs
 from titan.fsm.triggers.handlers import set_triggers
 from titan.ids import run_id_of
 from titan.master.access.gateway import LOCAL
 from titan.master.history.reading import Reading
+from titan.master.history.usage import usage_report
 from titan.master.http.activity import ActivityQuery, get_activity
 from titan.master.leader.fleet_status import FleetWatch
 from titan.sched.planner import Planner
@@ -110,6 +114,8 @@ async def longest_steps(site: Site) -> dict[str, int]:
     works |= {
         type(service).__name__: service.tick for service in master._leader_services(site.term)
     }
+    usage = GetUsage(namespaces=("none",))
+    works["/usage"] = partial(usage_report, master.history, usage, now_ms=site.term.now_ms())
     works["GetAttention"] = partial(site.term.look_at_attention, ("default", "team1"))
     works["/metrics"] = partial(master.make_http()._operations._of_cluster, EVERYBODY)
     return {name: await longest_step(work()) for name, work in works.items()}
@@ -129,9 +135,10 @@ async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(site, monk
     state = site.term.state
 
     async def deploy():
-        triggers = {"input": state.triggers["p0.input"].spec}
+        spec = state.triggers["p0.input"].spec
         at = Stamp(state.index, state.now_ms, state.epoch)
-        set_triggers(state, SetTriggers(pipeline="p0", triggers=triggers), at)
+        for name in ("input", "renamed", "input"):
+            set_triggers(state, SetTriggers(pipeline="p0", triggers={name: spec}), at)
 
     async def fire():
         assert list(needs.schedules_of(state, "p0")) == ["p0"]
@@ -141,6 +148,22 @@ async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(site, monk
     small = [await longest_step(work()) for work in works]
     await site.add_pipelines(range(2, 300))
     assert [await longest_step(work()) for work in works] == pytest.approx(small, abs=50)
+
+
+async def test_the_runs_of_a_service_are_found_in_order_without_reading_others():
+    world, service = World(), job("web", type="service")
+    older, newer = world.submit(job("a")), world.submit(service)
+    world.add(older, service)
+    world.submit(service, team="other")
+
+    async def find():
+        found = live_runs(world.state, "web", namespace="default")
+        assert [run.id for run in found] == [newer, older]
+
+    lines = await longest_step(find())
+    for _ in range(100):
+        world.submit(job("a"))
+    assert await longest_step(find()) == pytest.approx(lines, abs=50)
 
 
 async def test_a_planner_that_loads_in_slices_misses_no_event(site):

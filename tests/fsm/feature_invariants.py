@@ -149,6 +149,8 @@ def validate_budgets(state: State, counted: Counted) -> None:
         assert run.pipeline in ("", run.name), "runs of a pipeline are found by its name"
         for date in {"", run.date}:
             named.setdefault((run.namespace, run.name, date), []).append(run.id)
+        if run.services:
+            named.setdefault((run.namespace, "", "services"), []).append(run.id)
     assert {key: list(ids) for key, ids in state.named_runs.items()} == named
     for table, index in (
         (state.schedules, state.pipeline_schedules),

@@ -13,6 +13,7 @@ from titan.fsm.budgets import debits
 from titan.fsm.files import blob_refs
 from titan.fsm.jobs import lifecycle
 from titan.fsm.rules.retry_policy import new_service
+from titan.fsm.state import lookups
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId
@@ -31,7 +32,7 @@ def grow(state: State, run: Run, new: Sequence[Job]) -> None:
 
 def connect(state: State, run: Run, new: Sequence[Job]) -> None:
     """Add jobs and their edges to the run, without charging a budget."""
-    seq = state.next_job_seq
+    seq, had_services = state.next_job_seq, bool(run.services)
     for job in new:
         job.seq = seq
         seq += 1
@@ -39,6 +40,8 @@ def connect(state: State, run: Run, new: Sequence[Job]) -> None:
         if job.features & Feature.SERVICE:
             run.services[job.id] = new_service(job)
     state.next_job_seq = seq
+    if run.services and not had_services and run.id in state.runs:
+        lookups.index_services(state, run.namespace)
     nobody_ended = len(run.counts) == (JobState.PENDING in run.counts) and not any(
         service.released for service in run.services.values()
     )

@@ -85,10 +85,10 @@ def _of_record(run: Run, job: Job, record: AttemptRecord) -> Spell | None:
     )
 
 
-def running(state: State, *, now_ms: int) -> dict[AttemptId, Spell]:
+def running(state: State, workers: Iterable[Worker], *, now_ms: int) -> dict[AttemptId, Spell]:
     """Return the usage of live attempts so far, except those that wait on their worker for a slot."""
     found = {}
-    for worker in state.workers.values():
+    for worker in workers:
         free = worker.slots - len(worker.shared)
         for attempt in map(state.attempts.__getitem__, worker.live):
             job = state.runs[attempt.run].jobs[attempt.job]

@@ -66,8 +66,21 @@ def _keep(turn: Turn, trigger: Trigger, subject: str, *, hops: int) -> None:
 
 
 def listen(state: State) -> None:
-    """Derive which triggers listen for what: after one was set or forgotten, and after a snapshot."""
+    """Derive which triggers listen for what, in the order of their table."""
     state.listening = {}
     for trigger in state.triggers.values():
-        if trigger.spec.on in INSIDE:
-            state.listening.setdefault(trigger.spec.on, {})[trigger.name] = None
+        start_listening(state, trigger)
+
+
+def start_listening(state: State, trigger: Trigger) -> None:
+    """Index a trigger that has been put at the end of its table. A known one keeps its place."""
+    if trigger.spec.on in INSIDE:
+        state.listening.setdefault(trigger.spec.on, {})[trigger.name] = None
+
+
+def stop_listening(state: State, trigger: Trigger) -> None:
+    """Remove a trigger from the index."""
+    if trigger.spec.on in INSIDE:
+        del state.listening[trigger.spec.on][trigger.name]
+        if not state.listening[trigger.spec.on]:
+            del state.listening[trigger.spec.on]

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from titan.fsm.replicas.counts import Replica, is_running, live_replicas, was_replaced
 from titan.fsm.replicas.deployments import key_of
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Deployment
-from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.spec.namespaces import qualified
 
@@ -76,9 +76,9 @@ def resolve(state: State, namespace: str, name: JobId) -> Run | None:
     known = state.services.get(qualified(namespace, name))
     if known is not None:
         return state.runs[known.current or known.candidate]
-    for run in reversed(list(read_only(state.runs).values())):
+    for run in reversed(lookups.runs_with_services(state, namespace)):
         is_shared = name in run.services and not run.services[name].ends_with_run
-        if is_shared and run.namespace == namespace and is_running(run, name):
+        if is_shared and is_running(run, name):
             return state.runs[run.id]
     return None
 

@@ -56,7 +56,7 @@ def _tokens(state: State, user: str) -> Iterator[OwnedView]:
             yield OwnedView(kind="token", name=name, detail=f"access token of {access.owner}")
 
 
-def _work(state: State, user: str) -> Iterator[OwnedView]:
+def _work(state: State, user: str, runs: list[Run] | None = None) -> Iterator[OwnedView]:
     for kind, table in (("schedule", state.schedules), ("trigger", state.triggers)):
         for key, row in table.items():
             if _is_among(user, found := _authors_of(state, row)):
@@ -66,7 +66,7 @@ def _work(state: State, user: str) -> Iterator[OwnedView]:
                 yield OwnedView(
                     kind=kind, name=plain(key), namespace=namespace_of(key), detail=detail
                 )
-    for run in _live_runs(state, user):
+    for run in _live_runs(state, user) if runs is None else runs:
         detail = run.name + _whose(state, user, authors.in_run(run))
         yield OwnedView(kind="run", name=run.id, namespace=run.namespace, detail=detail)
 
@@ -113,7 +113,13 @@ def _live_runs(state: State, user: str) -> list[Run]:
 
 def is_live_run_of(user: str, run: Run) -> bool:
     """Tell whether the run has not ended and has jobs that act as the user."""
-    return not run.ended_ms and _is_among(user, authors.in_run(run))
+    # This avoids `authors.in_run`, whose objects cost several times as much in a pass over all runs.
+    if run.ended_ms:
+        return False
+    if run.owner == user or (run.authors and _is_among(user, run.authors)):
+        return True
+    jobs = read_only(run.jobs).values()
+    return any(_is_among(user, job.authors) for job in jobs if job.authors)
 
 
 def _is_among(user: str, found: Iterable[Author]) -> bool:
@@ -152,7 +158,8 @@ def revoke_tokens(state: State, cmd: RemoveUser) -> None:
 @handles(HandOver)
 def hand_over(state: State, cmd: HandOver, at: Stamp) -> Outcome:
     """Jobs act as the successor from now on, within the restrictions of the token that created them."""
-    if refusal := _why_not(state, cmd):
+    runs = _live_runs(state, cmd.name) if cmd.successor else []
+    if refusal := _why_not(state, cmd, runs):
         return refusal
     turn = Turn(state, at, [TrustChanged()])
     for key, schedule in state.schedules.items():
@@ -163,15 +170,15 @@ def hand_over(state: State, cmd: HandOver, at: Stamp) -> Outcome:
         if _change(state, trigger, cmd):
             turn.events.append(TriggerChanged(key))
     if cmd.successor:
-        _hand_over_jobs(state, cmd)
+        _hand_over_jobs(state, cmd, runs)
     return turn.done()
 
 
-def _hand_over_jobs(state: State, cmd: HandOver) -> None:
+def _hand_over_jobs(state: State, cmd: HandOver, runs: list[Run]) -> None:
     def succeeded(before: Authors) -> Authors:
         return tuple(_successor(state, one, cmd) if one.name == cmd.name else one for one in before)
 
-    for seen in _live_runs(state, cmd.name):
+    for seen in runs:
         run = state.runs[seen.id]  # through the table, for copy-on-write snapshots
         if run.owner == cmd.name:
             authors.set_owner(run, _successor(state, authors.owner_of(run), cmd))
@@ -180,7 +187,8 @@ def _hand_over_jobs(state: State, cmd: HandOver) -> None:
             if job.authors and _is_among(cmd.name, job.authors):
                 run.jobs[job.id].authors = succeeded(job.authors)
     for attempt in (*state.attempts.values(), *(a.attempt for a in state.lost_attempts.values())):
-        attempt.authors = succeeded(attempt.authors)
+        if attempt.authors:
+            attempt.authors = succeeded(attempt.authors)
     for saved in state.pipelines.values():
         for number, version in saved.versions.items():
             if _is_among(cmd.name, version.authors):
@@ -219,7 +227,7 @@ def _successor_token(state: State, name: str, cmd: HandOver) -> str:
     return copy
 
 
-def _why_not(state: State, cmd: HandOver) -> Rejected | None:
+def _why_not(state: State, cmd: HandOver, runs: list[Run]) -> Rejected | None:
     may_adopt = state.version >= Since.GENERATIONS  # the work of an earlier user of the name
     if not cmd.name or (cmd.name == cmd.successor and not may_adopt):
         return Rejected("invalid", "owner and successor must be two different users")
@@ -228,7 +236,7 @@ def _why_not(state: State, cmd: HandOver) -> Rejected | None:
     successor = state.trust.users.get(cmd.successor)
     if successor is None:
         return Rejected("not_found", msg("user {} not found", cmd.successor[:100]))
-    for one in _work(state, cmd.name):
+    for one in _work(state, cmd.name, runs):
         if not _may_submit(successor, one.namespace):
             where = f"namespace {one.namespace}, which has {one.kind} {one.name}"
             return Rejected("invalid", f"{cmd.successor} may not submit in {where}")

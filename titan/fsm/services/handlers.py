@@ -30,9 +30,9 @@ from titan.fsm.services import rollouts, scaling
 from titan.fsm.services.reconcile import remove, rescale
 from titan.fsm.services.steps import stops_first
 from titan.fsm.services.stopping import end_replaced, end_service, hold
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.records import HEALTHY, STARTING, UNHEALTHY, Deployment
-from titan.fsm.state.watched import read_only
 from titan.fsm.volumes.placement import is_cut_off_from
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX, HOST_CHARS_MAX, ROLLOUT_MS_MAX, SERVICES_DEPLOYED_MAX
@@ -308,9 +308,8 @@ def live_runs(state: State, name: JobId, *, namespace: str) -> list[Run]:
     """The runs with a service of this name that has not ended, newest first."""
     return [
         state.runs[run.id]
-        for run in reversed(list(read_only(state.runs).values()))
+        for run in reversed(lookups.runs_with_services(state, namespace))
         if name in run.services
-        and run.namespace == namespace
         and not run.jobs[name].state.is_over
         and not run.services[name].ends_with_run
     ]

@@ -10,8 +10,8 @@ from titan.fsm.replicas.deployments import after_services, declared_job, is_open
 from titan.fsm.results import tolerance
 from titan.fsm.services import deploy_jobs
 from titan.fsm.services.rolling import unserved
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
-from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
 
@@ -24,8 +24,8 @@ def revision_of(run: Run, name: JobId) -> int:
 
 def revisions(state: State, namespace: str, name: JobId) -> list[Run]:
     """The runs that have rolled the service out, newest first. Not for changing them."""
-    runs = read_only(state.runs).values()
-    return [run for run in runs if revision_of(run, name) and run.namespace == namespace][::-1]
+    runs = lookups.runs_with_services(state, namespace)
+    return [run for run in runs if revision_of(run, name)][::-1]
 
 
 def list_revisions(state: State, query: ListServiceRevisions) -> list[ServiceRevision]:

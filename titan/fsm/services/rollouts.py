@@ -13,9 +13,9 @@ from titan.fsm.replicas import deployments, exits, unconfirmed
 from titan.fsm.replicas.counts import wanted
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.services import deploy_jobs, scaling
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import OPEN, DeployedRevision, Rollout
-from titan.fsm.state.watched import read_only
 from titan.ids import JobId, WorkerId
 from titan.limits import FINGERPRINT_CHARS_MAX, SERVICES_DEPLOYED_MAX
 from titan.spec import editions, isolation
@@ -205,7 +205,7 @@ def _inherit_scale(run: Run, old: Run, name: JobId, *, is_declared: bool) -> Non
 
 def _last_revision(state: State, namespace: str, name: JobId) -> int:
     segments = (one for one in state.segments.values() if one.namespace == namespace)
-    runs = (run for run in read_only(state.runs).values() if run.namespace == namespace)
+    runs = lookups.runs_with_services(state, namespace)
     known = (run.rollout.revisions.get(name) for run in runs if run.rollout is not None)
     return max(
         [*(one.number for one in known if one), *(one.revisions.get(name, 0) for one in segments)],

@@ -2,12 +2,13 @@
 
 Owns `State.named_runs`, `State.pipeline_schedules` and `State.pipeline_triggers`. Each keeps the order of
 its table, so a master that has restored a snapshot finds the same order as one that applied the log.
+`named_runs` also lists the runs with services, under one key for each namespace.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
@@ -18,6 +19,7 @@ from titan.spec.namespaces import namespace_of, plain, qualified
 
 _Row = TypeVar("_Row", bound=Schedule | Trigger)
 NamedRuns = dict[tuple[str, str, str], dict[RunId, None]]
+_SERVICES: Final = ("", "services")  # in place of a name and a date
 
 
 def runs_named(state: State, namespace: str, name: str, *, date: str = "") -> list[Run]:
@@ -32,16 +34,36 @@ def runs_on_dates_of(state: State, runs: Iterable[Run]) -> list[Run]:
     return [run for space, name, date in keys for run in runs_named(state, space, name, date=date)]
 
 
+def runs_with_services(state: State, namespace: str) -> list[Run]:
+    """Return the runs that have or had services, oldest first. Do not change them."""
+    return runs_named(state, namespace, _SERVICES[0], date=_SERVICES[1])
+
+
+def index_services(state: State, namespace: str) -> None:
+    """Record that a visible run has gained its first service, which is rare."""
+    runs = read_only(state.runs).values()
+    if found := {run.id: None for run in runs if run.services and run.namespace == namespace}:
+        state.named_runs[namespace, *_SERVICES] = found
+
+
+def _keys(run: Run) -> list[tuple[str, str, str]]:
+    keys = [(run.namespace, run.name, "")]
+    if run.date:
+        keys.append((run.namespace, run.name, run.date))
+    if run.services:
+        keys.append((run.namespace, *_SERVICES))
+    return keys
+
+
 def remember_run(index: NamedRuns, run: Run) -> None:
     """Index a run that has been put at the end of its table."""
-    for date in ("", run.date) if run.date else ("",):
-        index.setdefault((run.namespace, run.name, date), {})[run.id] = None
+    for key in _keys(run):
+        index.setdefault(key, {})[run.id] = None
 
 
 def forget_run(index: NamedRuns, run: Run) -> None:
     """Remove a run from the index."""
-    for date in ("", run.date) if run.date else ("",):
-        key = run.namespace, run.name, date
+    for key in _keys(run):
         del index[key][run.id]
         if not index[key]:
             del index[key]

@@ -61,4 +61,5 @@ def watched(rows: dict[K, V], *, tell: Callable[[V], None]) -> dict[K, V]:
 def read_only(rows: dict[K, V]) -> Mapping[K, V]:
     """For a handler that looks through all rows and changes none: a snapshot need not save them first."""
     table: Mapping[K, V] = rows
-    return table.rows if isinstance(table, _Watched) else table
+    # The first test spares most calls the slow check against an abstract class.
+    return table.rows if type(rows) is not dict and isinstance(table, _Watched) else table

@@ -20,7 +20,7 @@ from titan.limits import NAME_CHARS_MAX, TRIGGERS_MAX
 from titan.spec.edition_rules import Rule
 from titan.spec.messages import msg
 from titan.spec.namespaces import namespace_of, plain
-from titan.spec.triggers import PIPELINE, why_not, why_not_filled
+from titan.spec.triggers import DATE, PIPELINE, why_not, why_not_filled
 from titan.spec.version_gates import Since
 
 
@@ -49,11 +49,12 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
     """Set triggers that have passed `why_not_set`."""
     wanted = {name_of(cmd.pipeline, name): spec for name, spec in cmd.triggers.items()}
     before = of_pipeline(state, cmd.pipeline)
-    is_changed = wanted != {name: trigger.spec for name, trigger in before.items()}
+    former = {name: trigger.spec for name, trigger in before.items()}
     turn = Turn(state, at)
     for name in before:
         if name not in wanted:
             lookups.triggers(state).remove(name)
+            trigger_outbox.stop_listening(state, before[name])
             telling.trigger_forgotten(state, name)
             turn.events.append(TriggerChanged(name))
     for name, spec in wanted.items():
@@ -71,12 +72,15 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
         trigger.deadline_set_ms = (trigger.deadline_set_ms or at.now_ms) if spec.deadline_ms else 0
         trigger.revision, trigger.set_ms = at.index, at.now_ms
         lookups.triggers(state).put(trigger)
+        trigger_outbox.start_listening(state, trigger)
         if not trigger.problem:
             telling.source_changed(turn, trigger)
         turn.events.append(TriggerChanged(name))
     # These read all triggers, and a sync sets those of every pipeline again.
-    if is_changed or state.version < Since.LARGE_SITES:
+    if any(former.get(name, spec).on != spec.on for name, spec in wanted.items()):
         trigger_outbox.listen(state)
+    has_dates = any(spec.on == DATE for spec in (*former.values(), *wanted.values()))
+    if (has_dates and wanted != former) or state.version < Since.LARGE_SITES:
         ledger.follow_triggers(turn)
     return turn.done(list(wanted))
 
@@ -120,13 +124,10 @@ def _cycle(state: State, pipeline: str, upstream: tuple[str, ...]) -> list[str]:
     """The way from the pipeline through these back to itself, if there is one."""
     if not upstream:
         return []
-    above = {
-        one.pipeline: one.spec.upstream for one in state.triggers.values() if one.spec.upstream
-    }
-    above[pipeline] = upstream
     ways, queue = {pipeline: [plain(pipeline)]}, [pipeline]
     for key in queue:
-        for name in above.get(key, ()):
+        declared = [trigger.spec.upstream for trigger in of_pipeline(state, key).values()]
+        for name in upstream if key == pipeline else next(filter(None, reversed(declared)), ()):
             if (other := beside(pipeline, name)) == pipeline:
                 return [*ways[key], name]
             if other not in ways:
@@ -150,12 +151,14 @@ def pause_trigger(state: State, cmd: PauseTrigger, at: Stamp) -> Outcome:
 @handles(DeleteTrigger)
 def delete_trigger(state: State, cmd: DeleteTrigger, at: Stamp) -> Outcome:
     """Answers whether it was there."""
-    if not lookups.triggers(state).remove(cmd.name):
+    if (trigger := state.triggers.get(cmd.name)) is None:
         return Applied(False)
+    lookups.triggers(state).remove(cmd.name)
     telling.trigger_forgotten(state, cmd.name)
-    trigger_outbox.listen(state)
+    trigger_outbox.stop_listening(state, trigger)
     turn = Turn(state, at, [TriggerChanged(cmd.name)])
-    ledger.follow_triggers(turn)
+    if trigger.spec.on == DATE or state.version < Since.LARGE_SITES:
+        ledger.follow_triggers(turn)
     return turn.done(True)
 
 

@@ -35,6 +35,7 @@ from titan.api.triggers import DeleteTrigger, PauseTrigger, SetTriggers
 from titan.errors import AccessDenied
 from titan.fsm.graph.submitted import submitted_jobs
 from titan.fsm.rules import authors
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.security import AccessToken, User
 from titan.ids import DEFAULT_NAMESPACE, RunId
@@ -277,7 +278,7 @@ def _started(
 
 
 def _versions(state: State, service: str) -> Iterator[Thing]:
-    for run in state.runs.values():
+    for run in lookups.runs_with_services(state, state.namespace):
         if service in run.services:
             yield Thing(SUBMIT, run.name, run.labels)
 

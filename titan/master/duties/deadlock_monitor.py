@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -12,10 +13,9 @@ from titan import limits
 from titan.api.blockers import BreakDeadlock, DeadlockView
 from titan.api.channels import NoteTrouble
 from titan.fsm.blockers.deadlocks import Deadlock, deadlocks_in
-from titan.fsm.blockers.graph import Node, WaitGraph, node_of, suspects
+from titan.fsm.blockers.graph import KEY, Node, WaitGraph, node_of, suspects
 from titan.fsm.channels.telling import key_of, wanted_for_run
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.state.model import Run
 from titan.master.leader.services import LeaderService
 from titan.master.process.slices import runs_where
 from titan.spec.notify import DEADLOCK
@@ -46,8 +46,10 @@ class DeadlockMonitor(LeaderService):
         if self.term.state.version < Since.DEADLOCKS:
             return
         runs = await runs_where(self.term.state, attrgetter("suspended"))
+        starts = list(suspects(self.term.state, among=runs))
+        await asyncio.sleep(0)
         now_ms, before = self.now_ms(), self._seen
-        found = {node_of(one.view.run, one.view.job): one for one in self._search(runs)}
+        found = {node_of(one.view.run, one.view.job): one for one in self._search(starts)}
         self._seen = {node: before.get(node, _Seen(now_ms, one)) for node, one in found.items()}
         self.term.attention.deadlocks = [
             (seen.since_ms, found[node].view)
@@ -65,10 +67,10 @@ class DeadlockMonitor(LeaderService):
             if are_renewed and not deadlock.view.may_time_out:
                 await self._break(deadlock.view)
 
-    def _search(self, runs: list[Run]) -> list[Deadlock]:
+    def _search(self, starts: list[Node]) -> list[Deadlock]:
         """Search known deadlocks first. If the steps run out, the next search continues from there."""
         state = self.term.state
-        graph, starts = WaitGraph(state), list(suspects(state, among=runs))
+        graph = WaitGraph(state)
         for node in self._seen:
             graph.explore(node)
         pause_at = graph.next_pause()
@@ -76,7 +78,9 @@ class DeadlockMonitor(LeaderService):
             if graph.steps_left <= pause_at:
                 break
             self._next_suspect = (self._next_suspect + 1) % len(starts)
-            graph.explore(starts[self._next_suspect])
+            node = starts[self._next_suspect]
+            if node.type != KEY or (node.scope, node.name) in state.concurrency_keys:
+                graph.explore(node)
         steps = limits.CIRCLE_STEPS_MAX - graph.steps_left
         self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S)
         return deadlocks_in(state, graph)

@@ -17,6 +17,7 @@ from titan.fsm.state.model import Run
 from titan.master.history import deleted
 from titan.master.history.index import Found, Index
 from titan.master.history.store import SegmentStore
+from titan.master.process.slices import in_slices
 
 _SLICE_S: Final = 0.002  # of measuring, before the event loop gets a turn
 
@@ -66,18 +67,21 @@ async def usage_report(store: SegmentStore, query: GetUsage, *, now_ms: int) -> 
     sums, names = _Sums(_groups(query), _period(query)), set(query.namespaces)
     await store.catch_up(None)
     state, pause = store.replica.state, _Pauses()
-    runs = [run for run in state.runs.values() if run.namespace in names]
-    live = running(state, now_ms=now_ms)
+    runs = list(state.runs.values())
     incomplete = deleted.of_usage(state, query.namespaces, since_ms=query.since_ms)
     for one in await _add_archived(store, sums, names):
         run, meter = (await store.load(one)).run, Meter()
         await pause.between(meter.measure(run, period=sums.period))
         sums.add_run(run, meter, is_counted=one.head.usage is not None)
-    for run in runs:
-        if run.created_ms < sums.period.stop and not 0 < run.ended_ms < sums.period.start:
-            meter = Meter()
-            await pause.between(meter.measure(run, period=sums.period, live=live))
-            sums.add_run(run, meter)
+    live = {}
+    async for ids in in_slices(list(state.workers), size=limits.WORKERS_PER_TURN):
+        live.update(running(state, filter(None, map(state.workers.get, ids)), now_ms=now_ms))
+    async for part in in_slices(runs, size=limits.RUNS_PER_TURN):
+        for run in (run for run in part if run.namespace in names):
+            if run.created_ms < sums.period.stop and not 0 < run.ended_ms < sums.period.start:
+                meter = Meter()
+                await pause.between(meter.measure(run, period=sums.period, live=live))
+                sums.add_run(run, meter)
     return UsageReport(
         since_ms=query.since_ms,
         until_ms=query.until_ms,

@@ -34,6 +34,7 @@ from titan.wire.messages import GetStorage, ReadDone, Write
 _POLL_S: Final = 0.25
 _SLICE_S: Final = 0.002  # of measuring, before the event loop gets a turn
 _SLICE_S_MAX: Final = 0.03  # when other work makes turns long, and writes wait for the result
+_WANTED_SLICE_S_MAX: Final = 0.008  # the same while no write waits
 _PERIOD_S: Final = 5.0  # between measurements while every budget has room …
 _IDLE_RATIO: Final = 200  # … or this many times as long as one takes
 _PATIENCE_S: Final = 2.0  # of a request for a new measurement; clients retry after 5 s
@@ -104,7 +105,8 @@ class StorageMonitor:
                 await asyncio.sleep(0)
                 began_s = clock()
                 others_s = began_s - paused_s if self._wanted.is_set() or self._waiting_bytes else 0
-                slice_s = min(max(_SLICE_S, others_s), _SLICE_S_MAX)
+                longest_s = _SLICE_S_MAX if self._waiting_bytes else _WANTED_SLICE_S_MAX
+                slice_s = min(max(_SLICE_S, others_s), longest_s)
         self.budgets, (self._index, self._applied_bytes) = budgets, position
         self._charged -= charged
         self._budget_changes -= budget_changes
