@@ -210,3 +210,25 @@ def test_invalid_options_are_refused_before_anything_is_sent(options, monkeypatc
     monkeypatch.setenv("TITAN_EDITION", "3")
     with pytest.raises(UserError), pipeline("refused"):
         task(**{"calls_per_process": 2} | options)(nothing)()
+
+
+RATED = """
+import json, time
+from titan.sdk import task
+
+def load():
+    time.sleep(3)
+    return time.monotonic()
+
+@task(calls_per_process=8, setup=load, rate={"api": "1/s"})
+async def ask(n):
+    return time.monotonic() - ask.setup_result()
+
+if __name__ == "__main__":
+    print(json.dumps(ask.map(range(4)).result()))
+"""
+
+
+async def test_calls_that_waited_for_their_setup_keep_their_rate(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path, {**PYPROJECT, "main.py": RATED})
+    assert max(outcome.value) > 1  # A slow machine can only make it larger.

@@ -146,3 +146,11 @@ async def test_only_a_call_that_was_alone_is_blamed(master, start, source, timeo
     calls.send(3, "on_loop", source, timeout_ms=timeout_ms)
     ended = await result(master, 3)
     assert (ended.cause, bool(ended.exit_code)) == (alone, True)
+
+
+async def test_a_call_that_times_out_behind_a_blocked_loop_is_not_blamed(master, start):
+    calls = Overlapping(master, await start(slots=1), stop_timeout_ms=200)
+    calls.send(1, "on_loop", "open('loop.waits', 'w').close(); time.sleep(600)")
+    await calls.waiting("loop")
+    calls.send(2, "wait", "innocent", timeout_ms=100)
+    assert [(await result(master, attempt)).cause for attempt in (1, 2)] == [SHARED_CRASH] * 2

@@ -25,7 +25,6 @@ from titan.exec.core_events import (
     Escalate,
     Event,
     Forget,
-    GpuAwaited,
     Instruction,
     Kill,
     OutputTooLarge,
@@ -42,6 +41,7 @@ from titan.exec.core_events import (
     StopAnnounced,
     Terminated,
     TimePassed,
+    TurnAwaited,
     UnhealthyTooLong,
 )
 from titan.ids import AttemptId
@@ -114,7 +114,7 @@ class WorkerCore:
             LeaveNow: self._on_leave,
             Restarting: self._on_restarting,
             Adopted: self._on_adopted,
-            GpuAwaited: self._on_gpu_awaited,
+            TurnAwaited: self._on_turn_awaited,
             ProcessStarted: self._on_started,
             StartFailed: self._on_start_failed,
             ProcessEnded: self._on_ended,
@@ -388,7 +388,7 @@ class WorkerCore:
 
     # --- what happens to processes ------------------------------------------------------------
 
-    def _on_gpu_awaited(self, event: GpuAwaited) -> None:
+    def _on_turn_awaited(self, event: TurnAwaited) -> None:
         attempt = self._live.get(event.attempt)
         if attempt is not None and attempt.phase is Phase.STARTING:
             attempt.deadline_ms = self._deadline_ms(attempt) if event.is_over else None

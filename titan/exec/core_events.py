@@ -39,8 +39,8 @@ INTERRUPTED: Final = (
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
-class GpuAwaited:
-    """The attempt has begun to wait for a GPU that another one still has; with `is_over`, has got it."""
+class TurnAwaited:
+    """The attempt has begun to wait for a GPU or a rate limit. With `is_over`, the wait has ended."""
 
     attempt: AttemptId
     is_over: bool
@@ -183,7 +183,7 @@ Event = (
     | LeaveNow
     | Restarting
     | Adopted
-    | GpuAwaited
+    | TurnAwaited
     | ProcessStarted
     | StartFailed
     | ProcessEnded

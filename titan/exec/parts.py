@@ -56,6 +56,7 @@ from titan.exec.lifecycle.idle_processes import IdleProcesses
 from titan.exec.lifecycle.memory_watch import watch_memory
 from titan.exec.lifecycle.overlap import OverlapExecutor
 from titan.exec.lifecycle.processes import ProcessExecutor
+from titan.exec.lifecycle.rate_turns import RateTurns
 from titan.exec.lifecycle.runner import Runner
 from titan.exec.lifecycle.upward_search import UpwardSearchGuard
 from titan.exec.logs.shipping import LogShipper
@@ -340,7 +341,8 @@ class WorkerParts:
             variables=variables,
             logs=self.logs,
         )
-        overlapping.resources = (addresses, session, values, overlapping, output)
+        turns = RateTurns(overlapping, feed)
+        overlapping.resources = (addresses, session, values, turns, overlapping, output)
         processes = ProcessExecutor(
             resources=(
                 *home,

@@ -10,7 +10,6 @@ from titan.exec.core import CONFIRMATION_PATIENCE_MS, STOP_SPREAD_MS
 from titan.exec.core_events import (
     Escalate,
     Forget,
-    GpuAwaited,
     Kill,
     RefuseLeader,
     Report,
@@ -18,6 +17,7 @@ from titan.exec.core_events import (
     Start,
     StartFailed,
     Stop,
+    TurnAwaited,
 )
 from titan.limits import DEEP_PREFILL_PER_SLOT_MAX
 from titan.wire.messages import (
@@ -162,9 +162,9 @@ def test_a_job_that_cannot_be_prepared_in_its_time_has_timed_out() -> None:
 def test_waiting_for_a_gpu_spends_no_timeout() -> None:
     core = CoreDriver(slots=1, grace_ms=500)
     core(order(1, timeout_ms=1000))
-    core(GpuAwaited(attempt=1, is_over=False))
+    core(TurnAwaited(attempt=1, is_over=False))
     assert core.pass_time(5000) == []
-    core(GpuAwaited(attempt=1, is_over=True))
+    core(TurnAwaited(attempt=1, is_over=True))
     assert (core.pass_time(999), core.pass_time(1)) == ([], [Kill(1)])
 
 

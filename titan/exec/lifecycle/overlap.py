@@ -60,6 +60,13 @@ class OverlapExecutor(Resource[Execution]):
         self._enter(execution)
         return None
 
+    def is_starting(self, execution: Execution) -> bool:
+        """Return whether another call is still preparing or loading the process of this one."""
+        shared = self._open.get(self._key(execution))
+        if shared is None or shared.drains_because:
+            return False
+        return shared.task is not None or not process_of(shared).is_loaded
+
     def _key(self, execution: Execution) -> object:
         return execution.order.process, self.idle.key_of(execution.order)
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 
-from titan.exec.core_events import Event, GpuAwaited
+from titan.exec.core_events import Event, TurnAwaited
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.call_values import CallValues, large_values
 from titan.exec.files.given_folder import GivenFolder
@@ -67,9 +67,9 @@ class GpuResource(Resource[Execution]):
 
     async def _wait(self, execution: Execution) -> None:
         order = execution.order
-        self.feed(GpuAwaited(attempt=order.attempt, is_over=False))
+        self.feed(TurnAwaited(attempt=order.attempt, is_over=False))
         await self.cards.wait(order.attempt, order.spec, borrows=order.borrows_cards)
-        self.feed(GpuAwaited(attempt=order.attempt, is_over=True))
+        self.feed(TurnAwaited(attempt=order.attempt, is_over=True))
         self._show(execution)
 
     def _show(self, execution: Execution) -> None:

@@ -130,8 +130,13 @@ def _order(
     if declared.expressions:
         declared = filled_spec(state, run, declared)
     if declared.concurrency or declared.rates or declared.lost_after_ms is not None:
-        # Only the masters act on these.
-        declared = msgspec.structs.replace(declared, concurrency=(), rates=(), lost_after_ms=None)
+        # Only the masters act on these, except that a worker paces overlapping calls.
+        declared = msgspec.structs.replace(
+            declared,
+            concurrency=(),
+            rates=declared.rates if attempt.process else (),
+            lost_after_ms=None,
+        )
     if declared.allow_failure or declared.fail_fast:
         declared = msgspec.structs.replace(declared, allow_failure="", fail_fast=False)
     if declared.type == "service":  # only the masters act on these
