@@ -229,3 +229,31 @@ async def test_every_acknowledged_call_has_one_result_through_kills(
     successes = [[it.attempt for it in job.history if it.exit_code == 0] for job in jobs]
     assert results == [[number, *attempts] for number, attempts in enumerate(successes)]
     assert any(len(job.history) > 1 for job in jobs)
+
+
+async def test_a_key_ignores_the_order_of_a_dict(shared: Cluster, tmp_path: Path) -> None:
+    main = """
+submit = same.options(idempotency_key="form").submit
+forms = [{"a": 1, 2: 3}, {2: 3, "a": 1}, {"a": 3, 2: 1}]
+print(json.dumps([error_of(submit, [Reply(form)]) for form in forms]))
+"""
+    assert await run(shared, tmp_path, main) == [None, None, "Conflict"]
+
+
+async def test_an_id_or_an_outcome_is_a_use_of_a_map(shared: Cluster, tmp_path: Path) -> None:
+    main = """
+tickets = [call.id for call in same.map([1, 2])]
+print(json.dumps([call.exception() for call in answer.map(["a", "b"])]))
+"""
+    assert await run(shared, tmp_path, main) == [None, None]
+
+
+async def test_an_old_id_never_names_a_later_call_of_its_key(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    main = """
+run, created_ms = same.options(idempotency_key="again").submit(1).id.split(".")
+old = f"{run}.{int(created_ms) - 1}"
+print(json.dumps([error_of(client.runs.get, old), error_of(client.jobs.output, old, "same")]))
+"""
+    assert await run(shared, tmp_path, main) == ["Expired"] * 2

@@ -16,6 +16,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from titan.api.calls import CallView, GetCall
 from titan.api.jobs import JobView
 from titan.api.names import SHORT_ID_CHARS, Candidate, MatchName, NameMatches, abbreviates
 from titan.api.namespaces import ListNamespaces, NamespaceView
@@ -91,7 +92,7 @@ async def resolve_run(client: ViewsApi, text: str, *, pick: Pick = Pick.NEWEST) 
     """The id of the run. Raises `Conflict` with the candidates if the text is ambiguous."""
     if not text or is_run_id(text):
         return text
-    if run := _run_of_call(text):
+    if run := await _run_of_call(client, text):
         return run
     found = await _matches(client, text)
     return await _run_of(client, text, found, pick=pick) or text
@@ -113,7 +114,7 @@ async def resolve(
         if not (may_be_run and target.job):
             return target
     text = str(target)  # a pipeline's name may contain a slash
-    if run := _run_of_call(text):
+    if run := await _run_of_call(client, text):
         return Target(run, "")
     found = await _matches(client, text)
     if found.by_job:
@@ -122,9 +123,13 @@ async def resolve(
     return Target(run, "") if run else target
 
 
-def _run_of_call(text: str) -> str:
-    """Return the run in the ID of a detached call, or ""."""
-    run, _, job = split_call_id(text) or ("", 0, "")
+async def _run_of_call(client: ViewsApi, text: str) -> str:
+    """Return the run in the ID of a detached call, or "". Raises `Expired` if its key was reused."""
+    if (parts := split_call_id(text)) is None:
+        return ""
+    run, created_ms, job = parts
+    if created_ms:
+        await client._read(GetCall(run=run, created_ms=created_ms), CallView)
     return "" if job else run
 
 

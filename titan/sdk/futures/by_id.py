@@ -137,6 +137,7 @@ class FutureById(JobFuture[R]):
     @property
     def id(self) -> str:
         """See `TaskFuture.id`."""
+        self._note_used()
         return self._id
 
     def state(self) -> str:
@@ -229,6 +230,7 @@ class FutureById(JobFuture[R]):
 
     def _wait(self, wait_s: float, *, is_bounded: bool = False) -> str:
         """Return the job's state after at most `wait_s`. `is_bounded` also limits an outage."""
+        self._note_used()
         if Future.done(self):
             return self._final_state()
         asking = self._ask(self._client._there(), wait_s)
@@ -237,6 +239,7 @@ class FutureById(JobFuture[R]):
         return self._take(self._client._call(asking))
 
     async def _wait_async(self, wait_s: float) -> str:
+        self._note_used()
         if Future.done(self):
             return self._final_state()
         asking = self._ask(self._client._there(), wait_s)

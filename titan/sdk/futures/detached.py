@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -15,7 +16,7 @@ from titan.errors import UserError
 from titan.ids import new_run_id
 from titan.sdk import idempotency
 from titan.sdk.caller import owner
-from titan.sdk.fingerprint import digest, name_of, of_whole_content
+from titan.sdk.fingerprint import Walk, digest, name_of
 from titan.sdk.futures.by_id import FutureById, _unknown_task
 from titan.sdk.futures.cache_key import as_one_call
 from titan.sdk.graph.node import placing
@@ -119,6 +120,19 @@ def _project_of(module: str) -> CallerProject:
     return CallerProject(None, caller=module)
 
 
+class _RequestWalk(Walk):
+    """Ignores the order of a dict, as `==` does. A client may reorder the JSON that it sends again."""
+
+    def parts(self, value: Any) -> Iterable[Any] | None:
+        if type(value) in (dict, defaultdict, Counter):
+            return self._sorted_items(value)
+        return super().parts(value)
+
+    def _sorted_items(self, value: Mapping[Any, Any]) -> Iterable[bytes]:
+        # A generator runs only once the walk has entered the dict, which may contain itself.
+        yield from sorted(map(self.content, value.items()))
+
+
 def _digest_of(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     """Identify the work behind an idempotency key by the task's name and the arguments' content.
 
@@ -126,12 +140,13 @@ def _digest_of(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, A
     """
     args, kwargs = as_one_call(task.__wrapped__, task._signature, args, kwargs, known=())
     given = _marked((list(args), sorted(kwargs.items())), lambda stored: stored.digest)
+    walk = _RequestWalk()
     token = placing.set(lambda future: future.id)
     try:
-        content = of_whole_content(given)
+        content = walk.content(given)
     finally:
         placing.reset(token)
-    if content is None:
+    if not walk.is_whole:
         raise UserError(
             f"the arguments of {task.__qualname__} cannot be compared for its idempotency key",
             hint="pass plain data, or objects that pickle can serialize",
