@@ -323,6 +323,13 @@ class Rule:
         now="That of the program or project, so a shell command stops at a failure",
         before="Edition 1",
     )
+    DELAY_IN_SECONDS: Final = EditionRule(
+        3,
+        "Calls",
+        case="The `delay` of a task or `TitanJob` has no unit",
+        now="It is in seconds, like every other duration",
+        before="It is in milliseconds",
+    )
     FRESH_MODULES: Final = EditionRule(
         3,
         "Calls",

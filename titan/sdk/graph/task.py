@@ -45,7 +45,7 @@ from titan.sdk.futures.signatures import Submits
 from titan.sdk.graph.callables import signature_of, with_name
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
-from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice
+from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice, with_delay
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
@@ -390,7 +390,7 @@ class Task(Submits[P, R]):
 
             if problem := why_not_overlapping(spec):
                 raise UserError(f"{self.__qualname__}: {problem}")
-        return spec
+        return with_delay(spec, self.task_options.get("delay"))
 
     @functools.cached_property
     def _shapes(self) -> dict[tuple[object, ...], list[str]]:
@@ -736,7 +736,7 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
     - `concurrency` (int, str, dict or list): how many calls may run at once across runs, such as `4`
       or `{"key": "db", "limit": 4}`.
     - `rate` (dict): how often calls may start across runs, such as `{"openai": "60/m"}`.
-    - `delay` (duration): how long to wait before starting. Give it a unit: a number is in milliseconds.
+    - `delay` (duration): the wait before starting. Before edition 3, a number is in milliseconds.
     - `after` (list): futures or nodes that must finish first, without passing their results.
     - `trigger_rule` (str, default `"all_success"`): the outcomes of its dependencies that let it run.
 

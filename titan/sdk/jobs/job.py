@@ -78,6 +78,20 @@ class _View:
         setattr(job, self._kept_as, value)
 
 
+def with_delay(spec: JobSpec, delay: Duration | None) -> JobSpec:
+    """Give a bare delay the unit of the job's edition, which may be chosen after its declaration."""
+    if not delay:
+        return spec
+    from msgspec.structs import replace
+
+    from titan.spec.edition_rules import Rule
+    from titan.spec.values import number
+
+    if (count := number(delay)) is None or not Rule.DELAY_IN_SECONDS.applies(spec.edition):
+        return spec
+    return replace(spec, delay_ms=round(count * 1000))
+
+
 class TitanJob:
     """The definition of one job in a run. Its arguments are the job fields of a pipeline file.
 
@@ -151,7 +165,7 @@ class TitanJob:
     - `no_retry_exit_codes`: exit codes that fail the job without a retry.
     - `retry_backoff`, `retry_backoff_cap`: the delay before a retry doubles from 1 s up to 1 minute,
       or up to `retry_backoff` if that is longer.
-    - `delay`: how long to wait once the job is ready. Give it a unit: a number is in milliseconds.
+    - `delay`: how long to wait once the job is ready. Before edition 3, a number is in milliseconds.
     - `timeout`, `queue_timeout`: for an attempt, by default one day, and for finding a worker.
     - `stop_timeout`: the time between SIGTERM and SIGKILL; 0 uses the worker's setting.
     - `on_oom`: increases memory for the retry after an out-of-memory failure: `"x2"` or
@@ -417,6 +431,7 @@ class TitanJob:
             from titan.project.defaults import with_edition
 
             spec = with_edition(spec, current_edition())
+        spec = with_delay(spec, self.delay)
         if file is None and bundle is None:
             return spec
         from msgspec.structs import replace
