@@ -146,3 +146,13 @@ async def test_a_follower_learns_of_the_end_without_polling(store, monkeypatch, 
     await asyncio.sleep(0)
     store.end(AttemptId(1), now_ms=1)
     assert await asyncio.wait_for(following, 30) == LogEnd(attempt=AttemptId(1), size=0)
+
+
+def test_a_calls_log_continues_what_its_preparation_has_printed(store: LogStore) -> None:
+    begun(store, 1).write_bytes(b"building\n")
+    output = store.begin(RUN, JobId("j1"), AttemptId(1), at=store.root / "process.log")
+    with output.open("ab") as file:
+        file.write(b"called\n")
+    path = ended(store, 1, size_bytes=output.stat().st_size)
+    assert path is not None
+    assert path.read_bytes() == b"building\ncalled\n"

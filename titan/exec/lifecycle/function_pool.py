@@ -225,11 +225,11 @@ class FunctionPool(Resource[Execution]):
             await process.acquire(iter(self._resources))
             given = await undisturbed(self._prepare_folder, process)
             await self._artifacts.give(execution, process)
-            process.log = output
             if reason:
-                output.touch(mode=0o640)
-                note = f"titan: starting a new process; {reason}\n"
-                output.write_text(note, errors="replace")
+                process.log.touch(mode=0o640)
+                with process.log.open("a", errors="replace") as file:
+                    file.write(f"titan: starting a new process; {reason}\n")
+            process.log = output
             self._spawn(process, given=given, devices=execution.default_variables)
         except BaseException:
             self._logs.end(order.attempt, now_ms=self._wall_clock_ns() // 1_000_000, size_bytes=0)

@@ -89,7 +89,16 @@ class LogStore:
 
         `at`: a file on the same disk that is written instead; at the end it becomes the log, if there is
         anything in it. A process that serves many attempts prints without a file for each.
+        It continues what the attempt's preparation has printed, because followers keep their offsets.
         """
+        if at is not None and (running := self._running.get(attempt)) and not running.is_elsewhere:
+            with contextlib.suppress(OSError):  # Nothing was printed, or the disk is full.
+                if printed := running.at.read_bytes():
+                    at.touch(mode=0o640)
+                    with at.open("ab") as file:
+                        file.write(printed)
+            running.at, running.is_elsewhere = at, True
+            return at
         path = at or self._path(run, job, attempt)
         if at is None:
             self._make_folder(run)
