@@ -8,11 +8,14 @@ import sys
 import tomllib
 import zipfile
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from packaging.requirements import Requirement
 
+from titan.cli.security.login import _by_token
 from titan.common import system_calls
+from titan.errors import UserError
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.launch import env_vars, old_bash
 from titan.exec.python import installers
@@ -102,3 +105,50 @@ def test_bash_3_refuses_the_commands_whose_failure_it_would_ignore(script, is_re
     guarded = old_bash.guard_for(script.encode()) + script.encode()
     argv = ["bash", "-e", "-c", b"BASH_VERSION=3.2.57; " + guarded]
     assert subprocess.run(argv, check=False).returncode == (2 if is_refused else 0)
+
+
+def run_titan(*words, after, folder):
+    """Run the CLI where no cluster is reachable, after the given statements."""
+    program = f"""
+from titan.cli import ask, main
+async def nobody_listens(_):
+    return False
+ask.anyone_listens = nobody_listens
+{after}
+main.main()
+"""
+    env = {"HOME": str(folder), "PATH": str(folder)}
+    argv = [sys.executable, "-c", program, *words]
+    return subprocess.run(
+        argv, cwd=folder, env=env, capture_output=True, text=True, check=False, timeout=60
+    )
+
+
+@pytest.mark.parametrize("words", [("run", "--", "/bin/true"), ("worker", "--check")])
+def test_linux_without_proc_is_told_to_mount_it(words, tmp_path):
+    hide = "import psutil, titan.common.system_calls as calls\n"
+    hide += "calls.HAS_PROC, psutil.PROCFS_PATH = False, '.'"
+    done = run_titan(*words, after=hide, folder=tmp_path)
+    assert done.returncode == UserError.exit_code
+    assert "mount -t proc" in done.stderr
+
+
+def test_an_embedded_cluster_refuses_a_sandbox_that_it_cannot_offer(tmp_path):
+    no_start = "from titan.cli.submit import embedded; embedded.run_embedded = lambda _: 0"
+    done = run_titan("run", "--sandbox", "--", "/bin/true", after=no_start, folder=tmp_path)
+    assert done.returncode == UserError.exit_code
+    assert "--sandbox" in done.stderr
+
+
+async def test_a_user_without_a_name_logs_in_by_number(monkeypatch, tmp_path):
+    for variable in ("LOGNAME", "USER", "LNAME", "USERNAME"):
+        monkeypatch.delenv(variable, raising=False)
+    monkeypatch.setattr(os, "getuid", lambda: 1234567)
+    monkeypatch.setattr("titan.security.tokens.Token.parse", lambda _: Mock(role="admin"))
+    monkeypatch.setattr("titan.security.login.folder_for", lambda _: tmp_path)
+    monkeypatch.setattr(
+        "titan.security.enrolling.enroll", enroll := AsyncMock(side_effect=EOFError)
+    )
+    with pytest.raises(EOFError):
+        await _by_token((), "token", name="")
+    assert enroll.call_args.kwargs["name"].startswith("uid-1234567@")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import getpass
+import os
 import shutil
 import socket
 from pathlib import Path
@@ -107,6 +107,7 @@ def _by_files(addresses: tuple[str, ...], files: OwnFiles) -> None:
 
 
 async def _by_token(addresses: tuple[str, ...], token: str, *, name: str) -> str:
+    from titan.sdk.caller import owner
     from titan.security.certificates import holder_in
     from titan.security.credentials import Credentials
     from titan.security.enrolling import enroll
@@ -115,7 +116,8 @@ async def _by_token(addresses: tuple[str, ...], token: str, *, name: str) -> str
 
     parsed = Token.parse(token)
     if not name and parsed.role != "user":
-        name = f"{getpass.getuser()}@{socket.gethostname()}"
+        user = owner() or f"uid-{os.getuid()}"
+        name = f"{user}@{socket.gethostname()}"
     credentials = Credentials(folder_for(parsed.authority))
     await enroll(credentials, token, role="admin", masters=addresses, name=name, hosts=())
     note_masters(credentials.folder, addresses)

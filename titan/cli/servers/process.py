@@ -19,6 +19,7 @@ from typing import Final
 
 from titan.cli.servers import systemd_notify
 from titan.common.system_calls import HAS_PROC, OPEN_MAX, raise_file_limit
+from titan.errors import UserError
 from titan.wire.in_threads import keep_transfer_buffers
 
 PR_SET_PDEATHSIG: Final = 1  # from <linux/prctl.h>
@@ -33,6 +34,21 @@ class Stop(asyncio.Event):
 
 
 Service = Callable[[Stop], Awaitable[None]]
+
+
+def require_process_table() -> None:
+    """Raise `UserError` on Linux without `/proc`, where not even psutil can find a job's processes."""
+    if HAS_PROC:
+        return
+    import psutil
+
+    try:
+        psutil.Process()
+    except (psutil.Error, OSError):
+        raise UserError(
+            "a worker on Linux needs /proc, which is not mounted",
+            hint="mount it with `mount -t proc proc /proc`",
+        ) from None
 
 
 def die_with_parent(parent: int) -> None:

@@ -270,6 +270,7 @@ def worker(
           --slots 4 --data /var/lib/titan-worker
     """
     log.set_up()
+    process.require_process_table()
     process.die_with_parent(die_with_parent)
     if launched_in is not None:
         _tell_launcher(launched_in)

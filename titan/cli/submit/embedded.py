@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from titan.cli import ask, output
 from titan.common.system_calls import HAS_PROC
-from titan.errors import TitanError
+from titan.errors import TitanError, UserError
 
 if TYPE_CHECKING:
     from titan.cli.local import LocalCluster
@@ -60,8 +60,10 @@ def run_embedded(
 def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterator[LocalCluster]:
     """Start one master and one worker, and delete their data at the end."""
     from titan.cli.local import LocalCluster, quiet_ports
+    from titan.cli.servers.process import require_process_table
     from titan.cli.servers.up import wait_ready
 
+    require_process_table()
     if says:
         output.say("no cluster is reachable: starting an embedded one for this run", err=True)
     data = Path(tempfile.mkdtemp(prefix="titan-run-"))
@@ -87,6 +89,19 @@ def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterat
     finally:
         cluster.stop()
         shutil.rmtree(data, ignore_errors=True)
+
+
+def require_sandbox() -> None:
+    """Raise `UserError` if this machine has no sandbox, since no other worker will ever join."""
+    from titan.exec.isolation.sandbox import find_sandbox
+
+    with tempfile.TemporaryDirectory(prefix="titan-run-") as data:
+        sandbox, problem = find_sandbox(binds=(), data_dir=Path(data))
+    if sandbox is None:
+        raise UserError(
+            f"no cluster is reachable, and this machine offers no sandbox: {problem}",
+            hint="omit --sandbox, or set --masters or TITAN_MASTERS",
+        )
 
 
 def _load(*modules: str) -> None:

@@ -338,8 +338,10 @@ def run(
         return await submission.stay(client, outlives_us=not brings_own)
 
     if brings_own:
-        from titan.cli.submit.embedded import run_embedded
+        from titan.cli.submit.embedded import require_sandbox, run_embedded
 
+        if wanted.sandbox:
+            require_sandbox()
         return run_embedded(work)
     return ask.run(work)
 
