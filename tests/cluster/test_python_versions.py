@@ -13,19 +13,22 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.test_safe_cluster import machines as _machines
 from titan.cli.local import LocalCluster, quiet_ports
 from titan.cli.servers.up import wait_ready
 
+machines = _machines
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 CLIENTS = os.environ.get("TITAN_TEST_CLIENTS", "").split()
 PRETEND = """
 from titan.calls import by_value
-by_value.PYTHON, by_value.INVOKE = "cpython 3.99", "a call of cpython 3.99"
+if __name__ == "__main__":
+    by_value.PYTHON, by_value.INVOKE = "cpython 3.99", "a call of cpython 3.99"
 """
 MODULE = """
 import dataclasses, pathlib, sys
-from titan.sdk import task
+from titan.sdk import step, task
 
 @dataclasses.dataclass
 class Place:
@@ -41,6 +44,10 @@ def echo(value):
 @task
 def nested():
     return echo.submit(1).result()
+
+@task
+def stepped():
+    return step("minor", minor)
 
 @task
 def closure():
@@ -72,6 +79,10 @@ with TitanExecutor() as executor:
 with TitanExecutor(initializer=work.minor) as executor:
     assert (executor.submit(work.minor).exception() is None) == (sys.argv[3] == "with code")
 
+if edition == 3:
+    with TitanExecutor(initializer=work.minor, serializer="pickle") as executor:
+        assert executor.submit(work.minor).exception() is None
+
 with_code = [
     square.options(retries=2).submit(3),
     square.options(serializer="cloudpickle").submit(3),
@@ -86,6 +97,20 @@ else:
         assert "module" in str(future.exception()), future.exception()
         job = TitanClient().get_job(future.job_id, future.run_id)
         assert [attempt.cause for attempt in job.history] == ["call_failed"]
+    for remedy in ("uv python install", "serializer='pickle'"):
+        assert remedy in str(with_code[0].exception())
+"""
+CLIENT_IN_CALLS = """
+import work
+from titan.sdk import task
+
+@task(serializer="pickle")
+def in_script():
+    return 5
+
+if __name__ == "__main__":
+    print(work.nested.submit().result()[1], work.stepped.submit().result())
+    print(in_script.submit().result())
 """
 
 
@@ -93,21 +118,26 @@ def minor_of(python):
     return int(subprocess.check_output([python, "-c", "import sys; print(sys.version_info[1])"]))
 
 
-@pytest.mark.parametrize("is_provided", [False, True] if CLIENTS else [False])
-def test_a_call_gets_its_callers_version_or_goes_by_name(is_provided, tmp_path):
+def worker_variables(tmp_path, *, is_provided):
     (programs := tmp_path / "bin").mkdir()
     (programs / "sh").symlink_to(shutil.which("sh"))
     for python in CLIENTS if is_provided else ():
         (programs / f"python3.{minor_of(python)}").symlink_to(Path(python).resolve())
+    settings = {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_INSTALL_DIR": str(tmp_path / "none")}
+    # msgspec comes from uv's index, as for the clients. That of pip may serve only one Python.
+    settings |= {"PIP_CONFIG_FILE": os.devnull, "PIP_FIND_LINKS": ""}
+    return {"PATH": str(programs), **settings}
+
+
+@pytest.mark.parametrize("is_provided", [False, True] if CLIENTS else [False])
+def test_a_call_gets_its_callers_version_or_goes_by_name(is_provided, tmp_path):
     (project := tmp_path / "project").mkdir()
     (project / "pyproject.toml").write_text('[project]\nname = "work"\nversion = "1"\n')
     (project / "work.py").write_text(MODULE)
     (project / "main.py").write_text(PROGRAM if CLIENTS else PRETEND + PROGRAM)
-    settings = {"UV_PYTHON_DOWNLOADS": "never", "UV_PYTHON_INSTALL_DIR": str(tmp_path / "none")}
-    # msgspec comes from uv's index, as for the clients. That of pip may serve only one Python.
-    settings |= {"PIP_CONFIG_FILE": os.devnull, "PIP_FIND_LINKS": ""}
+    variables = worker_variables(tmp_path, is_provided=is_provided)
     cluster = LocalCluster(tmp_path / "data", masters=1, workers=1, slots=2, ports=quiet_ports(1))
-    cluster.workers[0] = cluster.workers[0].with_options(env={"PATH": str(programs), **settings})
+    cluster.workers[0] = cluster.workers[0].with_options(env=variables)
     env = {**os.environ, "TITAN_MASTERS": cluster.addresses[0]}
     cluster.start()
     try:
@@ -120,3 +150,23 @@ def test_a_call_gets_its_callers_version_or_goes_by_name(is_provided, tmp_path):
                 subprocess.run(argv, cwd=project, env=env, check=True)
     finally:
         cluster.stop()
+
+
+async def test_calls_use_the_client_under_tls_and_print_no_notes(machines, tmp_path):
+    machines.env |= worker_variables(tmp_path, is_provided=True)
+    _, address = await machines.found()
+    (project := tmp_path / "project").mkdir()
+    (project / "work.py").write_text(MODULE)
+    (project / "main.py").write_text(CLIENT_IN_CALLS if CLIENTS else PRETEND + CLIENT_IN_CALLS)
+    env = {**machines.env, "TITAN_MASTERS": address}
+    for python in CLIENTS or [sys.executable]:
+        done = await asyncio.to_thread(
+            subprocess.run,
+            [python, "main.py"],
+            cwd=project,
+            env=env,
+            capture_output=True,
+            text=True,
+        )
+        minor = minor_of(python)
+        assert (done.stderr, done.stdout) == ("", f"{minor} {minor}\n5\n")

@@ -6,9 +6,12 @@ it runs in the usual Python, which refuses pickled code and imports the rest by 
 
 from __future__ import annotations
 
+import logging
+import os
 import re
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,7 +19,7 @@ from msgspec.structs import replace
 from titan.calls.python_version import caller_of
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.python import installers
-from titan.exec.python.builds import Recipe
+from titan.exec.python.builds import JobLog, Recipe
 from titan.exec.python.provisioning import Target
 from titan.exec.python.virtualenvs import Virtualenvs
 from titan.ids import Digest
@@ -24,6 +27,9 @@ from titan.project.environment import Declaration
 from titan.spec.call_marks import BY_VALUE, CALLER_VARIABLE
 from titan.wire.messages import RunAttempt
 
+log = logging.getLogger(__name__)
+
+_NO_LOG: Final = JobLog(Path(os.devnull))  # The call may succeed even if the search fails.
 _SUPPORTED: Final = re.compile(r"cpython (3\.(?:1[1-9]|[2-9][0-9]))")
 _LOOK_AGAIN_S: Final = 60.0  # Without a network, each try makes a call wait.
 
@@ -55,17 +61,18 @@ class CallerPythons:
             return False
         target.report(f"looking for {recipe.source}")
         try:
-            built = await self._store.acquire(recipe, log=target.log, user=target.user)
-        except (CannotStart, NotPrepared):  # The job's log has the reason.
-            is_usable = False
+            built = await self._store.acquire(recipe, log=_NO_LOG, user=target.user)
+        except (CannotStart, NotPrepared) as error:
+            problem = str(error)
         else:
-            is_usable = not built.contents.lacks_msgspec
-            if not is_usable:
+            problem = "msgspec cannot be installed" if built.contents.lacks_msgspec else ""
+            if problem:
                 self._store.discard(built)
             self._store.release(built)
-        if not is_usable:
+        if problem:
+            log.info("calls cannot run in their caller's %s: %s", recipe.source, problem)
             self._missing[recipe.digest] = time.monotonic() + _LOOK_AGAIN_S
-        return is_usable
+        return not problem
 
 
 def chooses_python(declaration: Declaration | None) -> bool:

@@ -272,10 +272,7 @@ class Environments:
         bare = structs.replace(spec, environment=None, requirements=(), requirements_file="")
         probe = await read(structs.replace(order, spec=bare), target.workspace.cwd)
         if probe is None or not await self.callers.can_build(probe, target):
-            target.log.say(f"this worker cannot provide the caller's Python {version}")
             return usual
-        if usual is None:
-            target.log.say(f"using the caller's Python {version}, without the worker's packages")
         return await read(structs.replace(order, spec=spec), target.workspace.cwd)
 
     async def _layer_for(
