@@ -24,6 +24,7 @@ class Witness:
         self.commits = CommitModel(violate=violate, happened=happened)
         self.limits = LimitModel(violate=violate, happened=happened)
         self.on_applied: list[Callable[[object], None]] = []  # each gets every applied command
+        self.joined: set[str] = set()  # the workers that have ever registered
         self._leaders: dict[int, str] = {}  # who opened each epoch
         self._answered: dict[tuple[str, int], None] = {}  # a repeat has no second effect
         self._violate, self._happened = violate, happened
@@ -58,6 +59,7 @@ class Witness:
 
     def _saw_worker(self, command: object, outcome: Applied, *, index: int, state: State) -> None:
         if isinstance(command, JoinWorker):
+            self.joined.add(command.worker)
             for event in outcome.events:
                 if isinstance(event, AttemptAssigned):
                     self.commits.adopted(event.attempt, index=index)

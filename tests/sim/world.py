@@ -284,7 +284,7 @@ class World:
 
     # --- administration --------------------------------------------------------------------
 
-    def as_admin(self, work: Callable[[AsyncClient], Any]) -> None:
+    def as_admin(self, work: Callable[[AsyncClient], Any], *expected: str) -> None:
         """Let somebody who is never killed ask the cluster for something."""
 
         before, self._asked = self._asked, self.loop.create_future()
@@ -298,7 +298,7 @@ class World:
             last = lost.address if lost is not None and lost.is_amnesiac else ""
             addresses = sorted(self.addresses, key=last.__eq__)
             client = AsyncClient(addresses, deadline_s=ADMIN_DEADLINE_S)
-            with self.expecting():
+            with self.expecting(*expected):
                 await work(client)
             await client.close()
             after.set_result(None)
@@ -311,7 +311,8 @@ class World:
         if path.exists():
             ident = path.read_text().strip()
             self.drains += mode == "draining"
-            self.as_admin(lambda client: client.set_worker_mode(ident, mode))
+            expected = () if ident in self.witness.joined else ("unknown_worker",)
+            self.as_admin(lambda client: client.set_worker_mode(ident, mode), *expected)
 
     def start(self) -> None:
         """Boot everything and plan the faults."""
