@@ -32,7 +32,7 @@ from tests.sim.tasks import Tasks
 from tests.sim.trace import Trace
 from tests.sim.witness import Witness
 from tests.sim.workload import Workload
-from titan.errors import Conflict, TitanError, Unavailable, UnknownOutcome
+from titan.errors import Conflict, NotFound, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.state.model import Attempt, State
 from titan.master.dispatch.orders import run_message
 from titan.master.wiring import Master
@@ -284,7 +284,7 @@ class World:
 
     # --- administration --------------------------------------------------------------------
 
-    def as_admin(self, work: Callable[[AsyncClient], Any], *expected: str) -> None:
+    def as_admin(self, work: Callable[[AsyncClient], Any], *expected: type[TitanError]) -> None:
         """Let somebody who is never killed ask the cluster for something."""
 
         before, self._asked = self._asked, self.loop.create_future()
@@ -311,7 +311,7 @@ class World:
         if path.exists():
             ident = path.read_text().strip()
             self.drains += mode == "draining"
-            expected = () if ident in self.witness.joined else ("unknown_worker",)
+            expected = () if ident in self.witness.joined else (NotFound,)
             self.as_admin(lambda client: client.set_worker_mode(ident, mode), *expected)
 
     def start(self) -> None:
