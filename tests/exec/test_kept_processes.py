@@ -5,6 +5,7 @@
 
 import asyncio
 import os
+import pickle
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from tests.exec.running import bundle, result
 from tests.exec.support import order, until
 from tests.exec.test_functions import call
 from tests.exec.wheels import make_wheel, offline
+from titan.calls.pickles import load_result
 from titan.calls.values import decode_result
 
 CODE = """
@@ -231,4 +233,40 @@ async def test_a_project_file_that_a_call_rewrites_as_an_artifact_is_restored(ma
         ended = await calls.end(source, files={"data/table": "head ", "other": ""})
         assert stored(master, ended) == {"data/table": f"head {text}".encode()}
         seen.add(decode_result(ended.output)[0])
+    assert len(seen) == 1
+
+
+async def test_a_secret_that_a_call_removes_is_restored(master, start):
+    await start(slots=1)
+    calls = Calls(master, secrets={"KEY": "${{ secrets.KEY }}"})
+    source = "os.environ.pop('KEY')[::-1]"
+    first = await calls.value(source, secrets={"KEY": "password"})
+    assert first[1] == "drowssap"
+    assert await calls.value(source, secrets={"KEY": "password"}) == first
+
+
+class ImportedSource:
+    """Imports a module when it is unpickled, as a script's function does, and becomes its `SOURCE`."""
+
+    def __reduce__(self):
+        return eval, ("__import__('named').SOURCE",)
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [{"artifacts_out": ("made/a",)}, {"resources": {"memory_mb": 160}}],
+    ids=["files", "memory"],
+)
+async def test_imports_by_the_pickle_of_the_first_call_count_as_loading(master, start, spec):
+    await start(slots=1)
+    named = (
+        "import os; os.mkdir('made'); TABLE = b'x' * 50_000_000; SOURCE = 'sh(\"date > made/a\")'"
+    )
+    code, seen = bundle(master, mod_py=CODE, named_py=named), set()
+    what = replace(call("run", serializer="pickle"), args=pickle.dumps(([ImportedSource()], {})))
+    for attempt in (1, 2):
+        master.say(replace(order(attempt, call=what, bundle=code, edition=3, **spec), version=10))
+        ended = await result(master, attempt)
+        assert (ended.exit_code, ended.cause) == (0, ""), ended
+        seen.add(load_result(ended.output)[0])
     assert len(seen) == 1

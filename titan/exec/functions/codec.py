@@ -179,14 +179,20 @@ class Functions:
             self._known[key] = Target(function, order.name)
         return self._known[key]
 
-    def call(self, target: Target, order: CallOrder) -> Noted:
-        """Call it; its serialized result. Raises whatever the user's code raises, and `CallFailed`."""
+    def call(
+        self, target: Target, order: CallOrder, *, on_loaded: Callable[[], None] = lambda: None
+    ) -> Noted:
+        """Call it; its serialized result. Raises whatever the user's code raises, and `CallFailed`.
+
+        `on_loaded` runs after the arguments are loaded and before the function's body.
+        """
         if order.inherited:
             from titan.calls.inherited import applied
 
             with applied(order.inherited):
-                return self.call(target, msgspec.structs.replace(order, inherited=b""))
-        return self.conclude(lambda: self._call(target, order), order)
+                plain = msgspec.structs.replace(order, inherited=b"")
+                return self.call(target, plain, on_loaded=on_loaded)
+        return self.conclude(lambda: self._call(target, order, on_loaded), order)
 
     def conclude(self, get_result: Callable[[], Noted], order: CallOrder) -> Noted:
         """Return the call's result, once the calls that it has made with `task.submit` have ended."""
@@ -212,8 +218,9 @@ class Functions:
             if (session := sys.modules.get(_SESSION)) is not None:
                 session.finish()
 
-    def _call(self, target: Target, order: CallOrder) -> Noted:
+    def _call(self, target: Target, order: CallOrder, on_loaded: Callable[[], None]) -> Noted:
         bound = self.bind(target, order)
+        on_loaded()
         return bound.finish(bound.invoke())
 
     def bind(self, target: Target, order: CallOrder) -> BoundCall:

@@ -81,6 +81,7 @@ class Host:
         separator = os.environ.pop("TITAN_CALL_SEPARATOR", "")
         self._call_logs = CallLogs(separator=bytes.fromhex(separator))
         self._calls = 0
+        self._is_loaded = False
         self._pid = os.getpid()
         self._rss_first = self._rss_loaded = 0
         self._root = os.getcwd()  # noqa: PTH109 - few imports
@@ -116,15 +117,29 @@ class Host:
         undo = _enter(order)
         before: set[threading.Thread] = set()
 
-        def call() -> Noted:
-            target = self._functions.find(order)
-            if not self._calls:
+        def note_state() -> None:
+            before.update(threading.enumerate())
+            self._modules = set(sys.modules) if order.has_artifacts else set()
+            for name in order.secret_names:
+                undo[name] = os.environ.get(name)
+
+        def finish_loading() -> None:
+            if not self._is_loaded:
+                self._is_loaded = True
                 self._report_loaded()
                 self._rss_loaded = _rss_bytes()
                 self._left.pass_over(order.attempt)
-            before.update(threading.enumerate())
-            self._modules = set(sys.modules) if order.has_artifacts else set()
-            return self._functions.call(target, order)
+                note_state()
+
+        def call() -> Noted:
+            target = self._functions.find(order)
+            note_state()
+            if self._calls:
+                return self._functions.call(target, order)
+            try:  # A script's function is among the arguments, and unpickling it imports modules.
+                return self._functions.call(target, order, on_loaded=finish_loading)
+            finally:
+                finish_loading()  # The arguments may have failed to load.
 
         end = self._outcome(order, call, self._value)
         exit_code, detail = end.exit_code, end.detail
@@ -220,12 +235,14 @@ class Host:
         if thread := left_thread(before, module=order.module):
             return f"the call left thread {thread!r} running"
         if self._modules and (module := new_project_module(self._modules, root=self._root)):
-            return f"a call with artifacts imported {module} in its body"
+            return f"a call with artifacts imported {module} after the process had loaded"
         if self._calls >= CALLS_PER_PROCESS_MAX and not order.is_warm:
             return f"it has made {self._calls} calls"
         if order.memory_mb and not order.is_warm:  # What calls leave must not fail a later one.
+            rss = _rss_bytes()
+            self._rss_loaded = min(self._rss_loaded, rss)  # It included the first call's arguments.
             rss_max = self._rss_loaded + order.memory_mb * MIB // 4
-            if _rss_bytes() > rss_max:
+            if rss > rss_max:
                 gc.collect()
                 if _rss_bytes() > rss_max:
                     return "its calls have kept more than a quarter of its memory limit"

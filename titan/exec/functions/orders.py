@@ -104,6 +104,7 @@ def call_of(
         has_last_inputs=bool(order.last_inputs) and not is_confined,
         is_confined=is_confined,
         has_artifacts=bool(order.spec.artifacts_in or order.spec.artifacts_out),
+        secret_names=tuple(order.spec.secrets),
         memory_mb=order.spec.resources.get("memory_mb", 0),
         large_inputs={n: paths[one.digest] for n, one in order.large_results.items()},
     )

@@ -72,6 +72,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     project: bytes = b""  # for a process of its own: the project's paths, with NUL between
     hidden: tuple[bytes, ...] = ()  # what an overlapping call masks in its own log
     has_artifacts: bool = False  # the worker removes its files after the call
+    secret_names: tuple[str, ...] = ()  # variables of the process to restore after the call
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""
