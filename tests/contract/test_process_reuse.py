@@ -67,3 +67,42 @@ with TitanClient() as client:
 async def test_a_step_reads_its_jobs_spec_only_to_keep_secrets_out(shared, tmp_path):
     outcome = await run_main(shared, tmp_path, {**PYPROJECT, "main.py": STEPS})
     assert outcome.value == [[None, False], ["refused", True], [None, False]]
+
+
+IMPORTING_SCRIPT = """
+import json, helper
+from titan.sdk import task
+
+@task(artifacts={"out": ["made"]})
+def make():
+    open("made", "x").close()
+    return helper.PROCESS
+
+print(json.dumps([make.submit().result() for _ in range(3)]))
+"""
+
+
+async def test_the_imports_of_a_script_do_not_replace_a_process_with_artifacts(shared, tmp_path):
+    files = {"helper.py": "import os; PROCESS = os.getpid()", "main.py": IMPORTING_SCRIPT}
+    outcome = await run_main(shared, tmp_path, PYPROJECT | files)
+    assert len(set(outcome.value)) == 1
+
+
+PRINTING_SCRIPT = """
+from titan.sdk import TitanClient, task
+
+@task(secrets=["PRINTING_KEY"])
+def speak():
+    print("hello")
+
+with TitanClient() as client:
+    client.set_secret("PRINTING_KEY", "not-for-the-log")
+    speak.submit().result()
+    client.delete_secret("PRINTING_KEY")
+print(0)
+"""
+
+
+async def test_streams_that_secrets_merge_are_not_blamed_on_the_cluster(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path, {**PYPROJECT, "main.py": PRINTING_SCRIPT})
+    assert outcome.warnings == ["merged_streams"]

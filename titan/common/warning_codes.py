@@ -88,6 +88,8 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "gate_choice": "A name can mean gates of several runs, and one of them was decided.",
         "unsent_request": "A call or another request could not be sent to the cluster.",
         "missing_history": "An answer lacks runs that are deleted or unavailable.",
+        "merged_streams": "The stderr of calls goes to the program's stdout, because they have secrets "
+        "to mask or the cluster is not yet upgraded.",
         "older_cluster": "The cluster's version lacks a feature, so the client does without it.",
     },
 }

@@ -130,6 +130,7 @@ class Echo:
                 self.context.copy().run(print, text, end="", file=getattr(sys, stream), flush=True)
             if self.mixes_streams:
                 warn(
-                    "older_cluster",
-                    "what calls write to stderr may be part of this program's stdout",
+                    "merged_streams",
+                    "what calls write to stderr may be part of this program's stdout, "
+                    "if they have secrets or the cluster is not yet upgraded",
                 )
