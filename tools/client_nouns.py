@@ -162,6 +162,7 @@ _PICKS: Final = {
     for verb in verbs.split()
 }
 _FILTERS: Final = {
+    "search": "str = ''",
     "limit": "int | None = None",
     "since": "Moment | None = None",
     "until": "Moment | None = None",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
 from tests.fsm.driver import MachineDriver, chain
@@ -16,6 +18,7 @@ from titan.api.schedules import DeleteSchedule, SetSchedule, TriggerSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.queries.views import read
+from titan.fsm.rules import namespace_capacity
 from titan.limits import STAGE_TTL_MS
 from titan.spec.model import Input, ScheduleSpec, TriggerSpec
 
@@ -126,3 +129,18 @@ def test_a_full_namespace_does_not_block_others(monkeypatch, limit) -> None:
     assert "in namespace ml" in machine.apply(other, namespace="ml").why
     assert machine.refuse(ApplyPipelineChanges(steps=(STEPS[0], other))) == "too_large"
     assert machine.do(other) == 1
+
+
+def test_new_pipelines_do_not_each_count_those_of_other_namespaces(machine, monkeypatch) -> None:
+    def saving(count: int) -> ApplyPipelineChanges:
+        steps = (SavePipeline(name=f"p{number}", jobs=chain("a")) for number in range(count))
+        return ApplyPipelineChanges(steps=tuple(steps))
+
+    monkeypatch.setattr(namespace_capacity, "PIPELINES_MAX", 30)
+    lookup = mock.Mock(wraps=namespace_capacity._namespace)
+    monkeypatch.setattr(namespace_capacity, "_namespace", lookup)
+    machine.do(saving(30))
+    alone = lookup.call_count
+    machine.do(saving(30), namespace="ml")
+    assert lookup.call_count == 2 * alone
+    assert machine.refuse(saving(31)) == "too_large"

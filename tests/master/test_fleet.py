@@ -120,6 +120,10 @@ def test_every_saved_pipeline_has_its_own_series(monkeypatch) -> None:
         figures.on_applied(machine.state.index, machine.events)
     labels = set(re.findall('pipeline="(.*?)"', "".join(figures.pipeline_series())))
     assert labels == {"a", "b", "unsaved-a", "(others)"}
+    machine.do(SavePipeline(name="idle", jobs=graph.chain("j")), namespace="ml")
+    series = list(figures.pipeline_series())
+    assert 'titan_runs_ended_total{namespace="ml",pipeline="idle",state="FAILED"} 0\n' in series
+    assert len(series) == len(set(series))
 
 
 def test_what_attempts_used_is_counted_by_pipeline_beside_what_they_asked_for() -> None:

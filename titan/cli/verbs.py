@@ -97,6 +97,7 @@ def _add_filters(command: click.Command, rows: listing.Rows) -> None:
         "until": {"metavar": "WHEN", "help": "Only before this time."},
         "state": {"metavar": "STATE", "help": f"Only in this state: {', '.join(rows.states)}."},
         "pipeline": {"metavar": "NAME", "help": "Only those of this pipeline."},
+        "search": {"metavar": "TEXT", "help": "Only names that contain this text, in any case."},
         "tags": {
             "metavar": "TAG",
             "multiple": True,

@@ -26,13 +26,14 @@ class Rows(NamedTuple):
     states: tuple[str, ...] = ()
     pipeline: str = ""
     tags: str = ""
+    search: str = ""
     names: tuple[str, ...] = ()  # what `get` looks a row up by, in this order
     is_oldest_first: bool = False  # then a limit keeps the end
 
     def filters(self) -> list[str]:
         """The names of the filters."""
         has = {"limit": True, "since": self.time, "until": self.time, "state": self.states,
-               "pipeline": self.pipeline, "tags": self.tags}  # fmt: skip
+               "pipeline": self.pipeline, "tags": self.tags, "search": self.search}  # fmt: skip
         return [name for name, is_there in has.items() if is_there]
 
 
@@ -40,9 +41,9 @@ LISTS: Final = {
     "jobs list": Rows(time="started_ms"),
     "gates list": Rows(time="opened_ms", pipeline="run_name"),
     "notes list": Rows(time="at_ms"),
-    "pipelines list": Rows(time="saved_ms"),
-    "schedules list": Rows(states=("active", "paused"), pipeline="pipeline"),
-    "triggers list": Rows(states=("active", "paused"), pipeline="pipeline"),
+    "pipelines list": Rows(time="saved_ms", search="name"),
+    "schedules list": Rows(states=("active", "paused"), pipeline="pipeline", search="name"),
+    "triggers list": Rows(states=("active", "paused"), pipeline="pipeline", search="name"),
     "services list": Rows(),
     "services history": Rows(time="created_ms"),
     "agents list": Rows(time="created_ms", states=_RUN_STATES),
@@ -93,6 +94,7 @@ def selected(
     state: str = "",
     pipeline: str = "",
     tags: Iterable[str] = (),
+    search: str = "",
 ) -> list[T]:
     """The rows of the list at `path` that pass the filters. Raises `UserError` for an invalid one."""
     how, found = LISTS[path], list(rows)
@@ -106,6 +108,8 @@ def selected(
         found = [one for one in found if _state_of(one) == meant_state]
     if pipeline:
         found = [one for one in found if getattr(one, how.pipeline) == pipeline]
+    if part := search.casefold():
+        found = [row for row in found if part in getattr(row, how.search).casefold()]
     if wanted := {one.upper() for one in ([tags] if isinstance(tags, str) else tags)}:
         found = [one for one in found if wanted <= {tag.upper() for tag in getattr(one, how.tags)}]
     if limit is not None and limit < 0:

@@ -36,7 +36,7 @@ from titan.cli.targets import (
     target_named,
 )
 from titan.common.concurrently import together
-from titan.errors import UserError
+from titan.errors import NotLeader, Unavailable, UserError
 from titan.ids import RunId
 from titan.sdk.names import Pick, Target, active_runs_named
 from titan.sdk.transport import omissions
@@ -46,6 +46,7 @@ from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
+    from titan.api.attention import Attention
     from titan.api.blockers import DeadlockView
     from titan.api.steps import StepView
     from titan.sdk import AsyncClient
@@ -129,18 +130,37 @@ def status(*, what: tuple[str, ...], in_run: str) -> None:
         _one_run(RunId(target.run))
 
 
-def _overview() -> None:
-    async def work(client: ReadingClient) -> list[Any]:
+async def _read_overview(client: ReadingClient) -> list[Any]:
+    """Read what `titan status` shows. If that fails, the error says what is known about the masters."""
+    problems: list[str] = []
+
+    async def read_attention() -> Attention | None:
+        """An overloaded leader answers this request even while it refuses the lists."""
+        attention = await client._attention_if_supported()
+        items = attention.items if attention else ()
+        problems.extend(f"{item.subject}: {item.cause}" for item in items if item.kind == "master")
+        return attention
+
+    try:
         with omissions.said_once(with_deleted=False) as lacks:
             found = await together(
-                client.cluster_info(),
-                client.list_runs(10),
-                client.list_workers(),
-                client._attention_if_supported(),
+                read_attention(), client.cluster_info(), client.list_runs(10), client.list_workers()
             )
-        return [*found, lacks]
+    except Unavailable as error:
+        is_explained = isinstance(error, NotLeader) and error.hint
+        if problems:
+            error.hint = "; ".join(problems)
+        elif not is_explained and await ask.anyone_listens(client._transport.masters):
+            error.hint = (
+                "a master's port is open, so the masters may be overloaded or lack a majority; "
+                "check their CPU, memory and logs"
+            )
+        raise
+    return [*found, lacks]
 
-    cluster, latest, workers, attention, lacks = ask.look(work)
+
+def _overview() -> None:
+    attention, cluster, latest, workers, lacks = ask.look(_read_overview)
     online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
     if output.wants_json():
         summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}

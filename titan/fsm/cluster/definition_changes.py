@@ -119,7 +119,7 @@ def _why_not(
     for name in dict.fromkeys(map(name_of, steps)):
         if refusal := why_stale(state, cmd, name):
             return refusal
-    dry_run = DryRun(state, at)
+    dry_run = DryRun(state, at, steps)
     for step in steps:
         outcome = dry_run.take(step)
         if isinstance(outcome, Rejected):

@@ -7,6 +7,7 @@ It never changes the state.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Sequence
 
 import msgspec
 
@@ -35,7 +36,7 @@ def plan_changes(state: State, query: PlanPipelineChanges) -> dict[str, Pipeline
 
 def plan(state: State, steps: tuple[Step, ...]) -> dict[str, PipelinePlan]:
     """Plan the changes to each pipeline. `state` is the view of one namespace."""
-    dry_run = DryRun(state, Stamp(state.index, state.now_ms, state.epoch))
+    dry_run = DryRun(state, Stamp(state.index, state.now_ms, state.epoch), steps)
     names = dict.fromkeys(map(name_of, steps))
     plans = {name: PipelinePlan(revision=revision_of(state, name)) for name in names}
     for step in steps:
@@ -75,11 +76,11 @@ def why_not_declared(state: State, step: Step) -> Rejected | None:
 class DryRun:
     """Takes steps on copies of the tables, so that each is checked against those before it."""
 
-    def __init__(self, state: State, at: Stamp) -> None:
+    def __init__(self, state: State, at: Stamp, steps: Sequence[Step]) -> None:
         self._at = at
         self._state = msgspec.structs.replace(
             state,
-            pipelines=dict(state.pipelines),
+            pipelines=namespace_capacity.pipelines_counted_with(state, set(map(name_of, steps))),
             pipelines_bytes=dict(state.pipelines_bytes),
             schedules=dict(state.schedules),
             triggers=dict(state.triggers),
@@ -92,7 +93,9 @@ class DryRun:
         state = self._state
         match step:
             case SavePipeline():
-                return pipelines.why_not_save(state, step, self._at) or self._save(step)
+                version = pipelines.next_version(state, step, self._at)
+                refusal = pipelines.why_not_save(state, step, self._at, version)
+                return refusal or self._save(step, version)
             case SetSchedule():
                 return schedules.why_not_set(state, step) or self._set_schedule(step)
             case SetTriggers():
@@ -108,12 +111,9 @@ class DryRun:
         """Run the checks that later steps can satisfy. Call this after all steps are taken."""
         return why_not_startable(self._state, step) if isinstance(step, SavePipeline) else None
 
-    def _save(self, step: SavePipeline) -> list[str]:
+    def _save(self, step: SavePipeline, version: PipelineVersion) -> list[str]:
         state = self._state
-        saved, version = (
-            state.pipelines.get(step.name),
-            pipelines.next_version(state, step, self._at),
-        )
+        saved = state.pipelines.get(step.name)
         if saved is not None and saved.latest.is_like(version):
             return _origin_changes(saved.latest, version)
         kept = list(saved.versions.items())[1 - PIPELINE_VERSIONS_MAX :] if saved else []

@@ -54,7 +54,8 @@ _decoder = msgspec.msgpack.Decoder(tuple[JobSpec, ...])
 @handles(SavePipeline)
 def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     """Add a version, unless it is like the latest one. Answers the version's number."""
-    refusal = why_not_declared(state, cmd) or why_not_save(state, cmd, at)
+    refusal = why_not_declared(state, cmd)
+    refusal = refusal or why_not_save(state, cmd, at, next_version(state, cmd, at))
     refusal = refusal or why_not_startable(state, cmd)
     return refusal or after_saving(state, [cmd.name], at, apply_save(state, cmd, at))
 
@@ -85,12 +86,14 @@ def why_not_declared(state: State, cmd: SavePipeline) -> Rejected | None:
     return made if isinstance(made, Rejected) else why_not_graph(made, known={})
 
 
-def why_not_save(state: State, cmd: SavePipeline, at: Stamp) -> Rejected | None:
+def why_not_save(
+    state: State, cmd: SavePipeline, at: Stamp, version: PipelineVersion
+) -> Rejected | None:
     """The checks that depend on the state."""
     refusal = why_not_notify(state, cmd.notify, namespace=at.namespace)
     if refusal is not None:
         return refusal
-    saved, version = state.pipelines.get(cmd.name), next_version(state, cmd, at)
+    saved = state.pipelines.get(cmd.name)
     if saved is not None and saved.latest.is_like(version):
         return None
     return namespace_capacity.why_full(state, cmd.name, size=version.size)

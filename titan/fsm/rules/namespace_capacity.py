@@ -40,6 +40,17 @@ def why_full(state: State, name: str, *, size: int) -> Rejected | None:
     return None
 
 
+def pipelines_counted_with(state: State, names: set[str]) -> dict[str, SavedPipeline]:
+    """Copy the pipelines for a dry run that changes those with the given names.
+
+    A large cluster's other namespaces are left out, or `why_full` would read them for each new name.
+    """
+    if state.version < Since.LARGE_SITES or len(state.pipelines) + len(names) <= PIPELINES_MAX:
+        return dict(state.pipelines)
+    wanted = set(map(namespace_of, names))
+    return {name: saved for name, saved in state.pipelines.items() if namespace_of(name) in wanted}
+
+
 def is_crowded(state: State, name: str) -> bool:
     """Return whether old versions must make room in the pipeline's namespace."""
     used = state.pipelines_bytes.get(_namespace(state, name), 0)

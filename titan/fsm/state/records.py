@@ -4,6 +4,7 @@ schedules, services and signals. Runs, jobs, attempts and workers are in `model.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from operator import attrgetter
 from typing import ClassVar, Final, NamedTuple
 
 import msgspec
@@ -241,6 +242,20 @@ class Lock(msgspec.Struct, kw_only=True):
         return self.holders.get(ident) or self.waiters.get(ident)
 
 
+_definition_of: Final = attrgetter(
+    "jobs",
+    "bundle",
+    "inputs",
+    "budget",
+    "labels",
+    "undeclared",
+    "notify",
+    "concurrency",
+    "rules",
+    "description",
+)
+
+
 class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     """One version. An array on disk: new fields go to the end, with a default."""
 
@@ -279,19 +294,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
 
     def is_like(self, other: PipelineVersion) -> bool:
         """Whether both would start the same runs."""
-        names = (
-            "jobs",
-            "bundle",
-            "inputs",
-            "budget",
-            "labels",
-            "undeclared",
-            "notify",
-            "concurrency",
-            "rules",
-            "description",
-        )
-        return all(getattr(self, name) == getattr(other, name) for name in names)
+        return bool(_definition_of(self) == _definition_of(other))
 
 
 class SavedPipeline(msgspec.Struct, kw_only=True):

@@ -20,12 +20,15 @@ class Names:
         self._most = most
         self._known: set[str] = set()
 
+    def admits(self, name: str) -> bool:
+        """Return whether the name has, or can still get, its own series."""
+        return name in self._known or len(self._known) < self._most
+
     def known(self, name: str) -> str:
         """The name, or that of all others."""
-        if name not in self._known:
-            if len(self._known) >= self._most:
-                return OTHERS
-            self._known.add(name)
+        if not self.admits(name):
+            return OTHERS
+        self._known.add(name)
         return name
 
 

@@ -172,7 +172,12 @@ class JobFigures:
 
     def pipeline_series(self) -> Iterator[str]:
         """Yield the other families one series at a time. Entries may be applied in between."""
-        yield from _by_pipeline("titan_runs_ended_total", "Finished runs, by state.", self._runs)
+        name, runs = "titan_runs_ended_total", self._runs.copy()
+        yield from _by_pipeline(name, "Finished runs, by state.", runs)
+        for pipeline in list(self._replica.state.pipelines):
+            for ended in _RUN_ENDS:
+                if (pipeline, ended) not in runs and self._saved.admits(pipeline):
+                    yield line(name, 0, {**_labels(pipeline), "state": ended}) + "\n"
         yield from _by_pipeline("titan_jobs_ended_total", "Finished jobs, by state.", self._jobs)
         name = "titan_cpu_seconds_total"
         yield family(name, "counter", "CPU time used by attempts.", ())

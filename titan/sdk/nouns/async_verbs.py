@@ -1120,7 +1120,12 @@ class AsyncPipelines:
         self._client = client
 
     async def list(
-        self, *, limit: int | None = None, since: Moment | None = None, until: Moment | None = None
+        self,
+        *,
+        limit: int | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        search: str = "",
     ) -> builtins.list[PipelineView]:
         """Returns the latest version of every saved pipeline, sorted by name."""
         check_moments(since=since, until=until)
@@ -1130,6 +1135,7 @@ class AsyncPipelines:
             limit=limit,
             since=since,
             until=until,
+            search=search,
         )
 
     async def get(self, name: str, version: int | None = None) -> PipelineView:
@@ -1258,7 +1264,7 @@ class AsyncSchedules:
         self._client = client
 
     async def list(
-        self, *, limit: int | None = None, state: str = "", pipeline: str = ""
+        self, *, limit: int | None = None, state: str = "", pipeline: str = "", search: str = ""
     ) -> builtins.list[ScheduleView]:
         """Returns all schedules, sorted by name, without their history."""
         return selected(
@@ -1267,6 +1273,7 @@ class AsyncSchedules:
             limit=limit,
             state=state,
             pipeline=pipeline,
+            search=search,
         )
 
     async def get(self, name: str) -> ScheduleView:
@@ -1369,7 +1376,7 @@ class AsyncTriggers:
         self._client = client
 
     async def list(
-        self, pipeline: str = "", *, limit: int | None = None, state: str = ""
+        self, pipeline: str = "", *, limit: int | None = None, state: str = "", search: str = ""
     ) -> builtins.list[TriggerView]:
         """Returns all triggers, or those of one pipeline, sorted by name, each with its last event."""
         return selected(
@@ -1377,6 +1384,7 @@ class AsyncTriggers:
             await self._client.list_triggers(pipeline=pipeline),
             limit=limit,
             state=state,
+            search=search,
         )
 
     async def get(self, name: str) -> TriggerView:

@@ -1155,7 +1155,12 @@ class Pipelines:
         self._client = client
 
     def list(
-        self, *, limit: int | None = None, since: Moment | None = None, until: Moment | None = None
+        self,
+        *,
+        limit: int | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        search: str = "",
     ) -> builtins.list[PipelineView]:
         """Returns the latest version of every saved pipeline, sorted by name."""
         check_moments(since=since, until=until)
@@ -1165,6 +1170,7 @@ class Pipelines:
             limit=limit,
             since=since,
             until=until,
+            search=search,
         )
 
     def get(self, name: str, version: int | None = None) -> PipelineView:
@@ -1299,7 +1305,7 @@ class Schedules:
         self._client = client
 
     def list(
-        self, *, limit: int | None = None, state: str = "", pipeline: str = ""
+        self, *, limit: int | None = None, state: str = "", pipeline: str = "", search: str = ""
     ) -> builtins.list[ScheduleView]:
         """Returns all schedules, sorted by name, without their history."""
         return selected(
@@ -1308,6 +1314,7 @@ class Schedules:
             limit=limit,
             state=state,
             pipeline=pipeline,
+            search=search,
         )
 
     def get(self, name: str) -> ScheduleView:
@@ -1420,7 +1427,7 @@ class Triggers:
         self._client = client
 
     def list(
-        self, pipeline: str = "", *, limit: int | None = None, state: str = ""
+        self, pipeline: str = "", *, limit: int | None = None, state: str = "", search: str = ""
     ) -> builtins.list[TriggerView]:
         """Returns all triggers, or those of one pipeline, sorted by name, each with its last event."""
         return selected(
@@ -1428,6 +1435,7 @@ class Triggers:
             TitanClient.list_triggers(self._client, pipeline=pipeline),
             limit=limit,
             state=state,
+            search=search,
         )
 
     def get(self, name: str) -> TriggerView:

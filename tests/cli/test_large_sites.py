@@ -1,0 +1,43 @@
+"""The CLI searches long lists, and explains why an overloaded cluster has no status."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from unittest import mock
+
+import pytest
+
+from titan.api.attention import AttentionKind
+from titan.cli import ask
+from titan.cli.monitor.jobs import _read_overview
+from titan.errors import TimedOut
+from titan.sdk.listing import selected
+
+
+@pytest.mark.parametrize("noun", ["pipelines", "schedules", "triggers"])
+def test_a_search_ignores_case_and_precedes_the_limit(noun: str) -> None:
+    rows = [SimpleNamespace(name=name) for name in ("etl", "eu-Sales", "sales")]
+    assert selected(f"{noun} list", rows, search="SALES", limit=1) == [rows[1]]
+
+
+def hint_after_timeout(client: mock.AsyncMock) -> str:
+    client.list_runs.side_effect = TimedOut()
+    with pytest.raises(TimedOut) as raised:
+        asyncio.run(_read_overview(client))
+    return raised.value.hint
+
+
+def test_status_keeps_the_leaders_report_when_lists_time_out() -> None:
+    client = mock.AsyncMock()
+    item = SimpleNamespace(kind=AttentionKind.MASTER, subject="m1", cause="overloaded")
+    client._attention_if_supported.return_value = SimpleNamespace(items=[item])
+    assert hint_after_timeout(client) == "m1: overloaded"
+
+
+@pytest.mark.parametrize("listens", [True, False])
+def test_status_suggests_overload_only_if_a_master_listens(listens: bool, monkeypatch) -> None:
+    monkeypatch.setattr(ask, "anyone_listens", mock.AsyncMock(return_value=listens))
+    client = mock.AsyncMock()
+    client._attention_if_supported.side_effect = TimedOut()
+    assert ("overloaded" in hint_after_timeout(client)) == listens
