@@ -1,8 +1,9 @@
-"""The CLI searches long lists, and explains why an overloaded cluster has no status."""
+"""The CLI searches long lists, syncs many files, and explains why an overloaded cluster has no status."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest import mock
 
@@ -11,6 +12,7 @@ import pytest
 from titan.api.attention import AttentionKind
 from titan.cli import ask
 from titan.cli.monitor.jobs import _read_overview
+from titan.cli.saved.sync import _upload
 from titan.errors import TimedOut
 from titan.sdk.listing import selected
 
@@ -41,3 +43,19 @@ def test_status_suggests_overload_only_if_a_master_listens(listens: bool, monkey
     client = mock.AsyncMock()
     client._attention_if_supported.side_effect = TimedOut()
     assert ("overloaded" in hint_after_timeout(client)) == listens
+
+
+def test_a_sync_uploads_a_shared_project_first_and_the_other_files_together() -> None:
+    active, counts = set(), []
+
+    @asynccontextmanager
+    async def bundled(loaded):
+        yield "project", ""
+        active.add(loaded)
+        await asyncio.sleep(0)
+        counts.append(len(active))
+        active.remove(loaded)
+
+    files = [mock.Mock(save=SimpleNamespace(bundle="project")) for _ in range(20)]
+    asyncio.run(_upload(mock.Mock(_bundled=bundled), files))
+    assert (counts[0], max(counts), len(counts)) == (1, 8, 20)

@@ -84,6 +84,8 @@ async def test_an_abandoned_request_holds_up_no_other() -> None:
         ([600_000], False, False),  # suspended once
         ([300, 0, 300], True, False),
         ([80] * 300, False, True),  # a CPU quota of a tenth
+        ([80] * 100, False, False),
+        ([900, 0] * 7, True, True),
         ([900, 0] * 30, True, True),
         ([900] * 30 + [0] * 750, False, False),
     ],
@@ -92,7 +94,7 @@ def test_only_repeated_stalls_are_an_overload(lags_ms, is_stalling, is_reported)
     meter = LagMeter(Replica())
     for lag_ms in lags_ms:
         meter.note(lag_ms, period_s=0.02)
-    assert (meter.is_stalling, meter.lag_share > 0.5) == (is_stalling, is_reported)
+    assert (meter.is_stalling, meter.is_overloaded()) == (is_stalling, is_reported)
 
 
 def write(command, **more) -> Write:

@@ -223,8 +223,8 @@ async def test_a_lost_master_and_a_lost_quorum_are_named(cluster):
 
 
 def test_an_overloaded_leader_is_a_problem():
-    assert problems_of(MachineDriver(), lag_share=lambda: 0.3).look() == []
-    (problem,) = problems_of(MachineDriver(), lag_share=lambda: 0.8).look()
+    assert problems_of(MachineDriver(), is_overloaded=lambda: False).look() == []
+    (problem,) = problems_of(MachineDriver(), is_overloaded=lambda: True).look()
     (refusing,) = problems_of(MachineDriver(), is_refusing=lambda: True).look()
     assert refusing.about == problem.about
     assert (problem.kind, problem.subject) == ("master", "m1")

@@ -301,7 +301,7 @@ class Master:
             storage=self.storage.views,
             storage_users=self.storage.warnings,
             service_errors=self.leadership.service_errors,
-            lag_share=lambda: self.member.lag.lag_share,
+            is_overloaded=self.member.lag.is_overloaded,
             is_refusing=lambda: self.admission.is_refusing,
             captured=term.sessions.captured,
             history=lambda: (("", archiver.problem), *self.history.problems()),

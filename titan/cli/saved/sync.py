@@ -21,6 +21,7 @@ from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.saved import pipeline_changes
 from titan.cli.saved.git_checkout import check_out, known_as, origin_of
+from titan.common.concurrently import each
 from titan.errors import AccessDenied, Conflict, InvalidSpec, TitanError, UserError
 from titan.sdk.caller import owner
 from titan.spec.model import GitSource
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
 
 SAME: Final = "same"
 GONE: Final = "gone"
+_UPLOADS_AT_ONCE: Final = 8
 
 
 class Row(NamedTuple):
@@ -244,15 +246,25 @@ def _printed(
     }
 
 
+async def _upload(client: AsyncClient, files: list[PipelineFile]) -> None:
+    """Upload each project once. The other files then go together, so that they share log entries."""
+
+    async def upload(file: PipelineFile) -> None:
+        async with client._bundled(file.loaded) as (bundle, _):
+            if bundle != file.save.bundle:
+                raise Conflict(
+                    f"the files of {file.path} changed after the plan", reason="file_changed"
+                )
+
+    by_project = {file.save.bundle: file for file in files}
+    await each(by_project.values(), upload, at_once=1)
+    others = [file for file in files if file is not by_project[file.save.bundle]]
+    await each(others, upload, at_once=_UPLOADS_AT_ONCE)
+
+
 async def _apply(client: AsyncClient, rows: list[Row]) -> dict[str, int]:
     """Upload all files, then apply all steps. Returns the versions, 0 for a deleted pipeline."""
-    for row in rows:
-        if row.file is not None:
-            async with client._bundled(row.file.loaded) as (bundle, _):
-                if bundle != row.file.save.bundle:
-                    raise Conflict(
-                        f"the files of {row.path} changed after the plan", reason="file_changed"
-                    )
+    await _upload(client, [row.file for row in rows if row.file is not None])
     deletions_first = sorted(rows, key=lambda row: row.change != GONE)  # they make room
     steps = [step for row in deletions_first for step in row.steps]
     revisions = {row.name: row.revision for row in rows if row.revision}

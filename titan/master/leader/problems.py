@@ -35,7 +35,6 @@ CAPTURED_WORDS: Final = (
 )
 MASTERS_PERIOD_S: Final = 10.0  # of questions to all masters
 _LAG_MS_MAX: Final = 10_000  # a voter that lacks older writes cannot stand in for another
-_LAG_SHARE_MAX: Final = 0.5  # of its time that a leader may be late before it counts as overloaded
 _STATUS: Final = ("cluster", "status")
 _CA: Final = ("cluster", "ca")
 _STORAGE: Final = ("cluster", "storage")
@@ -94,7 +93,7 @@ class ClusterProblems:
     captured: Callable[[], Iterable[str]] = tuple
     history: Callable[[], Iterable[tuple[str, str]]] = tuple  # of the archive: namespace and cause
     original: Callable[[], str] = str  # the address of the original that this copy holds runs for
-    lag_share: Callable[[], float] = float
+    is_overloaded: Callable[[], bool] = bool
     is_refusing: Callable[[], bool] = bool
     masters: list[MasterInfo] | None = None  # until they have been asked
     rival: Welcome | None = None  # a master on the other side of a split
@@ -188,8 +187,8 @@ class ClusterProblems:
                 "file triggers start no runs here until they are set or deployed again"
             )
             yield Problem(AttentionKind.MASTER, RESTORED_COPY, cause, _STATUS)
-        if self.is_refusing() or self.lag_share() > _LAG_SHARE_MAX:
-            sign = "asks clients to retry" if self.is_refusing() else "stalls most of the time"
+        if self.is_refusing() or self.is_overloaded():
+            sign = "asks clients to retry" if self.is_refusing() else "stalls much of the time"
             cause = f"overloaded: it {sign}; check its CPU, memory and disk"
             yield Problem(AttentionKind.MASTER, self.address, cause, _STATUS)
         if errors := self.service_errors():

@@ -29,6 +29,7 @@ _IDLE_PERIOD_S: Final = 0.1
 _IDLE_CPU_SHARE: Final = 0.08
 _LATE_MS: Final = 50.0  # a loop that is merely busy has shorter turns
 _SLOW_SHARE: Final = 0.25
+_OVERLOADED_SHARE: Final = 0.5
 _SHARE_WINDOW_S: Final = 20.0
 _CALM_S: Final = 1.0  # without a stall, after which the next stall counts as a single one
 
@@ -110,6 +111,10 @@ class LagMeter(ReplicatedMachine):
     def is_slow(self) -> bool:
         """Return whether the loop stalls now, or has lost much of the recent time."""
         return self.is_stalling or self.lag_share > _SLOW_SHARE
+
+    def is_overloaded(self) -> bool:
+        """Return whether to report the lag. Less of it suffices while the stalls continue."""
+        return self.lag_share > (_SLOW_SHARE if self.is_stalling else _OVERLOADED_SHARE)
 
     def rows(self) -> dict[str, float]:
         """The gauges."""
