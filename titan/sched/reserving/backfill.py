@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Container, Iterable, Iterator, Mapping
-from typing import NamedTuple
+from operator import attrgetter
 
 import msgspec
 
@@ -31,7 +31,7 @@ class Pass(enum.Enum):
     BESIDE = enum.auto()
 
 
-class Occupant(NamedTuple):
+class Occupant(msgspec.Struct, frozen=True):
     """An attempt or proposal that takes some of the capacity."""
 
     job: JobKey
@@ -66,11 +66,14 @@ class Window(msgspec.Struct):
     @property
     def fits(self) -> bool:
         """Whether the reserved job has all that it needs."""
-        return min(self.spare.values(), default=0) >= 0
+        return not self.spare or min(self.spare.values()) >= 0
 
     def has_spare(self, amounts: Amounts) -> bool:
         """Whether these fit beside the reserved job."""
-        return all(amount <= self.spare.get(name, amount) for name, amount in amounts)
+        for name, amount in amounts:  # noqa: SIM110 - a generator costs several times as much
+            if amount > self.spare.get(name, amount):
+                return False
+        return True
 
 
 def window_of(
@@ -80,7 +83,7 @@ def window_of(
 
     `spare` is what is free now less what the job needs. Jobs that have ended are removed from `passed`.
     """
-    for job in passed.keys() - {one.job for one in occupants}:
+    for job in passed.keys() - {one.job for one in occupants} if passed else ():
         del passed[job]
     window, scarce = Window(spare), {name: None for name, left in spare.items() if left < 0}
     before = [one for one in occupants if passed.get(one.job) is Pass.BEFORE]
@@ -93,7 +96,7 @@ def window_of(
         for one in (before + first if window.fits else first)
         if any(amount and name in scarce for name, amount in one.amounts)
     ]
-    for one in sorted(first, key=lambda one: one.left):
+    for one in sorted(first, key=attrgetter("left")):
         if window.fits:
             break
         window.wait_for(one)

@@ -290,7 +290,7 @@ class Reservations:
         self._fleet.work.done += sum(map(len, rooms)) // COMPARISONS_PER_UNIT
         able = (
             lane
-            for lane in heapq.merge(*rooms, key=CHECKED)
+            for lane in (rooms[0] if len(rooms) == 1 else heapq.merge(*rooms, key=CHECKED))
             if lane is not beside
             and lane.key not in self.by_lane
             and not (self._hopeless and lane.key in self._hopeless)

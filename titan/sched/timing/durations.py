@@ -7,6 +7,7 @@ worker: one long job would stop a worker from queueing short ones long after it 
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Final
 
 from titan.ids import DEFAULT_NAMESPACE
@@ -71,6 +72,7 @@ class Durations:
         return self._average_us.get((team, name))
 
 
+@lru_cache(maxsize=DURATIONS_REMEMBERED_MAX)
 def kind_of(job: str) -> str:
     """What similar jobs have in common: the id without numbers and the hash of a child task."""
     return _VARYING.sub("", job)

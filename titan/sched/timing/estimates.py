@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Container
-from typing import Final, NamedTuple
+from typing import Final
+
+import msgspec
 
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
@@ -18,7 +20,7 @@ FOREVER_MS: Final = 1 << 62
 _TOLERANCE: Final = 1.25  # a job that has run this much longer than expected disproves its estimate
 
 
-class Remaining(NamedTuple):
+class Remaining(msgspec.Struct, frozen=True, order=True, gc=False):
     """`is_known`: earlier jobs are the grounds for it. Otherwise it is a guess from the job's age."""
 
     ms: int
@@ -43,8 +45,8 @@ class Estimates:
 
     def expected_ms(self, key: JobKey) -> int | None:
         """The job's duration; None when nothing is known."""
-        run, job = self._state.runs.get(key[0]), self._state.job(*key)
-        if run is None or job is None or job.id in run.services:
+        run = self._state.runs.get(key[0])
+        if run is None or (job := run.jobs.get(key[1])) is None or job.id in run.services:
             return None
         found = self._paths.expected_ms(run, job)
         return (
