@@ -113,17 +113,22 @@ def _live_runs(state: State, user: str) -> list[Run]:
 
 def is_live_run_of(user: str, run: Run) -> bool:
     """Tell whether the run has not ended and has jobs that act as the user."""
-    # This avoids `authors.in_run`, whose objects cost several times as much in a pass over all runs.
+    # Generators, such as `authors.in_run`, cost several times as much in a pass over all runs.
     if run.ended_ms:
         return False
     if run.owner == user or (run.authors and _is_among(user, run.authors)):
         return True
-    jobs = read_only(run.jobs).values()
-    return any(_is_among(user, job.authors) for job in jobs if job.authors)
+    for job in read_only(run.jobs).values():  # noqa: SIM110
+        if job.authors and _is_among(user, job.authors):
+            return True
+    return False
 
 
 def _is_among(user: str, found: Iterable[Author]) -> bool:
-    return any(one.name == user for one in found)
+    for author in found:  # noqa: SIM110 - a generator costs several times as much
+        if author.name == user:
+            return True
+    return False
 
 
 def why_not_kept(state: State, cmd: RemoveUser) -> Rejected | None:
@@ -182,7 +187,8 @@ def _hand_over_jobs(state: State, cmd: HandOver, runs: list[Run]) -> None:
         run = state.runs[seen.id]  # through the table, for copy-on-write snapshots
         if run.owner == cmd.name:
             authors.set_owner(run, _successor(state, authors.owner_of(run), cmd))
-        run.authors = succeeded(run.authors)
+        if run.authors:
+            run.authors = succeeded(run.authors)
         for job in list(read_only(run.jobs).values()):
             if job.authors and _is_among(cmd.name, job.authors):
                 run.jobs[job.id].authors = succeeded(job.authors)
@@ -236,7 +242,10 @@ def _why_not(state: State, cmd: HandOver, runs: list[Run]) -> Rejected | None:
     successor = state.trust.users.get(cmd.successor)
     if successor is None:
         return Rejected("not_found", msg("user {} not found", cmd.successor[:100]))
-    for one in _work(state, cmd.name, runs):
+    if successor.role == "admin":
+        return None
+    forbidden = [run for run in runs if not _may_submit(successor, run.namespace)]
+    for one in _work(state, cmd.name, forbidden):
         if not _may_submit(successor, one.namespace):
             where = f"namespace {one.namespace}, which has {one.kind} {one.name}"
             return Rejected("invalid", f"{cmd.successor} may not submit in {where}")
