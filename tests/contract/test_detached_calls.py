@@ -257,3 +257,29 @@ old = f"{run}.{int(created_ms) - 1}"
 print(json.dumps([error_of(client.runs.get, old), error_of(client.jobs.output, old, "same")]))
 """
     assert await run(shared, tmp_path, main) == ["Expired"] * 2
+
+
+BUDGETS = """
+from titan.errors import Conflict, UserError
+from titan.sdk import current, task
+
+@task(budget={"units": {"tokens": 300}}, calls_per_process=4)
+def spend():
+    for turn in range(10):
+        try:
+            current().spend("tokens", 100)
+        except Conflict:
+            return turn
+
+if __name__ == "__main__":
+    calls = [spend.options(detach=True).submit() for _ in range(2)]
+    try:
+        spend.submit()
+    except UserError:
+        print([call.result() for call in calls])
+"""
+
+
+async def test_each_detached_call_has_a_budget_of_its_own(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path, PYPROJECT | {"main.py": BUDGETS})
+    assert outcome.value == [3, 3]

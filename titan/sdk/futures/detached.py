@@ -15,6 +15,7 @@ from titan.common.singletons import fork_safe_lock
 from titan.errors import UserError
 from titan.ids import new_run_id
 from titan.sdk import idempotency
+from titan.sdk.budgets import budget_of
 from titan.sdk.caller import owner
 from titan.sdk.fingerprint import Walk, digest, name_of
 from titan.sdk.futures.by_id import FutureById, _unknown_task
@@ -54,6 +55,7 @@ class DetachedCall(FutureById[R]):
     ) -> None:
         super().__init__(client, new_run_id())
         project = _project_of((args[0] if sent._carries_globals else sent).__module__)
+        self._budget = budget_of(sent.task_options.get("budget"))
         edges = Edges(self)
         with _choosing_project:
             homes = project.homes_of(args)
@@ -102,6 +104,7 @@ class DetachedCall(FutureById[R]):
             bundle=bundle,
             bundle_times=times,
             owner=owner(),
+            budget=self._budget,
             is_detached=True,
         )
         if key is None:

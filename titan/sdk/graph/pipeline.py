@@ -231,6 +231,11 @@ class Pipeline:
                 f"{task.__qualname__} has detach=True, which only its own submit and map support",
                 hint="use task.submit(…), or task.options(detach=False) here",
             )
+        if task.task_options.get("budget") is not None and not self._is_detached:
+            raise UserError(
+                f"{task.__qualname__} has a budget, which only a detached call can have",
+                hint="set detach=True, or give the budget to the run that contains the call",
+            )
         where = _Placeholders(task, self._own)
         token, reducing = placing.set(where if self._edges else None), reductions.of_call.set({})
         try:

@@ -135,6 +135,7 @@ class TaskOptions(_OlderOptions, total=False):
     workspace: bool
     detach: bool
     detached: bool
+    budget: Mapping[str, Any]
     idempotency_key: str
     retries: int
     retry_backoff: Duration
@@ -185,6 +186,7 @@ _OWN: Final = (
     "workspace",
     "detach",
     "detached",
+    "budget",
     "keep_warm",
     "calls_per_process",
     "retry_on",
@@ -746,6 +748,8 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
     - `description` (str): what the task does, for people.
     - `detach` (bool): makes each call a run of its own, which is durable when `submit` returns and
       outlives its caller. Any process can get its future with `client.future(future.id)`.
+    - `budget` (dict): limits what each call with `detach` and its nested calls may use, such as
+      `{"units": {"tokens": 50_000}}`. Other calls use the budget of their run.
     - `detached` (bool): keeps a call running, in the same run, if the task that submitted it is
       cancelled or times out.
     - `idempotency_key` (str): makes a repeated submission return the first one. It applies to a call
