@@ -5,6 +5,9 @@ Imported by the process of such a task and by the client that submits it, never 
 The large buffers of arrays are never copied. They are written in band, aligned, and listed in a trailer
 after the pickle's STOP. So any unpickler reads the value, also that of an earlier release, while `loads`
 cuts the listed buffers out and passes them out of band (PEP 574).
+
+A result, exception or record that holds code has a stamp between the STOP and that trailer. It names the
+Python that wrote it, because any version may come to read it, and foreign bytecode can crash the reader.
 """
 
 from __future__ import annotations
@@ -44,13 +47,14 @@ from titan.calls import (
 from titan.calls.arrival import received
 from titan.calls.contents import Contents
 from titan.calls.object_copies import Calling
-from titan.calls.python_version import OtherPython, other_caller
+from titan.calls.python_version import PYTHON, OtherPython, other_caller
 from titan.calls.values import MARK, PICKLED
 from titan.calls.variables import further_globals
 from titan.common.lazy_annotations import cloud_pickler
 from titan.common.shared_memory import KINDS, expects_shared_maps, is_local_handle, maps_for_writing
 from titan.common.singletons import of_attempt
 from titan.common.user_log import is_silenced
+from titan.errors import UserError
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
 
@@ -58,6 +62,8 @@ _NO_SHARED_MEMORY: Final = " (calls share no memory: pass a copy, and return wha
 _PLACE: Final = struct.Struct("<QQQ?")  # of a buffer: its opcode, start and end; is it read-only
 _TRAILER: Final = struct.Struct("<I4s")  # the number of places before it, and `_MAGIC`
 _MAGIC: Final = b"\xc1buf"  # no pickle ends like this: its last byte is STOP
+_STAMP: Final = struct.Struct("<24p4s")  # the writer's `PYTHON`, and `_STAMP_MAGIC`
+_STAMP_MAGIC: Final = b"\xc1ver"
 # Other classes may rely on getting a bytearray back.
 _MAPPED_PACKAGES: Final = ("numpy", "pyarrow")
 # What a tuple or a frozen set holds counts by itself.
@@ -110,8 +116,10 @@ class _Output:
         self._out.write(opcode)
         self._out.write(data)
 
-    def finish(self) -> Buffers:
+    def finish(self, *, with_stamp: bool) -> Buffers:
         self._out.write(self._last)
+        if with_stamp:
+            self._out.write(_STAMP.pack(PYTHON.encode(), _STAMP_MAGIC))
         if self._places:
             self._out.write(b"".join(self._places) + _TRAILER.pack(len(self._places), _MAGIC))
         return self._out
@@ -147,6 +155,24 @@ def _split(data: Readable) -> tuple[Readable, list[memoryview]]:
     return rest + view[done:], buffers
 
 
+def _check_stamp(data: Readable) -> None:
+    """Raise `UserError` or `OtherPython` if the pickle holds code of another version of Python."""
+    view = memoryview(data)
+    if bytes(view[-len(_MAGIC) :]) == _MAGIC:
+        count, _ = _TRAILER.unpack(view[-_TRAILER.size :])
+        view = view[: -_TRAILER.size - count * _PLACE.size]
+    if bytes(view[-len(_STAMP_MAGIC) :]) != _STAMP_MAGIC:
+        return
+    writer = _STAMP.unpack(view[-_STAMP.size :])[0].decode()
+    if writer == other_caller():  # The call fails without a retry, as for any other argument.
+        raise OtherPython(writer)
+    if writer != PYTHON:
+        raise UserError(
+            f"the value holds a function or class that was pickled by {writer}, and this is "
+            f"{PYTHON}; read it with {writer}, or define that code at the top level of a module"
+        )
+
+
 class TooLarge(Exception):
     """A pickle has exceeded the `bytes_max` of `Pickled`."""
 
@@ -163,6 +189,7 @@ class _Pickler(pickle.Pickler):
         self._large = large
         self._plain: set[int] = set()  # the `id` of each class whose objects need no attention
         self.contents = Contents()
+        self.has_code = False
 
     def reducer_override(self, value: Any) -> Any:
         if id(kind := type(value)) in self._plain:
@@ -275,6 +302,7 @@ def _code_pickler() -> type[_Pickler]:
                 self.contents.code[id(value)] = value
                 return NotImplemented  # the usual function of an executor, without the checks below
             if (copy := of_attempt(script_classes.copies).get(id(value))) is not None:
+                self.has_code = True
                 return loads, (copy,)
             if type(value) is io.TextIOWrapper and "+" in getattr(value, "mode", ""):
                 warn(
@@ -282,6 +310,7 @@ def _code_pickler() -> type[_Pickler]:
                     f"calls get a copy of the open file {value.name}, so their writes are lost",
                 )
             elif type(value) is types.CodeType:
+                self.has_code = True
                 self.contents.sources.append(value.co_filename)
             elif type(value) is types.FunctionType:
                 self.contents.sources.append(value.__globals__.get("__file__"))
@@ -289,6 +318,8 @@ def _code_pickler() -> type[_Pickler]:
                 class_ids.id_of(value)
             reduced = by_name(value) or of_dispatcher(value) or type_parameters.reduced(value)
             reduced = reduced or super()._reduced(value)
+            if issubclass(type(value), type) and type(reduced) is tuple and reduced[2:]:
+                self.has_code = True  # Only a class that travels by value has a state.
             if type(value) is types.FunctionType:
                 _add_looked_up(value, reduced)
                 if value.__closure__:
@@ -345,6 +376,7 @@ class _Unpickler(pickle.Unpickler):
         large: Sequence[Any],
         modules: Mapping[str, str],
     ) -> None:
+        _check_stamp(data)
         rest, buffers = _split(data)
         super().__init__(io.BytesIO(rest), buffers=buffers)
         self._inputs = inputs
@@ -404,6 +436,7 @@ class Pickled:
     `borrowed`: objects that an earlier blob holds, each with the position of that blob, which is a tuple,
     and its index there.
     `has_references`: the value is known to hold a `Ref` or a `Large`, which spares a first try.
+    `stamps_code`: false for the parts of a call, which names its Python itself.
     """
 
     def __init__(
@@ -416,6 +449,7 @@ class Pickled:
         with_code: bool = False,
         prefix: bytes = b"",
         has_references: bool = False,
+        stamps_code: bool = False,
         bytes_max: int = sys.maxsize,
     ) -> None:
         def dump(pickler: type[_Pickler]) -> Buffers:
@@ -426,7 +460,7 @@ class Pickled:
                 self._pickler.memo = {id(one): (n, one) for n, (one, _, _) in enumerate(borrowed)}
                 out.write(b"".join(_memoized(place, index) for _, place, index in borrowed))
             self._pickler.dump(value)
-            return out.finish()
+            return out.finish(with_stamp=stamps_code and self._pickler.has_code)
 
         self.has_references, failure = has_references or bool(large), None
         try:
@@ -514,13 +548,13 @@ def parts_among(
 def serialize(value: Any, where: str, *, with_code: bool = False, prefix: bytes = b"") -> Buffers:
     """The pickle of a value; parts of it may be `Ref` or `Large`. `with_code`: by cloudpickle. Raises
     `CannotTravel`."""
-    made = Pickled(value, where, with_code=with_code, prefix=prefix)
+    made = Pickled(value, where, with_code=with_code, prefix=prefix, stamps_code=True)
     is_checked = prefix == PICKLED and made.contents.arrays and not is_silenced("unshared_memory")
     if is_checked and (text := views.warning_for(made.contents.arrays, [(where, value)])):
         # The reader may run any release, so the pickle names only the standard library.
         warning = Calling(warnings.warn, f"titan: {text} [unshared_memory]")
         warned = Calling(operator.getitem, (warning, value), 1)
-        made = Pickled(warned, where, with_code=with_code, prefix=prefix)
+        made = Pickled(warned, where, with_code=with_code, prefix=prefix, stamps_code=True)
     return made.data
 
 
@@ -571,8 +605,9 @@ def dump_record(value: Any) -> bytes:
     with contextlib.suppress(CannotTravel):
         return dump_result(value)
     with contextlib.suppress(Exception):
-        _record_pickler()(out := _Output(PICKLED), {}).dump(value)
-        return bytes(out.finish())
+        pickler = _record_pickler()(out := _Output(PICKLED), {})
+        pickler.dump(value)
+        return bytes(out.finish(with_stamp=pickler.has_code))
     return dump_result(value, with_code=True)  # it names the cause
 
 

@@ -45,8 +45,9 @@ class CallFailed(UserError):
         if module := missing_module(reason):
             self.hint = (
                 f'to install {module}, use @task(environment="auto") or @task(requirements=[...])'
+                '; if the workers have it, name their interpreter, as in @task(python="python3")'
             )
-            self.add_note(f"hint: {self.hint}")
+            _note_hint(self, self.hint)
 
     @property
     def exception(self) -> BaseException | None:
@@ -84,7 +85,15 @@ def call_failed(
     if original is not None:
         original.__cause__ = failed.__cause__
         vars(failed)[ORIGINAL] = original
+        if isinstance(original, ModuleNotFoundError) and failed.hint:
+            _note_hint(original, failed.hint)
     return failed
+
+
+def _note_hint(error: BaseException, hint: str) -> None:
+    """Add the hint once, even if the error passes through nested calls."""
+    if (note := f"hint: {hint}") not in vars(error).get("__notes__", ()):
+        error.add_note(note)
 
 
 @functools.lru_cache(maxsize=256)
