@@ -25,6 +25,7 @@ from titan.errors import Fatal, TitanError
 from titan.security import certificates
 from titan.security.own_files import OwnFiles, read_note, write_note
 from titan.security.roots import new_context, successors
+from titan.spec.moved import forward
 from titan.wire.contexts import LatestContext
 from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots
@@ -42,6 +43,7 @@ _FACES: Final = {
 }
 
 log = logging.getLogger(__name__)
+forward(__name__, to="titan.security.roots")
 
 _Stamp = tuple[tuple[int, int], ...]
 
