@@ -56,6 +56,7 @@ class Credentials:
         self.folder = folder
         self.own_files = read_note(folder)
         self._for_pages = for_pages
+        self._paths = [str(folder / name) for name in _FILES]  # a worker checks them for each call
         self._seen: _Stamp = ()
         self._roots = b""  # each job is told them
         self._learnt = b""  # authorities that could not be written down
@@ -244,11 +245,11 @@ class Credentials:
         return self._contexts[face]
 
     def _stamp(self) -> _Stamp:
-        own = () if self.own_files is None else map(Path, self.own_files.all)
+        own = () if self.own_files is None else self.own_files.all
         found = []
-        for path in (*(self.folder / name for name in _FILES), *own, *self._for_pages):
+        for path in (*self._paths, *own, *map(str, self._for_pages)):
             try:
-                state = path.stat()
+                state = os.stat(path)  # noqa: PTH116 - speed
             except OSError:
                 found.append((0, 0))
             else:
