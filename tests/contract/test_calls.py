@@ -321,3 +321,27 @@ print(json.dumps([*found, calls.result(), detached.result()]))
 async def test_a_map_has_a_run_id_unless_its_calls_are_in_several_runs(shared, tmp_path):
     outcome = await run_main(shared, tmp_path / "project", PYPROJECT | {"main.py": RUNS_OF_MAPS})
     assert outcome[0] == [True, "", "refused", [1, 2], [1, 2]]
+
+
+async def test_a_map_gets_the_files_as_they_are_for_each_item(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    main = """
+@task
+def read(_):
+    return Path("data").read_text() + SUFFIX
+
+class Writes(str):
+    def __reduce__(self):
+        return int, (Path("data").write_text(self),)
+
+futures = []
+for SUFFIX in "ab":
+    Path("data").write_text(SUFFIX)
+    futures.append(read.map(range(2)))
+futures.append(read.map(Path("data").write_text(text) for text in "cd"))
+futures.append(read.map([Writes("e"), Writes("f")]))
+print(json.dumps([future.result() for future in futures]))
+"""
+    outcome = await run(shared, tmp_path, main)
+    assert outcome.value == [["aa", "aa"], ["bb", "bb"], ["cb", "db"], ["eb", "fb"]]

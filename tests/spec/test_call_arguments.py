@@ -10,7 +10,8 @@ from hypothesis import strategies as st
 
 from titan.calls import arguments
 from titan.calls.arguments import Arguments, from_objects, from_values
-from titan.calls.pickles import loads
+from titan.calls.pickled_function import PickledFunction
+from titan.calls.pickles import Pickled, loads
 from titan.calls.values import decode_call, serialize_argument
 from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
 from titan.spec.call_values import Ref
@@ -99,3 +100,20 @@ def test_a_value_without_large_parts_is_never_split(monkeypatch: pytest.MonkeyPa
     assert (len(found.blobs), found.args_are_blob) == (0, False)
     found = values("x" * 90, "y" * 90)  # neither is worth a blob of its own
     assert (len(found.blobs), found.args_are_blob) == (1, True)
+
+
+@pytest.mark.parametrize("value", [None, True, 2**70, -0.0, "é\ud800", b"bytes", [1], lambda: 1])
+def test_scalars_are_pickled_as_any_other_arguments(value: Any) -> None:
+    args, kwargs = [PickledFunction(lambda item, again: item), value], {"again": value}
+    found = from_objects(args, kwargs, "x", with_code=True)
+    general = Pickled((args, kwargs), "x", with_code=True)
+    assert found.args == bytes(general.data)
+    assert found.contents is not None
+    assert found.contents.code == general.contents.code
+
+
+def test_scalars_that_are_large_together_become_blobs() -> None:
+    texts = [letter * (CALL_VALUE_BYTES_MAX * 2 // 3) for letter in "ab"]
+    found = from_objects([PickledFunction(lambda *_: 0), *texts], {}, "x", with_code=True)
+    assert found.blobs
+    assert objects_back(found)[0][1:] == texts

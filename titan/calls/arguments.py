@@ -11,6 +11,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import pickle
+import sys
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
@@ -19,6 +21,7 @@ import msgspec
 
 from titan.calls import maps
 from titan.calls.contents import Contents
+from titan.calls.pickled_function import PickledFunction
 from titan.calls.values import encode_argument, encode_call, with_notes
 from titan.limits import (
     CALL_BLOB_BYTES_MIN,
@@ -99,6 +102,8 @@ def from_objects(
 
     `with_paths` also lists the strings that may be absolute paths. Raises `CannotTravel`.
     """
+    if with_code and not with_paths and (simple := _from_scalars(args, kwargs)):
+        return simple
     from titan.calls.pickles import Pickled, TooLarge
 
     dumps = functools.partial(Pickled, where=where, with_code=with_code)
@@ -129,6 +134,20 @@ def from_objects(
     parts = [*(given[key] for key in reversed(chosen)), whole]
     *blobs, data = _linked(parts, own[chosen[-1]], where, with_code=with_code, first=first)
     return _fitted(data, [*blobs])._replace(contents=contents)
+
+
+def _from_scalars(args: list[Any], kwargs: dict[str, Any]) -> Arguments | None:
+    """Pickle a `PickledFunction` with small scalars, which need none of the checks of `Pickled`."""
+    if not args or type(function := args[0]) is not PickledFunction:
+        return None
+    for value in (*args[1:], *kwargs, *kwargs.values()):
+        if not maps.is_scalar(value) or sys.getsizeof(value) > CALL_VALUE_BYTES_MAX:
+            return None
+    if len(data := pickle.dumps((args, kwargs), protocol=5)) > CALL_VALUE_BYTES_MAX:
+        return None
+    contents = Contents()
+    contents.code = {id(function): function, id(function.load): function.load}
+    return Arguments(data, contents=contents)
 
 
 def is_reused(value: object) -> bool:

@@ -11,6 +11,11 @@ from typing import Any, Final, TypeVar
 from titan.project.edition import follows_contract
 
 T = TypeVar("T")
+# Stands for the caller's files, working directory and variables. A map shares it only if making and
+# serializing its arguments runs none of the user's code, which could change them between two calls.
+CALLER_STATE: Final = object()
+# By `id`, because a metaclass can change how its classes are compared and hashed.
+_SCALARS: Final = frozenset(map(id, (int, str, float, bytes, bool, type(None))))
 
 
 class _State(threading.local):
@@ -40,6 +45,16 @@ def _runs_no_code(items: object) -> bool:
     package = type(items).__module__.partition(".")[0]
     is_container = isinstance(items, Sized) and package in ("builtins", "numpy", "pandas", "titan")
     return is_container or type(items) in (itertools.repeat, itertools.count)
+
+
+def is_scalar(value: object) -> bool:
+    """Tell whether the value is None or a built-in number or string, and not of a subclass."""
+    return id(type(value)) in _SCALARS
+
+
+def has_only_scalars(items: Iterable[object]) -> bool:
+    """Tell whether the iterable is a range, or a list or tuple of scalars."""
+    return type(items) is range or (type(items) in (list, tuple) and all(map(is_scalar, items)))
 
 
 def share(value: T, *, made_of: object) -> T:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
-from titan.calls.by_value import dump_function, load_fixed, load_function
+from titan.calls.pickled_function import PickledFunction
 from titan.calls.variables import variables_of
 from titan.common.lazy_annotations import read_annotations
 from titan.project.edition import follows_contract
@@ -23,25 +23,9 @@ _CONSTANT: Final = (type(None), bool, int, float, complex, str, bytes)
 _BYTES_MAX: Final = 8192  # each call carries it
 
 
-class _Pickled:
-    """Arrives as the function."""
-
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self.__wrapped__ = function
-        self._load = load_function if follows_contract() else load_fixed
-        self.data = dump_function(function)
-        self.__module__ = function.__module__  # which project is uploaded
-
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return self.__wrapped__(*args, **kwargs)
-
-    def __reduce__(self) -> Any:
-        return self._load, (self.data,)
-
-
 def unpickled(sent: Callable[..., Any]) -> Callable[..., Any]:
     """The function that `FixedCode.now` stands for."""
-    return sent.__wrapped__ if isinstance(sent, _Pickled) else sent
+    return sent.__wrapped__ if isinstance(sent, PickledFunction) else sent
 
 
 class FixedCode:
@@ -75,7 +59,7 @@ class FixedCode:
                 and _may_reuse(function.__code__)
                 and all(map(_is_named, read_annotations(function).values()))
             )
-            pickled = _Pickled(function) if is_fixed else None
+            pickled = PickledFunction(function) if is_fixed else None
             sent = pickled if pickled and len(pickled.data) <= _BYTES_MAX else function
             known = self._known = (state, sent)
         return known[1]

@@ -245,7 +245,8 @@ def _new_call(
     if sent._key_of is not None and not task.task_options.get("detach"):
         args, kwargs = _with_parts_selected(task, args, kwargs)
     if follows_contract():
-        return session.submit(sent, (code.now(), *args), kwargs)
+        function = maps.once(maps.CALLER_STATE, "function", code.now, variant=code)
+        return session.submit(sent, (function, *args), kwargs)
     return entry.submit_call(task, code.now, args, kwargs)
 
 
@@ -426,7 +427,16 @@ def map_over(
     sizes = sorted({len(one) for one in iterables if isinstance(one, Sized)})
     _check_lengths(task, sizes)
     rows = _rows(task, iterables) if iterables[1:] else zip(*iterables, strict=False)
-    shared = (task._sent_form.task, task.__wrapped__, *first, *kwargs.values())
+    arguments = (*first, *kwargs.values())
+    shared = [task._sent_form.task, task.__wrapped__, *arguments]
+    # Detached calls and the calls of a task also read the project in other ways, which must agree.
+    is_ordinary = not (task.task_options.get("detach") or attempt_id(os.environ))
+    if (
+        is_ordinary
+        and follows_contract()
+        and all(map(maps.has_only_scalars, (arguments, *iterables)))
+    ):
+        shared.append(maps.CALLER_STATE)
     with maps.sharing(shared, iterables=iterables):
         made = ListFuture(task, _submit_all(task, ((*first, *row) for row in rows), kwargs))
     if len(iterables) > 1 and sizes and len(made) < sizes[0]:  # an iterator was too short

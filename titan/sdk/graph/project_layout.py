@@ -19,7 +19,7 @@ from urllib.parse import unquote, urlsplit
 import msgspec
 
 import titan
-from titan.calls import inherited
+from titan.calls import inherited, maps
 from titan.common.user_log import warn
 from titan.errors import InvalidSpec, UserError
 from titan.files import data_folders
@@ -182,7 +182,7 @@ def _settle_in_member(graph: Pipeline, *, root: Path, member: str) -> None:
 def _choose_start(layout: ProjectLayout, graph: Pipeline) -> None:
     """Start in the working directory, or warn. Released programs rely on where their calls start."""
     with contextlib.suppress(OSError):
-        cwd = working_directory()
+        cwd = maps.once(maps.CALLER_STATE, "directory", working_directory)
         if not graph._inherits:
             _check_start(layout, cwd)
         elif folder := _folder_to_inherit(layout, cwd):
@@ -231,7 +231,9 @@ def _check_start(layout: ProjectLayout, cwd: str) -> None:
 
 def defaults_of(root: Path) -> Mapping[str, Any]:
     """The project's `[tool.titan]` settings. Raises `InvalidSpec`."""
-    stamp = stamp_of(f"{root}/{_PYPROJECT}")
+    stamp = maps.once(
+        maps.CALLER_STATE, "defaults", lambda: stamp_of(f"{root}/{_PYPROJECT}"), variant=root
+    )
     return {} if stamp is None else _defaults_of(root, stamp)
 
 

@@ -181,7 +181,8 @@ class OpenRun:
         settle_in(layout, graph, is_given=self._project.is_given)
         future.job_id, future._sender = node.id, self._sender
         try:
-            project, sent = self._projects.now(layout)
+            read = partial(self._projects.now, layout)
+            project, sent = maps.once(maps.CALLER_STATE, "project", read, variant=(self, layout))
         except (TitanError, OSError) as error:  # where other failures to send a call appear
             future.set_exception(error)
         else:

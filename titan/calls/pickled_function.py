@@ -1,0 +1,25 @@
+"""A function that is pickled once for all of its calls."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from titan.calls.by_value import dump_function, load_fixed, load_function
+from titan.project.edition import follows_contract
+
+
+class PickledFunction:
+    """Arrives as the function."""
+
+    def __init__(self, function: Callable[..., Any]) -> None:
+        self.__wrapped__ = function
+        self.load = load_function if follows_contract() else load_fixed
+        self.data = dump_function(function)
+        self.__module__ = function.__module__  # which project is uploaded
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return self.__wrapped__(*args, **kwargs)
+
+    def __reduce__(self) -> Any:
+        return self.load, (self.data,)
