@@ -27,7 +27,7 @@ def read_defaults(pyproject: Path | None) -> dict[str, Any]:
         return {}
     if pyproject is None or b"tool.titan" not in data:
         return {}  # a syntax error elsewhere must not stop a project that does not use the table
-    from titan.project.environment import parse_toml, table
+    from titan.project.toml_files import parse_toml, table
 
     found = {}
     for name, value in table(parse_toml(data, name=str(pyproject)), "tool", "titan").items():

@@ -44,7 +44,7 @@ def declared_edition(pyproject: Path | None) -> int | None:
     data = b"" if pyproject is None else _content(pyproject)
     if b"titan" not in data or b"edition" not in data:
         return None
-    from titan.project.environment import parse_toml, table
+    from titan.project.toml_files import parse_toml, table
 
     value = table(parse_toml(data, name=str(pyproject)), "tool", "titan").get("edition")
     try:

@@ -19,6 +19,7 @@ from titan.errors import InvalidSpec
 from titan.files.text_files import decode
 from titan.limits import ENVIRONMENT_FILES_BYTES_MAX, MIB
 from titan.project import requirements
+from titan.project.toml_files import parse_toml, table
 from titan.spec.environments import AUTO, EnvironmentSpec
 from titan.spec.file_names import readable
 from titan.spec.problems import did_you_mean
@@ -97,22 +98,6 @@ class Declaration:
         """What the user must know about the choice; "" if there was none to make."""
         unused = ", ".join(self.passed_over)
         return unused and f"the environment comes from {self.label}; not used: {unused}"
-
-
-def parse_toml(data: bytes, *, name: str) -> dict[str, Any]:
-    """Raises `InvalidSpec`."""
-    try:
-        return tomllib.loads(decode(data, name=name))
-    except tomllib.TOMLDecodeError as error:
-        raise InvalidSpec(f"{name}: {error}") from None
-
-
-def table(document: Mapping[str, Any], *keys: str) -> Mapping[str, Any]:
-    """A nested table of a TOML document; empty if it is missing."""
-    for key in keys:
-        inner = document.get(key)
-        document = inner if isinstance(inner, dict) else {}
-    return document
 
 
 def find_declaration(

@@ -29,8 +29,8 @@ from titan.project.environment import (
     paths_in,
     requirement_lines,
     sources_of,
-    table,
 )
+from titan.project.toml_files import table
 from titan.spec.environments import EnvironmentSpec
 
 

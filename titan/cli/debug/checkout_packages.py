@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from titan.errors import InvalidSpec
-from titan.project.environment import ProjectFiles, find_declaration, table
+from titan.project.environment import ProjectFiles, find_declaration
+from titan.project.toml_files import table
 from titan.spec import environments
 from titan.spec.model import JobSpec
 

@@ -15,8 +15,9 @@ from typing import Any, Final, NamedTuple
 
 from titan.errors import InvalidSpec
 from titan.files.text_files import read_text
-from titan.project.environment import DECLARING_FILES, Declaration, find_declaration, table
+from titan.project.environment import DECLARING_FILES, Declaration, find_declaration
 from titan.project.outside_packages import needed_packages
+from titan.project.toml_files import table
 from titan.spec.environments import AUTO, EnvironmentSpec
 
 TEST_NAMES: Final = ("test", "tests", "testing", "dev")  # of extras and groups, by preference

@@ -18,7 +18,8 @@ from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import below
 from titan.exec.python.builds import Builder
 from titan.exec.python.job_variables import INDEXES, ONLY_FOR_PIP, Settings, is_true, pip_variables
-from titan.project.environment import ABOVE, Declaration, requirement_lines, table
+from titan.project.environment import ABOVE, Declaration, requirement_lines
+from titan.project.toml_files import table
 from titan.spec.secret_forms import with_passwords
 
 _PYTHON_REQUEST: Final = re.compile(  # as uv reads it, which passes over the names of pyenv's environments

@@ -23,7 +23,8 @@ from titan.exec.host.job_user import JobUser
 from titan.limits import ENVIRONMENT_FILES_BYTES_MAX
 from titan.project import requirements
 from titan.project.build_variables import DECLARED_VARIABLES, OF_BACKENDS, read_by_build
-from titan.project.environment import PYPROJECT, Declaration, only_groups, table
+from titan.project.environment import PYPROJECT, Declaration, only_groups
+from titan.project.toml_files import table
 from titan.spec.environments import AUTO, EnvironmentSpec
 
 # The same in pip's and in uv's words. They are for `uv pip`: a lock file names its own indexes.

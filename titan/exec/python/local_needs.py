@@ -14,7 +14,8 @@ from email.parser import BytesHeaderParser
 from pathlib import Path
 from urllib.parse import unquote
 
-from titan.project.environment import Declaration, canonical, named_in, table
+from titan.project.environment import Declaration, canonical, named_in
+from titan.project.toml_files import table
 
 
 def needs_of(metadata: Iterable[bytes], *, root: Path) -> str:

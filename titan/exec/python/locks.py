@@ -17,10 +17,9 @@ from titan.project.environment import (
     groups_of,
     named_in,
     only_groups,
-    parse_toml,
     selected_groups,
-    table,
 )
+from titan.project.toml_files import parse_toml, table
 from titan.spec.environments import NAMING, SELECTION, EnvironmentSpec
 
 PYPI: Final = "https://pypi.org/simple"

@@ -16,7 +16,8 @@ from typing import Final
 
 from titan.errors import InvalidSpec
 from titan.exec.host.trees import below
-from titan.project.environment import ProjectFiles, table
+from titan.project.environment import ProjectFiles
+from titan.project.toml_files import table
 
 _PACKAGE: Final = "package.json"
 _PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"

@@ -14,8 +14,8 @@ from titan.project.environment import (
     named_in,
     only_groups,
     requirement_lines,
-    table,
 )
+from titan.project.toml_files import table
 
 
 async def install(folder: BuildFolder, declaration: Declaration) -> None:

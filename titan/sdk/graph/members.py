@@ -16,8 +16,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from titan.errors import InvalidSpec
-from titan.project.environment import ProjectFiles, canonical, find_declaration, table
+from titan.project.environment import ProjectFiles, canonical, find_declaration
 from titan.project.outside_packages import needed_packages
+from titan.project.toml_files import table
 from titan.spec.environments import AUTO, NONE, EnvironmentSpec, SetupSpec
 from titan.spec.model import JobSpec
 
