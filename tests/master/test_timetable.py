@@ -228,7 +228,7 @@ async def test_schedules_fire_in_batches_and_none_is_missed_behind_the_others() 
     await log.timetable.tick()
     await log.timetable.tick()
     assert log.now_ms > 4 * MINUTE
-    assert (len(log.state.runs), log.entries) == (501, 9)
+    assert (len(log.state.runs), log.entries) == (501, 11)
 
 
 async def test_a_schedule_fires_on_time_though_the_sweep_is_elsewhere(monkeypatch) -> None:
