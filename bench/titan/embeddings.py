@@ -14,6 +14,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import as_completed
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -53,8 +55,10 @@ def _embed(texts: int, kill_leader: Callable[[], object], **options: Any) -> Any
         embed = task(setup=work.load, keep_warm="10m", env=ENV, **options)(work.embed)
         batches, start_s = work.batches(texts), time.perf_counter()
         futures = embed.map(batches)
-        futures[len(batches) // 4].result(PATIENCE_S)
-        assert not futures[-1].done(), "too few texts for a failover on the way"
+        # Calls need not end in order, so this waits for any quarter of them.
+        for future in islice(as_completed(list(futures), PATIENCE_S), len(batches) // 4):
+            future.result()
+        assert not futures.done(), "too few texts for a failover on the way"
         kill_leader()
         return work.summary(futures.result(PATIENCE_S), time.perf_counter() - start_s)
 
