@@ -15,7 +15,7 @@ def _enter(name, text):
     home = os.environ.get("TITAN_SHARED", "")
     is_shared = os.path.isdir(home)
     script = os.path.join(home if is_shared else os.getcwd(), name)
-    part = script + "." + attempt_variables()["TITAN_ATTEMPT"]
+    part = script + "." + os.environ["TITAN_ATTEMPT"]
     with open(part, "wb") as file:
         file.write(text)
     os.replace(part, script)
