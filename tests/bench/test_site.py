@@ -132,6 +132,8 @@ async def test_no_step_grows_with_the_runs(site):
 
 async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(site, monkeypatch):
     monkeypatch.setattr(limits, "CALENDARS_PER_TURN", 2)
+    # The work for these findings depends on when the master last measured its storage and its lag.
+    monkeypatch.setattr("titan.master.leader.problems.ClusterProblems.findings", lambda _: ())
     state = site.term.state
 
     async def deploy():
