@@ -100,7 +100,9 @@ async def caddy(folder: Path, *, port: int, master: str) -> AsyncIterator[None]:
             "/etc/titan/roots.pem": str(next(folder.rglob("ann/**/roots.pem"))),
         },
     )
-    settings = f"{{\nadmin off\nauto_https off\nstorage file_system {folder}/caddy\n}}\n"
+    # HTTP/3 would need the UDP port, which the tests hold to reserve its number.
+    protocols = "servers {\nprotocols h1 h2\n}\n"
+    settings = f"{{\nadmin off\nauto_https off\n{protocols}storage file_system {folder}/caddy\n}}\n"
     (folder / "Caddyfile").write_text(settings + server)
     words = ("caddy", "run", "--adapter", "caddyfile", "--config", str(folder / "Caddyfile"))
     async with proxy(folder, *words, port=port):

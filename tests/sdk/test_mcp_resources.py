@@ -24,7 +24,7 @@ async def test_one_of_many_files_is_read_from_their_pack(
         return [JobFile(job, "a.txt", len(content), 0o644, digest, PACK_DIGEST, 3)]
 
     async def download(
-        digest: str, write: Callable[[bytes], None], *, offset: int, length: int
+        digest: str, write: Callable[[bytes], None], *, offset: int, length: int, blocks: bool
     ) -> None:
         if digest != PACK_DIGEST:
             raise NotFound("no such blob")
