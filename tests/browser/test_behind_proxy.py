@@ -15,6 +15,7 @@ import aiohttp
 import pytest
 
 from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
+from tests.live_folders import matching
 from titan.cli.local import quiet_ports
 from titan.sdk import AsyncClient
 from titan.security import certificates
@@ -71,7 +72,7 @@ async def nginx(folder: Path, *, port: int, master: str) -> AsyncIterator[None]:
             "titan.example.org;": "localhost;",
             "/etc/ssl/titan.example.org.pem": str(site),
             "/etc/ssl/titan.example.org.key": str(key),
-            "/etc/titan/roots.pem": str(next(folder.rglob("ann/**/roots.pem"))),
+            "/etc/titan/roots.pem": str(matching(folder, "**/ann/**/roots.pem")[0]),
         },
     )
     paths = "".join(
@@ -97,7 +98,7 @@ async def caddy(folder: Path, *, port: int, master: str) -> AsyncIterator[None]:
             "reverse_proxy https://10.0.0.1:9080 https://10.0.0.2:9080 https://10.0.0.3:9080": (
                 f"reverse_proxy /titan/* https://{master}"
             ),
-            "/etc/titan/roots.pem": str(next(folder.rglob("ann/**/roots.pem"))),
+            "/etc/titan/roots.pem": str(matching(folder, "**/ann/**/roots.pem")[0]),
         },
     )
     # HTTP/3 would need the UDP port, which the tests hold to reserve its number.
@@ -151,7 +152,7 @@ async def behind(
     )  # fmt: skip
     admin = await machines.said("m", r"titan-join-admin\S+")
     assert (await machines.titan("login", address, "--token", admin, "--name", "ann"))[0] == 0
-    credentials = next(machines.folder.rglob("certificate-and-key.pem")).parent
+    credentials = matching(machines.folder, "**/certificate-and-key.pem")[0].parent
     monkeypatch.setenv("TITAN_CREDENTIALS", str(credentials))
     async with (
         AsyncClient(address) as client,

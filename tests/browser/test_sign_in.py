@@ -13,6 +13,7 @@ from tests.browser.dashboard import prepare_for_failover
 from tests.cluster.cluster import wait_until
 from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
 from tests.cluster.test_sign_in import Signing, signing  # noqa: F401  a fixture
+from tests.live_folders import matching
 from tests.oidc import running
 from titan.api.pipelines import SavePipeline
 from titan.api.schedules import SetSchedule
@@ -55,7 +56,7 @@ async def test_a_secure_cluster_asks_for_a_password_and_shows_results_through_a_
     address, http, first = await a_master_and_a_worker(machines)
     folder = Path(machines.folder) / "ann"
     monkeypatch.setenv(
-        "TITAN_CREDENTIALS", str(next(folder.rglob("certificate-and-key.pem")).parent)
+        "TITAN_CREDENTIALS", str(matching(folder, "**/certificate-and-key.pem")[0].parent)
     )
     async with AsyncClient(address) as client:
         await client.set_user("eve", role="submitter", password="correct horse")

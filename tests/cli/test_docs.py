@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.live_folders import matching
 from titan import limits
 from titan.cli.main import ENTRIES
 from titan.cli.servers.worker import worker
@@ -148,7 +149,7 @@ def test_a_design_page_names_modules_of_its_package(page: Path) -> None:
 
 
 def test_a_docstring_names_modules_that_exist() -> None:
-    known = {path.name for path in ROOT.rglob("*.py") if ".venv" not in path.parts}
+    known = {path.name for path in matching(ROOT, "**/*.py") if ".venv" not in path.parts}
     missing = [
         f"{path.relative_to(ROOT)}: {name}"
         for path in sorted((ROOT / "titan").rglob("*.py"))

@@ -15,6 +15,7 @@ from unittest import mock
 import pytest
 
 from tests.cluster.cluster import titan
+from tests.live_folders import matching
 from titan.api.commands import VERSION
 from titan.errors import Conflict, NotFound
 from titan.integrations.futures import TitanExecutor
@@ -336,5 +337,5 @@ def test_a_download_keeps_a_copy_of_a_file_that_it_deletes(shared, tmp_path, mon
     ):
         executor.submit(os.remove, "old").result()
     executor.download_files()
-    (copy,) = tmp_path.rglob("old")
+    (copy,) = matching(tmp_path, "**/old")
     assert (copy.read_text(), copy.is_relative_to(project)) == ("rows", False)

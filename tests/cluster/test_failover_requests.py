@@ -14,6 +14,7 @@ import pytest
 from tests.cluster.cluster import Cluster, titan
 from tests.cluster.test_gates import until_waiting
 from tests.cluster.test_secrets import VALUE, finished
+from tests.live_folders import contents
 from tests.sizes import LONG
 from titan.errors import Conflict, NotFound
 from titan.sdk import AsyncClient, TitanJob
@@ -296,9 +297,9 @@ SHAPES = (VALUE.encode(), base64.b64encode(VALUE.encode())[:-4], VALUE.encode().
 
 
 def holding(*folders: Path) -> list[str]:
-    files = [each for folder in folders for each in folder.rglob("*") if each.is_file()]
+    files = {path: data for folder in folders for path, data in contents(folder).items()}
     assert len(files) > 20
-    return [str(each) for each in files if any(one in each.read_bytes() for one in SHAPES)]
+    return [str(each) for each in files if any(one in files[each] for one in SHAPES)]
 
 
 async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster import Cluster, kill, running, titan, wait_until
+from tests.live_folders import matching
 from tests.master.stored_blobs import damage_packed, digests_in
 from tests.sizes import LONG
 from titan.cli.local import Member
@@ -175,8 +176,7 @@ async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none
     await wait_until(everywhere, all, timeout_s=20)
 
     async def build_log_is_kept() -> bool:
-        workers = reused.data.glob("worker-*/logs/*/*.unsent")
-        return not list(workers)
+        return not matching(reused.data, "worker-*/logs/*/*.unsent")
 
     await wait_until(build_log_is_kept, bool, timeout_s=20)
     # The worker is lost; what it printed and made is not.

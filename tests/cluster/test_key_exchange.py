@@ -11,6 +11,7 @@ import pytest
 
 from tests.cluster.cluster import Cluster, kill, running, titan, wait_until
 from tests.cluster.test_members import newcomer
+from tests.live_folders import contents
 from titan.errors import AccessDenied, Unavailable
 from titan.master.keys.exchange import KeyExchange
 from titan.master.peers.connections import Peers, hello_of_master
@@ -93,9 +94,9 @@ async def a_key_reaches_masters_that_were_off_or_come_later_and_no_other_file(
 
     code, _, said = await titan("cluster", "snapshot", "--masters", ",".join(masters.addresses))
     assert code == 0, said
-    files = [each for each in masters.data.rglob("*") if each.is_file()]
+    files = contents(masters.data)
     shapes = (second.value, base64.b64encode(second.value))
-    holding = {each.name for each in files if any(one in each.read_bytes() for one in shapes)}
+    holding = {each.name for each in files if any(one in files[each] for one in shapes)}
     assert holding == {"keyring.json"}
 
 

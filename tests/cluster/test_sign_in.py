@@ -14,6 +14,7 @@ import pytest
 from yarl import URL
 
 from tests.cluster.test_safe_cluster import Machines, machines  # noqa: F401  a fixture
+from tests.live_folders import contents
 from tests.oidc import running
 from titan.cli.local import quiet_ports
 from titan.security.roots import trusting
@@ -115,8 +116,8 @@ async def test_whom_the_provider_knows_gets_in_as_the_claims_say(signing: Signin
     # The secret lies beside the log alone.
     holders = [
         path.name
-        for path in (signing.machines.folder / "m").rglob("*")
-        if path.is_file() and running.SECRET.encode() in path.read_bytes()
+        for path, data in contents(signing.machines.folder / "m").items()
+        if running.SECRET.encode() in data
     ]
     assert not holders  # in `keyring.json` it is in base64
     assert running.SECRET not in await signing.titan("sign-in", "show", "--json")

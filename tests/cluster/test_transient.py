@@ -13,6 +13,7 @@ import pytest_asyncio
 
 from bench.titan.certified import certify
 from tests.cluster.cluster import Cluster, kill, running
+from tests.live_folders import contents
 from titan.errors import TransientResult
 from titan.files.fast_digests import is_fast_digest
 from titan.limits import TRANSIENT_ATTEMPTS_MAX
@@ -89,7 +90,8 @@ async def test_values_go_between_workers_are_never_stored_and_are_freed(
     run = await pair.client.submit_pipeline(p)
     assert await run.results(60) == {last.id: lineage.summary(lineage.turn(lineage.make(1)))}
     assert [job.attempts for job in await run.jobs()] == [1, 1, 1]
-    assert not [one for one in pair.data.glob("master*/blobs/**/*") if one.stat().st_size > 10**6]
+    blobs = contents(pair.data, "master*/blobs/**/*")
+    assert not [path for path, data in blobs.items() if len(data) > 10**6]
     assert "is unusable" not in pair.workers[1].log.read_text()
     with pytest.raises(TransientResult, match="'make' is transient"):
         await run.result(made)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster import Cluster, running
+from tests.live_folders import matching
 from titan.errors import Conflict
 from titan.sdk import TitanJob
 
@@ -83,7 +84,7 @@ async def test_a_volume_outlives_jobs_services_and_its_worker(tmp_path: Path):
     async with running(made, has_failed=lambda: True) as cluster:
         client = cluster.client
         await output_of(cluster, 'echo first > "$TITAN_VOLUME_DB/log"; ln -s log data/link')
-        (log,) = tmp_path.glob("cluster/**/volumes/default.db.*/data/log")
+        (log,) = matching(tmp_path, "cluster/**/volumes/default.db.*/data/log")
 
         async def lines() -> list[str]:
             return log.read_text().split()

@@ -26,6 +26,7 @@ from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, forked, log_text, result
 from tests.exec.support import is_alive, order, until
 from tests.exec.test_sandbox_user import folder  # noqa: F401  a fixture
+from tests.live_folders import matching
 from titan.errors import UserError
 from titan.exec.config import WorkerConfig
 from titan.exec.isolation.container import Engine
@@ -315,12 +316,12 @@ async def test_containers_survive_a_restart_and_an_old_warden_removes_only_its_o
     for attempt in (1, 2):
         running = await start(**config)
         master.say(contained(attempt, shell=line))
-        await until(lambda: len(list(running.data.glob("work/*/cwd/wait?"))) == attempt)  # noqa: B023
+        await until(lambda: len(matching(running.data, "work/*/cwd/wait?")) == attempt)  # noqa: B023
         await running.hand_over()
     running = await start(**config)
     wardens = sorted((running.data / "wardens").iterdir(), key=lambda path: path.stat().st_ctime)
     for attempt, warden in enumerate(wardens, 1):
-        next(running.data.glob(f"work/*/cwd/wait{attempt}")).unlink()
+        matching(running.data, f"work/*/cwd/wait{attempt}")[0].unlink()
         ended = await result(master, attempt)
         assert (ended.exit_code, ended.log) == (6, b"up\n")
         await until(lambda: not is_alive(int(warden.name)))  # noqa: B023

@@ -9,6 +9,7 @@ import pytest
 from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, log_text, result
 from tests.exec.support import order, until
+from tests.live_folders import matching
 from titan.exec.files import attempts
 from titan.exec.host import disk_space
 from titan.limits import GIB
@@ -33,7 +34,7 @@ async def test_low_disk_space_evicts_caches_but_no_unsent_log(
 
     assert len(cached()) == 2
     disk.free = 0
-    await until(lambda: not cached() and not list(running.data.glob("logs/*/job1.*")), last=cached)
+    await until(lambda: not cached() and not matching(running.data, "logs/*/job1.*"), last=cached)
     disk.free = 50 * GIB
     master.say(order(3, **job))
     assert (await result(master, 3)).log == b"a"

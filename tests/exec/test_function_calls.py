@@ -14,6 +14,7 @@ from tests.exec.fake_master import FakeMaster, read_log
 from tests.exec.running import Running, bundle, log_text
 from tests.exec.support import RUN, until
 from tests.exec.test_functions import CODE, Caller, call
+from tests.live_folders import matching
 from titan.api.jobs import ResultView
 from titan.calls import pickles
 from titan.calls.values import decode_result
@@ -61,7 +62,7 @@ async def test_each_call_has_its_own_output_and_a_silent_one_has_no_file(
     two = do.last
     ended = await do("add", 1)
     assert ended.log_bytes == 0
-    assert not list((running.data / "logs").rglob(f"*.{do.last}.log"))
+    assert not matching(running.data, f"logs/**/*.{do.last}.log")
     text, end = await read_log(do.master, ReadLog(run=RUN, job=f"job{two}", attempt=two))
     assert (text, end) == (b"two\nTWO\nfrom a child\n", LogEnd(attempt=two, size=21))
 

@@ -10,6 +10,7 @@ from tests.exec.running import bundle, result
 from tests.exec.support import RUN, order, until
 from tests.exec.test_functions import call
 from tests.exec.test_large_values import BIG, put, put_out
+from tests.live_folders import matching
 from titan.api.states import SHARED_CRASH
 from titan.calls.values import decode_result, encode_result
 from titan.spec.call_values import Ref
@@ -101,7 +102,7 @@ async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(mast
     assert put_out(master, await result(master, 5)) == BIG
     for attempt in range(1, 6):
         assert master.result(attempt).log == b"before %d ***\nafter %d\n" % (attempt, attempt)
-    await until(lambda: not list(running.data.glob("**/calls/*")))
+    await until(lambda: not matching(running.data, "**/calls/*"))
     await running.stop()
 
 
@@ -125,7 +126,7 @@ async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(mas
     await calls.release("first")
     assert await calls.value(1) == process
     assert (await result(master, 9)).exit_code == 0
-    await until(lambda: len(list(calls.data.glob("**/calls/*.0"))) == 1)
+    await until(lambda: len(matching(calls.data, "**/calls/*.0")) == 1)
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from tests.exec.engines import IMAGE, OPTIONS, TestEngine, make_engine, needs_bu
 from tests.exec.fake_master import FakeMaster
 from tests.exec.running import StartWorker, bundle, log_text, result
 from tests.exec.support import order, until
+from tests.live_folders import contents
 from titan.errors import UserError
 from titan.spec.model import Call
 from titan.spec.service import HealthSpec
@@ -39,8 +40,8 @@ def holding(folder: Path) -> list[str]:
     """Files that have a value in any shape."""
     values = [PW.encode(), b"abcdefghijkl"]
     shapes = [s for v in values for s in (v, base64.b64encode(v)[:-4], v.hex().encode())]
-    files = [each for each in folder.rglob("*") if each.is_file() and not each.is_symlink()]
-    return [str(each) for each in files if any(one in each.read_bytes() for one in shapes)]
+    files = contents(folder)
+    return [str(each) for each in files if any(one in files[each] for one in shapes)]
 
 
 async def test_a_job_has_its_secrets_and_its_log_has_stars(

@@ -12,6 +12,7 @@ import pytest
 from tests.exec.fake_master import FakeMaster, read_log
 from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import RUN, is_alive, order, until
+from tests.live_folders import matching
 from titan.errors import Conflict, Fatal, NotFound, UserError
 from titan.exec.app import Worker
 from titan.exec.attempt import Phase
@@ -47,7 +48,7 @@ async def test_jobs_run_and_their_results_and_output_come_back(
     assert ended.duration_us > 0
     assert log_text(running, 1) == "hi|; job1 1\n"
     assert ended.log_bytes == len("hi|; job1 1\n")
-    await until(lambda: not [p for p in (running.data / "work").glob("[!.]*/**/*") if p.is_file()])
+    await until(lambda: not any(map(Path.is_file, matching(running.data, "work/[!.]*/**/*"))))
 
 
 async def test_hundreds_of_jobs_all_end_once(master: FakeMaster, start: StartWorker) -> None:

@@ -16,6 +16,7 @@ import time
 
 from tests.cluster.cluster import CALM, NO_ENGINE, _service_ports
 from tests.examples.manual import Reader
+from tests.live_folders import matching
 from titan.cli.local import quiet_ports
 
 STAND_INS = {"titan": "daemon", "titan-job": "nobody"}
@@ -38,8 +39,9 @@ class InstalledReader(Reader):
     """Types each command into the shell of an ordinary user."""
 
     def execute(self, command):
-        for path in (self.folder, *self.folder.rglob("*")):  # The test writes files as root.
-            os.lchown(path, pwd.getpwnam(CLIENT_USER).pw_uid, -1)
+        for path in (self.folder, *matching(self.folder, "**/*")):  # The test writes files as root.
+            with contextlib.suppress(FileNotFoundError):
+                os.lchown(path, pwd.getpwnam(CLIENT_USER).pw_uid, -1)
         done = subprocess.run(
             ["bash", "-o", "pipefail", "-c", command], cwd=self.folder, env=self.env, text=True,
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,

@@ -12,6 +12,7 @@ from typing import Any, cast
 
 from tests.cluster.cluster import wait_until
 from tests.fsm.driver import job
+from tests.live_folders import contents
 from titan.api.cluster import AdvanceTime, OpenEpoch, RaiseVersion
 from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, encode_entry
 from titan.api.files import KeepLogs, PublishBlob
@@ -137,7 +138,7 @@ async def test_a_blob_that_nothing_refers_to_any_more_is_gone_from_the_disk(
     assert digest not in alone.replica.state.blobs
 
     async def left() -> list[Path]:
-        return [path for path in tmp_path.rglob("*") if path.is_file()]
+        return list(contents(tmp_path))
 
     await wait_until(left, lambda found: found == [], timeout_s=10)
     running.cancel()
