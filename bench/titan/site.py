@@ -2,8 +2,9 @@
 
 At scale 1, a real master with TLS in this process has 10,000 scheduled pipelines in 50 namespaces, 2,000
 triggers, 5,000 full workers of three sizes, and about 100,000 waiting runs of 1,000 sizes, a tenth of them
-with one of 5,000 concurrency keys. Two cores cannot drive everything at once, so the parts of the load
-run in turn. The workers are connected only in the part `workers`, and are records in the others.
+with one of 5,000 concurrency keys. Two real followers join it, and every worker stays connected over TLS.
+Two cores cannot drive everything at once, so the parts of the load run in turn. An election ends the
+benchmark. It then exits with 1, as it does if a worker loses its connection.
 """
 
 from __future__ import annotations
@@ -15,11 +16,10 @@ import logging
 import shutil
 import socket
 import ssl
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -31,6 +31,7 @@ from unittest.mock import patch
 
 import msgspec
 
+from bench.titan.site_members import Members
 from bench.titan.stalls import reported
 from chaos.launcher import Issuer
 from titan.api.base import Command
@@ -45,7 +46,6 @@ from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.api.workers import JoinWorker
 from titan.fsm.kernel.outcomes import Applied
-from titan.fsm.state.model import Worker
 from titan.ids import JobId, WorkerId, run_id_of
 from titan.master import app
 from titan.master.process.config import MasterConfig
@@ -55,7 +55,6 @@ from titan.sched.workers.liveness import Leases
 from titan.security.own_files import OwnFiles
 from titan.security.tokens import ACCESS, Token
 from titan.spec.model import Concurrency, JobSpec, ScheduleSpec, TriggerSpec
-from titan.wire.messages import Register
 from titan.wire.room import make_room
 
 T = TypeVar("T")
@@ -66,7 +65,7 @@ OTHER_PAGES = (
     "namespaces", "gates", "services", "dead", "usage",
 )  # fmt: skip
 _TRIGGERS = {"input": TriggerSpec(on="key", what="input")}
-PARTS = ("jobs", "sync", "changes", "pages", "dashboards", "snapshot", "workers", "schedules")
+PARTS = ("jobs", "sync", "changes", "pages", "dashboards", "snapshot", "schedules")
 
 
 class Site:
@@ -221,21 +220,6 @@ def _worker(number: int) -> JoinWorker:
     )
 
 
-def _registration(worker: Worker) -> Register:
-    return Register(
-        worker=worker.id,
-        incarnation=worker.incarnation,
-        name=worker.name,
-        capabilities=worker.capabilities,
-        slots=worker.slots,
-        resources=worker.resources,
-        holds=tuple(worker.live),
-        epoch_seen=0,
-        version=worker.version,
-        reads=VERSION,
-    )
-
-
 def _config(folder: Path, *, certificates: Path | None) -> MasterConfig:
     """Choose free ports for a new master. It must keep them when it starts again."""
     addresses = folder / "addresses"
@@ -257,13 +241,16 @@ def _config(folder: Path, *, certificates: Path | None) -> MasterConfig:
 async def _serving(config: MasterConfig) -> AsyncIterator[Master]:
     master = Master(config)
     async with contextlib.AsyncExitStack() as stack:
-        # Workers without connections send no heartbeats.
-        stack.enter_context(patch.object(Leases, "expired", lambda *_: []))
         works = await app._open(master, stack)
         tasks = [asyncio.create_task(work, name=name) for name, work in works.items()]
         stack.push_async_callback(app._cancel, tasks)
         await asyncio.sleep(0)  # a starting process collects all its garbage once
         yield master
+
+
+def _without_leases() -> contextlib.AbstractContextManager[object]:
+    """Stop the clock of the leases, since workers without connections send no heartbeats."""
+    return patch.object(Leases, "expired", lambda *_: [])
 
 
 async def _leading(master: Master, *, namespaces: int) -> Site:
@@ -280,8 +267,9 @@ async def open_site(
     folder: Path, *, namespaces: int, certificates: Path | None = None
 ) -> AsyncIterator[Site]:
     """Run a master on loopback."""
-    async with _serving(_config(folder, certificates=certificates)) as master:
-        yield await _leading(master, namespaces=namespaces)
+    with _without_leases():
+        async with _serving(_config(folder, certificates=certificates)) as master:
+            yield await _leading(master, namespaces=namespaces)
 
 
 async def report(part: str, work: Awaitable[T]) -> T:
@@ -299,6 +287,8 @@ class Benchmark:
 
     folder: Path
     scale: float
+    is_alone: bool = False
+    rtt_budget_ms: int = 0
 
     def scaled(self, count: int) -> int:
         """Return a count of the full site at this scale."""
@@ -319,18 +309,44 @@ class Benchmark:
             await site.master.raft.backup(timeout_s=600)
         data.rename(self.folder / "built")
 
-    async def measure(self, parts: list[str], *, scratch: Path) -> None:
-        """Start a leader on a copy of the data, and report each part of its load."""
+    async def measure(self, parts: list[str], *, scratch: Path) -> bool:
+        """Report each part of the load on a copy of the data. Return whether no harm was done."""
         shutil.copytree(self.folder / "built", scratch, dirs_exist_ok=True)
-        async with _serving(_config(scratch, certificates=self.folder / "tls")) as master:
-            site = await report("a leader's start", _leading(master, namespaces=self.scaled(50)))
-            await report("its first plans", site.admit_workers())
-            await site.sign_in()
-            await report("measuring the storage", master.storage.refresh())
-            state = site.term.state
-            print(f"{len(state.runs)} runs, of which {len(state.attempts)} are on workers")
-            for part in parts:
-                await getattr(self, f"_{part}")(site)
+        config = _config(scratch, certificates=self.folder / "tls")
+        config = msgspec.structs.replace(config, rtt_budget_ms=self.rtt_budget_ms)
+        async with _serving(config) as master, contextlib.AsyncExitStack() as stack:
+            with _without_leases():
+                leading = _leading(master, namespaces=self.scaled(50))
+                site = await report("a leader's start", leading)
+                await site.sign_in()
+                if self.is_alone:
+                    await report("its first plans", site.admit_workers())
+                    await self._run_parts(site, parts)
+                    return True
+                members = Members(master, stack=stack)
+                await report("two followers join", members.add_followers(scratch))
+            load = asyncio.create_task(self._run_connected(site, members, parts), name="load")
+            tasks = [load, asyncio.create_task(members.deposed(), name="election")]
+            stack.push_async_callback(app._cancel, tasks)
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            is_unharmed = members.report()
+            if load.done():
+                load.result()
+            return is_unharmed
+
+    async def _run_connected(self, site: Site, members: Members, parts: list[str]) -> None:
+        await report("workers connect", members.connect_workers(self.folder / "tls/worker"))
+        await report("the rest of its first plans", site.planned())
+        await report("10 seconds of heartbeats", asyncio.sleep(10))
+        await report("results from workers", members.end_jobs(self.scaled(100)))
+        await self._run_parts(site, parts)
+
+    async def _run_parts(self, site: Site, parts: list[str]) -> None:
+        await report("measuring the storage", site.master.storage.refresh())
+        state = site.term.state
+        print(f"{len(state.runs)} runs, of which {len(state.attempts)} are on workers")
+        for part in parts:
+            await getattr(self, f"_{part}")(site)
 
     async def _jobs(self, site: Site) -> None:
         await report("30 job ends", site.end_jobs(30))
@@ -363,37 +379,14 @@ class Benchmark:
         snapshot = site.master.raft.backup(timeout_s=600)
         await report("a snapshot beside job ends", asyncio.gather(snapshot, site.end_jobs(10)))
 
-    async def _workers(self, site: Site) -> None:
-        term, arguments = site.term, (site.master.config.listen, self.folder / "tls/worker")
-        process = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "bench.titan.site_workers", *arguments, stdin=subprocess.PIPE
-        )
-        assert process.stdin is not None
-        known = [_registration(worker) for worker in term.state.workers.values()]
-
-        async def until(is_reached: Callable[[], bool]) -> None:
-            async with asyncio.timeout(30 + len(known) / 20):
-                while not is_reached():
-                    await asyncio.sleep(0.2)
-
-        try:
-            process.stdin.write(msgspec.json.encode(known) + b"\n")
-            await report("workers connect", until(lambda: len(term.fleet.workers) == len(known)))
-            await report("5 seconds of heartbeats", asyncio.sleep(5))
-            ended = len(term.state.over) + self.scaled(100)
-            process.stdin.write(b"%d\n" % self.scaled(100))
-            await report("results from workers", until(lambda: len(term.state.over) >= ended))
-            await report("/fleet and /metrics", site.get("/api/v1/fleet", "/metrics"))
-        finally:
-            process.terminate()
-            await process.wait()
-
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--scale", type=float, default=1.0)
     parser.add_argument("--cache", type=Path, help="a folder that keeps the site for some hours")
     parser.add_argument("--parts", nargs="*", choices=PARTS, default=PARTS)
+    parser.add_argument("--alone", action="store_true", help="start no followers and no workers")
+    parser.add_argument("--rtt-budget-ms", type=int, default=0, help="raise it on a busy machine")
     given = parser.parse_args()
     logging.disable(logging.WARNING)
     make_room()
@@ -401,10 +394,10 @@ def main() -> None:
     print(f"{'part':34}{'total':>7}{'step':>6}{'turn':>6}  cause of the longest turn")
     with tempfile.TemporaryDirectory() as scratch:
         folder = (given.cache or Path(scratch)).resolve() / f"site-{given.scale}"
-        benchmark = Benchmark(folder, given.scale)
+        benchmark = Benchmark(folder, given.scale, given.alone, given.rtt_budget_ms)
         if not (folder / "built").exists():
             asyncio.run(benchmark.build())
-        asyncio.run(benchmark.measure(given.parts, scratch=Path(scratch, "copy")))
+        sys.exit(not asyncio.run(benchmark.measure(given.parts, scratch=Path(scratch, "copy"))))
 
 
 if __name__ == "__main__":

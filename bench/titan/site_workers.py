@@ -19,7 +19,7 @@ from bench.titan.answering import AnsweringWorker
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.master.process.gc_tuning import THRESHOLDS
-from titan.wire.messages import ROLE_WORKER, AttemptEnded, Hello, Register, Registered
+from titan.wire.messages import ROLE_WORKER, AttemptEnded, Heartbeat, Hello, Register, Registered
 from titan.wire.room import make_room
 
 JOINING_MAX = 8  # a TLS handshake costs each side milliseconds, and both share this machine
@@ -40,6 +40,9 @@ class SiteWorker(AnsweringWorker):
 
     def registration(self) -> Register:
         return msgspec.structs.replace(self._known, holds=tuple(self._told), epoch_seen=self._epoch)
+
+    def heartbeat(self) -> Heartbeat:
+        return msgspec.structs.replace(super().heartbeat(), attempts=tuple(self._told))
 
     def on_registered(self, registered: Registered) -> None:
         super().on_registered(registered)

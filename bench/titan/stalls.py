@@ -74,5 +74,5 @@ def reported(part: str) -> Iterator[None]:
             yield
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
-    total_ms = (time.thread_time() - began_s) * 1000
-    print(f"{part:34}{total_ms:7.0f}{step.ms:6.0f}{turn.ms:6.0f}  {turn.cause}", flush=True)
+        total_ms = (time.thread_time() - began_s) * 1000
+        print(f"{part:34}{total_ms:7.0f}{step.ms:6.0f}{turn.ms:6.0f}  {turn.cause}", flush=True)

@@ -1,0 +1,115 @@
+"""The followers and the workers of `site.py`, which run in other processes than its leader."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import msgspec
+
+from titan.api.commands import VERSION
+from titan.cli.local import quiet_ports
+from titan.common.polling import Poll
+from titan.fsm.state.model import Worker
+from titan.master.leader.worker_sessions import WorkerSession
+from titan.master.process.slices import in_slices
+from titan.master.wiring import Master
+from titan.wire.messages import Register
+
+FOLLOWERS = 2
+PATIENCE_S = 300
+
+
+class Members:
+    """Starts them around a leading master, and counts the harm that they come to. `stack` ends them."""
+
+    def __init__(self, master: Master, *, stack: contextlib.AsyncExitStack) -> None:
+        self._master, self._term, self._stack = master, master.leadership.need(), stack
+        self._sessions: list[WorkerSession] = []
+        self._workers: asyncio.StreamWriter | None = None
+
+    async def add_followers(self, folder: Path) -> None:
+        """Start real masters, and wait until they have copied the state and vote."""
+        config, raft = self._master.config, self._master.raft
+        files = config.own_files
+        assert files is not None
+        options = ["--join", config.listen, "--http", "127.0.0.1:0", "--log-level", "error"]
+        options += ["--tls-cert", files.certificate, "--tls-key", files.key]
+        options += ["--tls-ca", files.roots]
+        if config.rtt_budget_ms:
+            options += ["--rtt-budget", f"{config.rtt_budget_ms}ms"]
+        for port, _ in quiet_ports(FOLLOWERS):
+            own = ("--listen", f"127.0.0.1:{port}", "--data", str(folder / f"follower-{port}"))
+            await self._start("titan", "master", *own, *options)
+        await _until(lambda: len(raft.status.voters) > FOLLOWERS)
+
+    async def connect_workers(self, certificates: Path) -> None:
+        """Connect every worker of the state, and wait for their first heartbeats."""
+        term, address = self._term, self._master.config.listen
+        self._workers = await self._start("bench.titan.site_workers", address, str(certificates))
+        known: list[Register] = []
+        async for workers in in_slices(list(term.state.workers.values()), size=500):
+            known += map(_registration, workers)
+        self._workers.write(msgspec.json.encode(known) + b"\n")
+        await _until(lambda: len(term.fleet.workers) == len(term.sessions) == len(known))
+        self._sessions = list(term.sessions)
+
+    async def end_jobs(self, count: int) -> None:
+        """Let that many workers report a result each, and wait until the results are committed."""
+        assert self._workers is not None
+        ended = len(self._term.state.over) + count
+        self._workers.write(b"%d\n" % count)
+        await _until(lambda: len(self._term.state.over) >= ended)
+
+    async def deposed(self) -> None:
+        """Wait for an election."""
+        raft, epoch = self._master.raft, self._term.epoch
+        await Poll(0.2, timeout_s=None).until(lambda: raft.status.term > epoch)
+
+    def report(self) -> bool:
+        """Print the elections and the lost connections, and return whether there were none."""
+        status, workers = self._master.raft.status, len(self._term.state.workers)
+        elections = status.term - self._term.epoch
+        kept = sum(session.is_open for session in self._sessions)
+        print(f"{elections} elections among {len(status.voters)} masters")
+        print(f"{kept} of {workers} workers stayed connected")
+        return self._term.is_on and kept == workers
+
+    async def _start(self, module: str, *arguments: str) -> asyncio.StreamWriter:
+        command = (sys.executable, "-m", module, *arguments)
+        process = await asyncio.create_subprocess_exec(
+            *command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
+        )
+        self._stack.push_async_callback(_kill, process)
+        assert process.stdin is not None
+        return process.stdin
+
+
+async def _kill(process: asyncio.subprocess.Process) -> None:
+    with contextlib.suppress(ProcessLookupError):
+        process.kill()
+    await process.wait()
+
+
+async def _until(is_reached: Callable[[], bool]) -> None:
+    if not await Poll(0.2, timeout_s=PATIENCE_S).until(is_reached):
+        raise TimeoutError
+
+
+def _registration(worker: Worker) -> Register:
+    return Register(
+        worker=worker.id,
+        incarnation=worker.incarnation,
+        name=worker.name,
+        capabilities=worker.capabilities,
+        slots=worker.slots,
+        resources=worker.resources,
+        holds=tuple(worker.live),
+        epoch_seen=0,
+        version=worker.version,
+        reads=VERSION,
+    )
