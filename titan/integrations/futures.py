@@ -13,15 +13,27 @@ from concurrent.futures import Executor, Future
 from itertools import chain, islice, repeat
 from pathlib import Path
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 from titan.errors import LimitExceeded
 from titan.integrations.initializer import Initializer, call_initialized, initialize_imported
 from titan.sdk import OpenRun, Task, TitanClient
 from titan.sdk.edition import follows_contract
+from titan.sdk.graph.task import TaskOptions
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+
+class ExecutorOptions(TaskOptions, total=False):
+    """The types of the keyword arguments of `TitanExecutor`, for code that passes them on."""
+
+    initializer: Callable[..., object] | None
+    initargs: Iterable[Any]
+    client: TitanClient | None
+    name: str
+    project: str | os.PathLike[str] | None
+    labels: Mapping[str, str] | None
 
 
 class TitanExecutor(Executor):
@@ -48,7 +60,7 @@ class TitanExecutor(Executor):
         name: str = "executor",
         project: str | os.PathLike[str] | None = None,
         labels: Mapping[str, str] | None = None,
-        **options: Any,
+        **options: Unpack[TaskOptions],
     ) -> None:
         if max_workers is not None and max_workers <= 0:
             raise ValueError("max_workers must be greater than 0")
@@ -152,7 +164,7 @@ class TitanExecutor(Executor):
             raise TypeError(
                 "an executor with serializer='pickle' takes only top-level functions, and no initargs"
             )
-        options: Any = self._options | {"serializer": "pickle"}
+        options: TaskOptions = {**self._options, "serializer": "pickle"}
         if self._setup is not None:
             options["setup"] = self._setup
         return self._run.submit(Task(call.func, options), *call.args, **call.keywords)
@@ -175,7 +187,7 @@ class TitanExecutor(Executor):
         *iterables: Iterable[Any],
         timeout: float | None = None,
         chunksize: int = 1,
-        **options: Any,
+        **options: Any,  # those that a newer Python adds, such as `buffersize`
     ) -> Iterator[T]:
         """As `Executor.map`. Each job makes `chunksize` calls."""
         if chunksize < 1:

@@ -13,13 +13,13 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from pathlib import Path
 from types import FunctionType, MethodType
-from typing import Any, Final
+from typing import Any, Final, Unpack
 
 from joblib.parallel import AutoBatchingMixin, ParallelBackendBase, register_parallel_backend
 
 from titan.common.shared_memory import expects_shared_maps
 from titan.common.user_log import warn
-from titan.integrations.futures import TitanExecutor, cluster_slots
+from titan.integrations.futures import ExecutorOptions, TitanExecutor, cluster_slots
 from titan.limits import CALL_BLOBS_MAX, CALL_VALUE_BYTES_MAX
 
 _PROGRAM: Final = secrets.token_hex(8)
@@ -36,9 +36,11 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
     uses_threads = False
     supports_sharedmem = False
 
-    def __init__(self, nesting_level: int | None = None, **options: Any) -> None:
+    def __init__(
+        self, nesting_level: int | None = None, **options: Unpack[ExecutorOptions]
+    ) -> None:
         super().__init__(nesting_level=nesting_level)
-        self._options = {"name": "joblib", **options}
+        self._options: ExecutorOptions = {"name": "joblib", **options}
         # Nested and concurrent loops share this object, so one may close the executor of another.
         self._executor: TitanExecutor | None = None
         self._limit: int | None = None
@@ -100,7 +102,7 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
         self.reset_batch_stats()
 
     def _new_executor(self) -> TitanExecutor:
-        options = dict(self._options)
+        options = self._options.copy()
         # As with joblib's own back end, a program's loops share processes, which divide the CPUs. Those
         # of a task must be the same in a retry. A variable would be part of a cache key.
         if "TITAN_ATTEMPT" not in os.environ and not options.get("cache"):
