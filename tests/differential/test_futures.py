@@ -31,10 +31,10 @@ from titan.errors import Conflict, UserError
 from titan.integrations.futures import TitanExecutor
 from titan.limits import BLOB_CACHED_BYTES_MAX, CALL_INPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from titan.sdk import TaskFuture, TitanClient, TitanJob, pipeline, task
+from titan.sdk.default_client import default_client
 from titan.sdk.futures import session
 from titan.sdk.futures.fixed_code import FixedCode
 from titan.sdk.graph.node import NotThereYet
-from titan.sdk.graph.pipeline import default_client
 from titan.sdk.open_runs import sender
 
 pytestmark = pytest.mark.cluster

@@ -22,8 +22,8 @@ from titan.master.dispatch.ranks import variables
 from titan.master.leader.transient import may_stay
 from titan.pipeline_file.written_form import job_form
 from titan.sdk import task
-from titan.sdk.graph import children
 from titan.sdk.graph.pipeline import Pipeline
+from titan.sdk.task import children
 from titan.spec.manifest import FileEntry, Manifest, manifest_of
 
 OF_RANKS = variables([""], rank=0, port=0)

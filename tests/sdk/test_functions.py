@@ -29,8 +29,8 @@ from titan.sdk.graph import task as functions
 from titan.sdk.graph.node import NotThereYet
 from titan.sdk.graph.pipeline import call_graph
 from titan.sdk.graph.project_layout import layout_for
-from titan.sdk.graph.projects import SCRIPT_MODULE, home_of
 from titan.sdk.graph.task import check_size
+from titan.sdk.user_code.projects import SCRIPT_MODULE, home_of
 from titan.spec.model import Call
 
 HERE = Path(__file__).parent

@@ -31,8 +31,8 @@ import titan.exec.warden.procfs
 import titan.master.app
 import titan.master.dispatch.last_inputs
 import titan.master.watch.watcher
-import titan.sdk.graph.projects
 import titan.sdk.transport.retry
+import titan.sdk.user_code.projects
 import titan.wire.endpoint
 from tests.sim import packs
 from tests.sim.children import Executions, SimWarden
@@ -97,8 +97,8 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     os.environ["TITAN_SILENCE"] = "unsent_variables,hidden_output"
     os.environ.__class__ = _Environ
     # Or this repository is the user's project: it is uploaded, and its source is searched for globals.
-    titan.sdk.graph.projects.is_installed = lambda _path: True
-    titan.sdk.graph.projects._is_users_folder.cache_clear()  # imports have asked already
+    titan.sdk.user_code.projects.is_installed = lambda _path: True
+    titan.sdk.user_code.projects._is_users_folder.cache_clear()  # imports have asked already
 
     packs.interpose()
     _Threads.loop = SimWarden.loop = loop

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from titan.calls.exceptions import ORIGINAL, copy_as, read_error, restore
 from titan.errors import TitanError, UserError
-from titan.sdk.graph.projects import modules_here
 from titan.sdk.source_lines import with_source
+from titan.sdk.user_code.projects import modules_here
 from titan.spec.environments import missing_module
 
 # Loops, `except*` and handlers of Titan's own errors would take these for something that happened here.

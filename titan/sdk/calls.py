@@ -39,11 +39,9 @@ from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - released programs import it here
 from titan.sdk.call_failed import call_failed
 from titan.sdk.caller import date_of, description_of, execution, labels_of, owner, several
-from titan.sdk.graph import main_guard
 from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, settle_in
-from titan.sdk.graph.projects import bundle_here, script_of
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.hints import log_hint
@@ -53,6 +51,8 @@ from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.task.folder import changed_project
 from titan.sdk.transport.thread_loop import if_interrupted
+from titan.sdk.user_code import main_guard
+from titan.sdk.user_code.projects import bundle_here, script_of
 from titan.sdk.values import ValuesApi
 from titan.spec.call_marks import PICKLED
 from titan.spec.dates import Day

@@ -8,7 +8,7 @@ from typing import Final
 
 from titan.errors import TitanError
 from titan.project.edition import choose_edition, current_edition, follows_contract
-from titan.sdk.graph import loaded_code  # noqa: F401 - it notes the directory and variables now
+from titan.sdk.user_code import loaded_code  # noqa: F401 - it notes the directory and variables now
 
 __all__ = ["current_edition", "follows_contract", "prepare_process", "use_edition"]
 

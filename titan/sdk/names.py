@@ -30,7 +30,6 @@ from titan.spec.gates import gate_id
 if TYPE_CHECKING:
     from titan.api.gates import GateView
     from titan.sdk.async_client import AsyncClient
-    from titan.sdk.services import ServicesApi
     from titan.sdk.views import ViewsApi
 
 _SHORT_ID: Final = re.compile(rf"(?=.{{{SHORT_ID_CHARS}}})(r-)?[0-9a-z]+")
@@ -185,7 +184,7 @@ async def resolve_gate(client: AsyncClient, target: Target) -> Target:
     return Target(next(iter(waiting), ""), target.job)
 
 
-async def service_run(client: ServicesApi, name: str) -> str:
+async def service_run(client: AsyncClient, name: str) -> str:
     """The run of the service to stop; "" for a deployed one, which its name alone identifies."""
     found = await client.list_services(name)
     if any(one.version for one in found):

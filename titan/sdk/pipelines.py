@@ -35,13 +35,13 @@ from titan.sdk.caller import (
     values,
 )
 from titan.sdk.calls import CallsApi, _check_guard
-from titan.sdk.graph import main_guard
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.idempotency import submit_once
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import pack
 from titan.sdk.runs import checked, digest_of
+from titan.sdk.user_code import main_guard
 from titan.spec.call_marks import EACH_RUN
 from titan.spec.dates import Day, Parameter
 from titan.spec.durations import Duration, seconds_of

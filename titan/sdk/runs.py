@@ -35,7 +35,6 @@ from titan.sdk.artifacts import UPLOADS, ArtifactsApi
 from titan.sdk.budgets import Budget, budget_of
 from titan.sdk.caller import concurrency_of, date_of, description_of, labels_of, notify_of, owner
 from titan.sdk.gates import GatesApi
-from titan.sdk.graph import main_guard
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.idempotency import submit_once
 from titan.sdk.jobs.copies import copies
@@ -46,6 +45,7 @@ from titan.sdk.payloads import blob_of, plain_value
 from titan.sdk.session import _expect
 from titan.sdk.signals import SignalsApi
 from titan.sdk.task.context import identity
+from titan.sdk.user_code import main_guard
 from titan.spec import ancestry, conditions, graph, job_texts
 from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import PICKLED
@@ -555,7 +555,7 @@ def without_task(data: Readable, notes: bytes, *, where: str, unpickles: bool) -
     """
     from titan.calls.arrival import received
     from titan.calls.pickles import load_plain, load_result
-    from titan.sdk.graph.projects import modules_here
+    from titan.sdk.user_code.projects import modules_here
 
     if not has_prefix(data, PICKLED):
         return received(data, notes, None, where=where)

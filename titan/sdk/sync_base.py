@@ -14,6 +14,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from titan.common.singletons import fork_safe_lock
+from titan.sdk.default_client import default_client
 from titan.sdk.graph.node import as_argument
 from titan.sdk.nouns.attributes import Nouns
 from titan.sdk.task.context import Identity, TaskFacts
@@ -171,8 +172,6 @@ class TaskBase(TaskFacts):
     def client(self) -> TitanClient:
         """A client whose writes are rejected once this attempt has been superseded."""
         if self._client is None:
-            from titan.sdk.graph.pipeline import default_client
-
             self._client = default_client(os.getpid())  # tasks of one process share it
         return self._client
 

@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from titan.sched.explain_types import Why
     from titan.sdk.artifacts import JobFile
     from titan.sdk.budgets import Budget
+    from titan.sdk.commit import Commit
     from titan.sdk.exec import ExecResult
     from titan.sdk.gates import Decided
     from titan.sdk.graph.node import Node
@@ -72,7 +73,6 @@ if TYPE_CHECKING:
     from titan.sdk.signals import Signal
     from titan.sdk.store import Value
     from titan.sdk.store_arguments import AnyValue, Fence
-    from titan.sdk.task.commit import Commit
     from titan.sdk.transport.key_watch import KeyChange
     from titan.sdk.views import RunChange
     from titan.spec.dates import Day, Parameter
@@ -306,7 +306,7 @@ class TaskContext(TaskBase):
     @contextlib.contextmanager
     def commit(self, *, if_lock: Fence | None = None) -> Iterator[Commit]:
         """Collects writes in a block and commits them atomically on exit, unless the block raises."""
-        from titan.sdk.task.commit import Commit
+        from titan.sdk.commit import Commit
 
         collected = Commit(self.run)
         yield collected

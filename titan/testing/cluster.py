@@ -23,8 +23,8 @@ from titan.cli.submit.embedded import embedded_slots
 from titan.errors import Conflict, Fatal, InvalidSpec, TitanError
 from titan.limits import NAMESPACES_MAX
 from titan.sdk import RunHandle, TitanClient
+from titan.sdk.default_client import default_client
 from titan.sdk.futures import session
-from titan.sdk.graph.pipeline import default_client
 from titan.sdk.payloads import json_bytes
 from titan.spec.durations import Duration
 from titan.spec.model import Scalar

@@ -20,12 +20,12 @@ from titan.api.coordination import AckSignal, KvCas, KvDelete, KvIncr, KvPut, Kv
 from titan.api.effects import SetOutput
 from titan.errors import Conflict, TimedOut, UserError
 from titan.sdk.caller import date_of
+from titan.sdk.commit import Answer, Commit, as_list
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.payloads import json_bytes, plain_value
 from titan.sdk.signals import Signal
 from titan.sdk.store_arguments import Fence
 from titan.sdk.sync_client import RunHandle, TitanClient
-from titan.sdk.task.commit import Answer, Commit, as_list
 from titan.sdk.task.context import STAND_IN, Identity, TaskFacts
 from titan.sdk.task.step_function import is_async
 from titan.sdk.task.step_keys import split_key

@@ -15,7 +15,7 @@ from titan.calls.variables import globals_named_by
 from titan.compat.calls import changed_globals, sources
 from titan.compat.calls.imports import MISSING
 from titan.sdk.fingerprint import is_importable
-from titan.sdk.graph.loaded_code import SCRIPTS
+from titan.sdk.user_code.loaded_code import SCRIPTS
 
 _DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef)
 _CONSTANTS: Final = (type(None), bool, int, float, str, bytes)

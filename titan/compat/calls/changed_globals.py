@@ -29,8 +29,8 @@ from titan.compat.calls.imports import MISSING
 from titan.compat.calls.marks import CODE, SCALARS, has_unsent_change, mark_of
 from titan.compat.calls.summaries import summarized
 from titan.limits import GLOBAL_COMPARISON_QUICK_S, GLOBAL_COMPARISON_S_MAX
-from titan.sdk.graph.loaded_code import SCRIPTS, Place, places_in
-from titan.sdk.graph.projects import is_users_module
+from titan.sdk.user_code.loaded_code import SCRIPTS, Place, places_in
+from titan.sdk.user_code.projects import is_users_module
 
 _FUNCTIONS_MAX: Final = 256
 _DRAWN_ITEMS_MAX: Final = 100_000  # they are serialized for each call

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 from titan.compat.calls import import_chance, imports, sources
 from titan.compat.calls.summaries import summarized
 from titan.limits import IMPORT_FILES_MAX
-from titan.sdk.graph.early_edits import started_s
+from titan.sdk.user_code.early_edits import started_s
 
 _READS: Final = re.compile(
     r"open|(?<!th)read(?!y)|load|parse_?file|from_?(?:txt|file|pretrained|json|yaml|toml)|dotenv|run_path",

@@ -30,8 +30,8 @@ from titan.compat.calls.module_state import Values
 from titan.errors import UserError
 from titan.sdk.fingerprint import of_content
 from titan.sdk.futures import imported_script as released
-from titan.sdk.graph.projects import home_of, main_name
 from titan.sdk.graph.task import by_its_name
+from titan.sdk.user_code.projects import home_of, main_name
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, int, float, str, bytes)

@@ -16,8 +16,8 @@ from types import FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
 from titan.limits import GLOBAL_COMPARISON_QUICK_S
-from titan.sdk.graph.loaded_code import DEFAULTS, SCRIPTS, Loaded, Place, places_in
-from titan.sdk.graph.projects import is_users_file, is_users_module
+from titan.sdk.user_code.loaded_code import DEFAULTS, SCRIPTS, Loaded, Place, places_in
+from titan.sdk.user_code.projects import is_users_file, is_users_module
 
 MISSING: Final = object()
 

@@ -12,7 +12,7 @@ from types import ModuleType
 from typing import Final
 
 from titan.compat.calls import sources
-from titan.sdk.graph.projects import is_users_module
+from titan.sdk.user_code.projects import is_users_module
 
 ANY: Final = "*"
 _LOADS_VARIABLES: Final = frozenset(("load_dotenv", "read_env", "load_env", "read_dotenv"))

@@ -24,8 +24,8 @@ from titan.compat.calls import changed_globals, library_settings, sources
 from titan.compat.calls.read_variables import OF_EVERY_JOB, variables_read
 from titan.compat.calls.sources import cells_so_far, functions_in, is_in_script, programs, reach
 from titan.compat.calls.summaries import summarized
-from titan.sdk.graph.loaded_code import ENV_AT_IMPORT, SCRIPTS, own_file, plain
-from titan.sdk.graph.projects import is_users_module
+from titan.sdk.user_code.loaded_code import ENV_AT_IMPORT, SCRIPTS, own_file, plain
+from titan.sdk.user_code.projects import is_users_module
 
 if TYPE_CHECKING:
     from titan.calls.contents import Contents

@@ -17,7 +17,7 @@ from typing import Final
 
 from titan.common import syntax_trees
 from titan.errors import UserError
-from titan.sdk.graph.main_guard import _HINT
+from titan.sdk.user_code.main_guard import _HINT
 
 _SDK: Final = str(Path(__file__).parents[2] / "sdk")
 

@@ -28,8 +28,8 @@ from types import (
 from typing import Any, Final, NamedTuple
 
 from titan.limits import GLOBAL_COMPARED_BYTES_MAX, GLOBAL_COMPARED_OBJECTS_MAX
-from titan.sdk.graph.loaded_code import is_plain_class
-from titan.sdk.graph.projects import is_users_module
+from titan.sdk.user_code.loaded_code import is_plain_class
+from titan.sdk.user_code.projects import is_users_module
 
 SCALARS: Final = frozenset((type(None), bool, int, float, complex, str, bytes))
 CODE: Final = (FunctionType, MethodType, ModuleType, type)

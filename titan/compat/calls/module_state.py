@@ -31,8 +31,8 @@ from titan.compat.calls.imports import MISSING, value_at
 from titan.compat.calls.lookups import looked_up_by
 from titan.errors import UserError
 from titan.sdk.futures import module_state as released
-from titan.sdk.graph.callables import Nameless
-from titan.sdk.graph.loaded_code import SCRIPTS, Place
+from titan.sdk.user_code.callables import Nameless
+from titan.sdk.user_code.loaded_code import SCRIPTS, Place
 from titan.spec.call_values import CannotTravel
 
 Values = Mapping[tuple[str, Place], Any]  # by module and place

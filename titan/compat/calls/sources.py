@@ -17,12 +17,12 @@ from typing import Any, Final, NamedTuple
 from titan.common import syntax_trees
 from titan.compat.calls import imports
 from titan.compat.calls.summaries import SourceTree, summarized
-from titan.sdk.graph.loaded_code import SCRIPTS, _is_users
-from titan.sdk.graph.loaded_code import functions_of as functions_of
-from titan.sdk.graph.loaded_code import is_task as is_task
-from titan.sdk.graph.loaded_code import own_file as own_file
-from titan.sdk.graph.loaded_code import plain as plain
-from titan.sdk.graph.projects import _without_task, is_users_module
+from titan.sdk.user_code.loaded_code import SCRIPTS, _is_users
+from titan.sdk.user_code.loaded_code import functions_of as functions_of
+from titan.sdk.user_code.loaded_code import is_task as is_task
+from titan.sdk.user_code.loaded_code import own_file as own_file
+from titan.sdk.user_code.loaded_code import plain as plain
+from titan.sdk.user_code.projects import _without_task, is_users_module
 
 _DEFINITIONS: Final = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda)
 FILES_MAX: Final = 4096

@@ -25,12 +25,12 @@ from titan.limits import CALL_KEY_ARGUMENTS_MAX
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, parts_of
 from titan.sdk.futures.libraries import libraries_of
-from titan.sdk.graph.loaded_code import SCRIPTS
 from titan.sdk.graph.node import Node, placing
-from titan.sdk.graph.projects import home_of
 from titan.sdk.graph.task import Task
 from titan.sdk.graph.values import ValueRef
 from titan.sdk.open_runs.edges import CallFuture
+from titan.sdk.user_code.loaded_code import SCRIPTS
+from titan.sdk.user_code.projects import home_of
 from titan.spec.call_values import Ref
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))

@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 from typing import Any, NamedTuple
 
+from titan.sdk.default_client import default_client
 from titan.sdk.futures.future import ItemsFailed
 from titan.sdk.graph.node import Node
-from titan.sdk.graph.pipeline import default_client
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
 from titan.sdk.task.context import identity

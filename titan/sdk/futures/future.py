@@ -39,6 +39,7 @@ from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
 from titan.sdk.open_runs.edges import CallFuture, error_of
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.looks import AskedFuture
+from titan.sdk.task.unseen_failures import unseen_failures
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -60,7 +61,6 @@ _ELSEWHERE: Final = {
 live_futures: weakref.WeakSet[TaskFuture[Any]] = (
     weakref.WeakSet()
 )  # without any, none is looked for
-unseen_failures: dict[JobFuture[Any], None] = {}  # calls whose error nothing has asked for
 
 
 class ItemStream:

@@ -14,8 +14,8 @@ from weakref import WeakKeyDictionary
 
 from titan.calls.variables import variables_of
 from titan.project.edition import follows_contract
-from titan.sdk.graph.loaded_code import SCRIPTS, functions_of, own_file, plain
-from titan.sdk.graph.projects import is_users_module
+from titan.sdk.user_code.loaded_code import SCRIPTS, functions_of, own_file, plain
+from titan.sdk.user_code.projects import is_users_module
 
 _known: Final[WeakKeyDictionary[FunctionType, tuple[int, dict[str, bytes]]]] = WeakKeyDictionary()
 

@@ -21,13 +21,14 @@ from titan.limits import CALL_RUNS_TRIED_MAX, CALLBACK_ROUNDS_MAX
 from titan.sdk.edition import current_edition
 from titan.sdk.futures import temporary_cluster, unread_maps
 from titan.sdk.futures.detached import DetachedCall
-from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures, unseen_failures
+from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures
 from titan.sdk.futures.holders import Resolved
-from titan.sdk.graph import main_guard
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
 from titan.sdk.task.context import attempt_id, current_step
+from titan.sdk.task.unseen_failures import raise_first, unseen_failures
+from titan.sdk.user_code import main_guard
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
 
@@ -209,23 +210,7 @@ def _close_runs(*, cancels: bool) -> bool:
 
 def finish_task() -> None:
     """The task's function has returned. It fails with an error of its calls that it has not seen."""
-    _raise_first(finish())
-
-
-async def finish_step(futures: Sequence[JobFuture[Any]]) -> None:
-    """The same for the calls of a step, which a replay will not submit again."""
-    for one in futures:
-        await one._ended()
-    unseen = [one for one in futures if one in of_attempt(unseen_failures)]
-    for one in unseen:
-        one.exception()
-    _raise_first(unseen)
-
-
-def _raise_first(unseen: Sequence[JobFuture[Any]]) -> None:
-    if unseen and (error := unseen[0]._failure()) is not None:
-        error.add_note(f"raised by {unseen[0].job_id}; nothing asked for the result of that call")
-        raise error
+    raise_first(finish())
 
 
 def _take_unseen() -> list[JobFuture[Any]]:

@@ -41,7 +41,6 @@ from titan.sdk.futures.future import (
     TaskFuture,
 )
 from titan.sdk.futures.holders import Resolved, has_futures
-from titan.sdk.graph.children import is_call
 from titan.sdk.graph.pipeline import Revise
 from titan.sdk.graph.task import (
     OPTIONS_ELSEWHERE,
@@ -50,6 +49,7 @@ from titan.sdk.graph.task import (
     by_its_name,
     without_default_retries,
 )
+from titan.sdk.task.children import is_call
 from titan.sdk.task.context import attempt_id, identity, shared_by
 
 # What a job needs to read the values of a task and import its module.

@@ -1,1 +1,1 @@
-"""Functions as jobs: `@task`, the graph that their calls form, and where their code lies."""
+"""Turns functions into jobs: `@task`, the graph that their calls form, and the project that it needs."""

@@ -17,8 +17,8 @@ from weakref import WeakKeyDictionary
 
 from titan.calls.variables import variables_of
 from titan.common.user_log import warn
-from titan.sdk.graph.loaded_code import ENV_AT_IMPORT, SCRIPTS, plain
 from titan.sdk.graph.task import VARIABLES_AT_FIRST_TASK, Task
+from titan.sdk.user_code.loaded_code import ENV_AT_IMPORT, SCRIPTS, plain
 from titan.spec.call_marks import FOLDER_VARIABLE
 
 if TYPE_CHECKING:

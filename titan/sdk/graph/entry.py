@@ -24,8 +24,8 @@ from titan.project.layout import is_no_project
 from titan.sdk.edition import current_edition, follows_contract, use_edition
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.project_layout import environment_root, layout_of
-from titan.sdk.graph.projects import home_of
 from titan.sdk.graph.task import Task, TaskOptions, by_its_name, without_default_retries
+from titan.sdk.user_code.projects import home_of
 from titan.spec.edition_rules import Rule
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import Input

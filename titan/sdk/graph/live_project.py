@@ -26,9 +26,9 @@ from titan.project.ignore_rules import IGNORE_FILES
 from titan.project.layout import is_no_project
 from titan.project.watch import ProjectWatch
 from titan.sdk.edition import IMPORT_WATCHER
-from titan.sdk.graph.early_edits import differs_from_import
-from titan.sdk.graph.loaded_code import Loaded
 from titan.sdk.graph.project_layout import ProjectLayout, packed, start_of
+from titan.sdk.user_code.early_edits import differs_from_import
+from titan.sdk.user_code.loaded_code import Loaded
 
 _AUTORELOAD: Final = "IPython.extensions.autoreload"
 

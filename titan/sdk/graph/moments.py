@@ -16,8 +16,8 @@ from titan.limits import GRAPH_PROJECTS_MAX
 from titan.project.bundle import Bundle
 from titan.sdk.graph.live_project import LiveProject, live_project
 from titan.sdk.graph.project_layout import ProjectLayout
-from titan.sdk.graph.projects import bundle_here
 from titan.sdk.task.folder import changed_project
+from titan.sdk.user_code.projects import bundle_here
 
 # A loop that writes one new file for each call must not pack the project thousands of times.
 _ADDITIONS_MAX: Final = 10

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from titan.calls import maps, reductions
 from titan.calls.by_value import INVOKE
-from titan.common.singletons import singleton
 from titan.errors import LimitExceeded, TitanError, UserError
 from titan.limits import CALL_BLOBS_MAX
 from titan.project.edition import follows_contract
+from titan.sdk.default_client import default_client
 from titan.sdk.graph.node import Node, placing
-from titan.sdk.graph.projects import FunctionHome, home_by_name, home_by_value, home_in_module
 from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.task.context import attempt_id
+from titan.sdk.user_code.projects import FunctionHome, home_by_name, home_by_value, home_in_module
 from titan.spec.call_marks import EMPTY_NOTES
 from titan.spec.call_values import Large, Ref
 
@@ -360,8 +360,8 @@ class Pipeline:
                 return job_id
 
     def _child_id(self, task: Task[..., Any], spec: JobSpec, pickled: object) -> str:
-        from titan.sdk.graph.children import child_id, id_below
         from titan.sdk.task.call_order import current_order
+        from titan.sdk.task.children import child_id, id_below
         from titan.sdk.task.folder import changes_key
 
         kept = self.moments()
@@ -429,7 +429,7 @@ class Pipeline:
 
     def rename(self, suffix: str | Mapping[str, str]) -> None:
         """Renames the pipeline's jobs, with a suffix or by their present names."""
-        from titan.sdk.graph.children import renamed
+        from titan.sdk.task.children import renamed
 
         names = {one: one + suffix for one in self.nodes} if isinstance(suffix, str) else suffix
         self._specs = [renamed(spec, names) for spec in self._specs]
@@ -525,11 +525,3 @@ def numbered_call(
     if task.is_by_value and (script := next((one.path for one in uses if one.path), "")):
         function = function._replace(home=function.home._replace(path=script))
     return graph, graph._add(task, function, args, kwargs)
-
-
-@singleton
-def default_client(pid: int) -> TitanClient:  # noqa: ARG001 - a fork needs its own
-    """The client of this process, for whoever names none."""
-    from titan.sdk.sync_client import TitanClient
-
-    return TitanClient()

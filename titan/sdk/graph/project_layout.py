@@ -26,8 +26,8 @@ from titan.files import data_folders
 from titan.files.quick_calls import Stamp, stamp_of, working_directory
 from titan.project import import_roots
 from titan.project.import_roots import FILE_NAME, ImportRoots
-from titan.sdk.graph.loaded_code import CWD_AT_IMPORT
-from titan.sdk.graph.projects import FunctionHome, bundle_here, is_installed
+from titan.sdk.user_code.loaded_code import CWD_AT_IMPORT
+from titan.sdk.user_code.projects import FunctionHome, bundle_here, is_installed
 
 if TYPE_CHECKING:
     from titan.project.bundle import Bundle

@@ -42,10 +42,10 @@ from titan.limits import (
 )
 from titan.sdk.edition import IMPORT_WATCHER, current_edition, follows_contract
 from titan.sdk.futures.signatures import Submits
-from titan.sdk.graph.callables import signature_of, with_name
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice, with_delay
+from titan.sdk.user_code.callables import signature_of, with_name
 from titan.spec.call_values import CannotTravel
 
 if TYPE_CHECKING:
@@ -626,7 +626,7 @@ class Task(Submits[P, R]):
 
         if (self.is_pickled or self._is_entry) and has_prefix(data, PICKLED):
             from titan.calls.pickles import load_result
-            from titan.sdk.graph.projects import modules_here
+            from titan.sdk.user_code.projects import modules_here
 
             return load_result(data, modules=modules_here())
         hint = Any if self._returns_plain else self._returns
@@ -1007,7 +1007,7 @@ def _retry_on(name: str, options: TaskOptions) -> tuple[str, ...]:
     if given is None:
         return ()
     from titan.calls.variables import SCRIPT_MODULE
-    from titan.sdk.graph.projects import main_name
+    from titan.sdk.user_code.projects import main_name
 
     kinds = given if isinstance(given, list | tuple | set | frozenset) else [given]
     if not kinds or not all(

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
 
 from titan.calls.values import Noted
 from titan.errors import UserError
+from titan.sdk.default_client import default_client
 from titan.sdk.graph.node import Node, as_argument
 from titan.sdk.graph.task import Task
 from titan.sdk.task.context import attempt_id, identity
@@ -154,8 +155,6 @@ def _copying() -> Task[..., Any]:
 
 def copy_result(run: str, job: str) -> Any:
     """Runs on a worker. The value is not decoded, so this needs none of the user's packages."""
-    from titan.sdk.graph.pipeline import default_client
-
     client = default_client(os.getpid())
     return client._call(_raw_result(client._there(), run, job))
 

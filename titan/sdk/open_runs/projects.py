@@ -14,10 +14,10 @@ from titan.ids import Digest
 from titan.project.bundle import Bundle
 from titan.sdk.graph.live_project import live_project
 from titan.sdk.graph.project_layout import ProjectLayout
-from titan.sdk.graph.projects import bundle_here
 from titan.sdk.open_runs.files import Sent
 from titan.sdk.open_runs.sender import Uploaded
 from titan.sdk.task.folder import changed_project
+from titan.sdk.user_code.projects import bundle_here
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient

@@ -26,10 +26,8 @@ from titan.files.quick_calls import working_directory
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
-from titan.sdk.graph import main_guard
 from titan.sdk.graph.pipeline import Revise, numbered_call
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
-from titan.sdk.graph.projects import FunctionHome, home_in_module, is_installed
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs.edges import CallFuture, Edges, NestedFuture
@@ -38,6 +36,8 @@ from titan.sdk.open_runs.sender import Queued, Sender
 from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
+from titan.sdk.user_code import main_guard
+from titan.sdk.user_code.projects import FunctionHome, home_in_module, is_installed
 from titan.spec.isolation import needs_provisioning
 
 if TYPE_CHECKING:

@@ -1,1 +1,1 @@
-"""What code inside a task knows and does: its context, fenced effects, commits."""
+"""Records and replays what a running task does: its steps, its calls and its waits."""

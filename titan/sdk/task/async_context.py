@@ -32,12 +32,12 @@ from titan.limits import (
     PROGRESS_INTERVAL_S,
     PROGRESS_NOTE_BYTES_MAX,
 )
+from titan.sdk.commit import Commit, as_list
 from titan.sdk.payloads import json_bytes, plain_value
 from titan.sdk.signals import Signal
 from titan.sdk.store_arguments import Fence
 from titan.sdk.task import step_streams
 from titan.sdk.task.call_order import current_order
-from titan.sdk.task.commit import Commit, as_list
 from titan.sdk.task.context import Identity, TaskFacts, attempt_id, identity, shared_by
 from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key

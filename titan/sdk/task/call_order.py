@@ -45,7 +45,8 @@ from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.project.edition import follows_contract
-from titan.sdk.graph.children import is_call, variant_of
+from titan.sdk.default_client import default_client
+from titan.sdk.task.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.sdk.task.history import UNDONE, History, error_chain
 from titan.sdk.task.retried_errors import ContractHistory
@@ -522,8 +523,6 @@ def prepare_attempt() -> str:
 
 
 def _blocking(work: Callable[[RunsApi], Coroutine[Any, Any, R]]) -> R:
-    from titan.sdk.graph.pipeline import default_client
-
     client = default_client(os.getpid())
     return client._call(work(client._there()))
 

@@ -6,7 +6,7 @@ import os
 from collections.abc import Container, Sequence
 from typing import TYPE_CHECKING
 
-from titan.sdk.graph.pipeline import default_client
+from titan.sdk.default_client import default_client
 
 if TYPE_CHECKING:
     from titan.api.jobs import ResultView

@@ -26,9 +26,9 @@ from titan.calls.values import encode_argument
 from titan.calls.variables import variables_of
 from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, of_whole_content
-from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.files.places import Move, to_labels
 from titan.sdk.task.step_columns import SCALARS, Columns
+from titan.sdk.user_code.projects import is_installed
 from titan.spec.call_values import CannotTravel
 
 _CONTAINERS: Final = (list, tuple, dict)

@@ -64,7 +64,6 @@ from titan.limits import (
 )
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import digest, name_of, of_data
-from titan.sdk.graph.projects import is_installed
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
 from titan.sdk.task.context import current_step, part_here, shared_by
@@ -76,6 +75,8 @@ from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_previews import preview_of_call, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
+from titan.sdk.task.unseen_failures import finish_step
+from titan.sdk.user_code.projects import is_installed
 from titan.spec.call_marks import SECRET_COUNT_VARIABLE
 from titan.spec.call_values import CannotTravel
 from titan.spec.edition_rules import Rule
@@ -670,8 +671,6 @@ def _decoded(data: bytes, doing: Doing) -> Any:
 async def _finish_calls(doing: Doing) -> None:
     """A step ends after its futures, and fails with an error of theirs that it has not seen."""
     if doing.order is not None and (futures := doing.order.in_steps.pop(doing.key, None)):
-        from titan.sdk.futures.session import finish_step
-
         try:
             await finish_step(futures)
         except Exception as error:

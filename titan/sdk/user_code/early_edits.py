@@ -11,7 +11,7 @@ from importlib.machinery import SourceFileLoader
 from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 
-from titan.sdk.graph.loaded_code import functions_of
+from titan.sdk.user_code.loaded_code import functions_of
 
 
 def differs_from_import(module: ModuleType, path: str, source: bytes) -> bool:

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from titan.calls.variables import SCRIPT_MODULE
 from titan.common.system_calls import HAS_PROC
-from titan.sdk.graph.projects import is_users_file, is_users_module
+from titan.sdk.user_code.projects import is_users_file, is_users_module
 
 Place = tuple[str, ...]  # a global, or attributes below it
 SCRIPTS: Final = ("__main__", SCRIPT_MODULE)

@@ -1,0 +1,99 @@
+"""What the calls of a task are called in its run. A later attempt that makes a call again gives it the same
+name, and so finds what the first one left.
+
+A call is known by its parent, its function and options, its arguments, the files that the attempt has
+changed, and how many equal calls the attempt has made before: the attempt may go another way in between.
+"""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import itertools
+import re
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from titan.calls import maps
+from titan.calls.arguments import is_reused
+from titan.common.singletons import attempt_variables, per_attempt
+from titan.ids import JobId
+from titan.sdk.fingerprint import Walk
+
+if TYPE_CHECKING:
+    from titan.spec.model import JobSpec
+
+_KEY_CHARS: Final = 12
+_ID_CHARS: Final = 120  # with room for a number
+_ARGUMENT_DEPTH: Final = 2  # of the positional arguments in `pickled`
+_encoder = msgspec.msgpack.Encoder(order="sorted")
+
+
+def child_id(
+    spec: JobSpec, name: str, *, attempt: int, pickled: object = None, files: bytes = b""
+) -> str:
+    """The id of a call that the attempt of this process makes; `spec` has none yet.
+
+    `pickled`: the values of a call that travel as a pickle, whose bytes differ from process to process.
+    `files`: stands for the changes to the project that the call gets.
+    """
+    parent = attempt_variables().get("TITAN_JOB_ID", "")
+    found = id_below(parent, spec=spec, name=name, pickled=pickled, files=files)
+    number = next(_made_by(attempt).setdefault(found, itertools.count(1)))
+    return found if number == 1 else f"{found}-{number}"
+
+
+def id_below(parent: str, *, spec: JobSpec, name: str, pickled: object, files: bytes) -> str:
+    """That of the first of equal calls."""
+    if pickled is not None and spec.call is not None:
+        call = spec.call.without_arguments(instead=_CallWalk().content(pickled))
+        spec = msgspec.structs.replace(spec, call=call)
+    elif spec.call is not None and spec.call.alias:
+        spec = msgspec.structs.replace(spec, call=spec.call.without_alias())
+    made = hashlib.sha256(parent.encode() + b"\0" + name.encode() + b"\0" + _encoder.encode(spec))
+    made.update(files)
+    key = made.hexdigest()[:_KEY_CHARS]
+    found = f"{parent}.{name}.{key}"
+    if len(found) > _ID_CHARS:  # deep below others: the key knows the parent
+        found = f"{name[: _ID_CHARS - _KEY_CHARS - 1]}.{key}"
+    return found
+
+
+class _CallWalk(Walk):
+    """Goes through a large argument that the calls of a map share only once."""
+
+    def content(self, value: Any) -> bytes:
+        if len(self._above) != _ARGUMENT_DEPTH or not is_reused(value):
+            return super().content(value)
+        return maps.once(value, "name", functools.partial(super().content, value))
+
+
+def is_call(job: str) -> bool:
+    """Whether the id is from `child_id`."""
+    return re.search(rf"\.[0-9a-f]{{{_KEY_CHARS}}}(-\d+)?$", job) is not None
+
+
+def variant_of(job: str, *salt: object) -> str:
+    """Another id for a call from `child_id`, of the same form."""
+    name, _, rest = job.rpartition(".")
+    key = hashlib.sha256(repr((job, salt)).encode()).hexdigest()[:_KEY_CHARS]
+    return f"{name}.{key}{rest[_KEY_CHARS:]}"
+
+
+@per_attempt
+def _made_by(attempt: int) -> dict[str, Iterator[int]]:  # noqa: ARG001 - each counts its own
+    return {}
+
+
+def renamed(spec: JobSpec, names: Mapping[str, str]) -> JobSpec:
+    """The job when it and its parents are called otherwise."""
+
+    def new(names_before: tuple[JobId, ...]) -> tuple[JobId, ...]:
+        return tuple([JobId(names.get(name, name)) for name in names_before])
+
+    call = spec.call and msgspec.structs.replace(spec.call, inputs=new(spec.call.inputs))
+    return msgspec.structs.replace(
+        spec, id=JobId(names[spec.id]), depends_on=new(spec.depends_on), call=call
+    )
