@@ -121,3 +121,46 @@ def test_large_jobs_behind_many_that_can_never_start_are_not_starved(
     world.work(30_000)
     assert None not in map(world.waited_ms, large)
     assert not world.state.runs[small].ended_ms
+
+
+@pytest.mark.parametrize("teams", [1, 4])
+def test_heads_in_order_agree_with_sorting_the_lanes_after_cancellations(teams: int) -> None:
+    world, rng = World(), random.Random(1)
+    runs = [
+        world.submit(
+            job("a", priority=rng.randint(1, 3), resources={"mem": rng.randint(1, 30)}),
+            name=f"p{rng.randrange(teams)}",
+            team=f"t{rng.randrange(teams)}",
+        )
+        for _ in range(150)
+    ]
+    queue = world.planner.queue
+    for run in rng.sample(runs, 70):
+        queue.discard(world.job(run, "a").seq)
+    lanes, found = list(queue.lanes.values())[::2], []
+    while rest := [lane for lane in lanes if lane not in found]:
+        found += map(queue.lane_of, queue.heads_in_order(rest))
+    assert found == sorted(lanes, key=queue.standing)
+
+
+def test_full_workers_are_not_searched_again_until_a_job_could_use_them() -> None:
+    def calls_for_a_new_size(workers: int) -> int:
+        world = World()
+        for number in range(workers):
+            world.join(f"w{number:03}", slots=4, mem=100)
+        # Without a slot, the end of such a job does not change its worker's load.
+        full = world.submit(
+            *(job(f"j{n}", resources={"slots": 0, "mem": 90}) for n in range(workers))
+        )
+        world.submit(job("first", resources={"mem": 20}))
+        assert len(world.plan()) == workers
+        world.submit(job("larger", resources={"mem": 30}))
+        placed, calls = counted(world.plan)
+        assert not placed
+        world.end(full, "j0")
+        assert world.plan() == [("first", "w000"), ("larger", "w000")]
+        world.submit(job("smaller", resources={"mem": 10}))
+        assert world.plan() == [("smaller", "w001")]
+        return calls
+
+    assert calls_for_a_new_size(100) == calls_for_a_new_size(10)

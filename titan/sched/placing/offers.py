@@ -1,19 +1,20 @@
 """Offers the room that comes free on workers to the parked lanes, in the order of the queue.
 
 Hundreds of lanes may fit into room that the first of them will take. They therefore stay parked, and
-each is woken only if a worker still has room for it when its turn comes.
+each is woken only if a worker still has room for it when its turn comes. They are ordered lazily, because
+after the first has taken its room, few of the others still fit.
 """
 
 from __future__ import annotations
 
-import heapq
 import math
 from collections.abc import Callable
-from itertools import filterfalse
+from itertools import chain
 
 from titan import limits
-from titan.sched.ready.lane import Lane, Room
-from titan.sched.ready.queue import ReadyQueue, Turn
+from titan.sched.ready.lane import Lane, Room, Standing
+from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.ready.queue import ReadyQueue
 from titan.sched.reserving.reservations import Reservations
 from titan.sched.work import COMPARISONS_PER_UNIT, DECISION
 from titan.sched.workers import filters
@@ -38,20 +39,18 @@ class Offers:
         self._offered: dict[WorkerLoad, dict[Lane, None]] = {}  # the lanes that fit each worker
         self._taken: WorkerLoad | None = None  # for which a lane was woken last
         self._woken: dict[Lane, list[WorkerLoad]] = {}  # with the workers that may have room for it
-        self._unranked: list[Lane] = []
-        self._turns: list[Turn] = []  # a heap
-        self._reranked = 0  # since a lane was last served
+        self._earliest: Standing | None = None  # no lane's turn comes before this
 
     def wake_lanes(self, *, work_max: float) -> None:
         """Wake lanes until the best lane of the queue is the next to be served, or the work is used up."""
         fleet, work = self._fleet, self._fleet.work
-        self._reranked = 0
         while work.done < work_max:
             if fleet.freed:
                 self._offer(fleet.loads[fleet.freed.popitem()[0]])
-            elif self._unranked:
-                self._rank_some()
-            elif not self._turns or not self._take_turn():
+                continue
+            if not self.pending or self._is_awake_lane_next():
+                break
+            if self._wake_first(work_max=work_max) and not fleet.freed:
                 break
         if not self.pending:
             self._offered.clear()
@@ -97,8 +96,8 @@ class Offers:
         elif lanes:
             fitting = dict.fromkeys(lanes)
             self._offered.setdefault(load, {}).update(fitting)
-            self._unranked += filterfalse(self.pending.__contains__, lanes)
             self.pending.update(fitting)
+            self._earliest = None
 
     def _fitting(self, load: WorkerLoad, room: Room) -> list[Lane]:
         """Filter the lanes of one pool, which ask for the same resources in the same order."""
@@ -109,17 +108,37 @@ class Offers:
         ]
         return room.fitting(free)
 
-    def _rank_some(self) -> None:
-        count = 1 + limits.PLAN_WORK_MAX // 8
-        lanes = self._unranked[-count:]
-        del self._unranked[-count:]
-        self._fleet.work.done += 2 * len(lanes) + len(self._turns) // COMPARISONS_PER_UNIT
-        parked = [lane for lane in lanes if lane.parked_in is not None]
-        for lane in lanes if len(parked) < len(lanes) else ():
-            if lane.parked_in is None:
-                del self.pending[lane]
-        self._turns += self._queue.early_standings(parked)
-        heapq.heapify(self._turns)
+    def _is_awake_lane_next(self) -> bool:
+        if self._earliest is None or (best := self._queue.best()) is None:
+            return False
+        return self._queue.standing(best) <= self._earliest
+
+    def _wake_first(self, *, work_max: float) -> bool:
+        """Let the lanes look at their offers in turn. Return whether one found a place and was woken."""
+        if self._taken is not None and len(self._offered) <= limits.LANES_WOKEN_AT_ONCE_MAX:
+            self._withdraw(self._taken)
+        self._taken, queue, work = None, self._queue, self._fleet.work
+        parked = [lane for lane in self.pending if lane.parked_in is not None]
+        if len(parked) < len(self.pending):
+            self.pending = dict.fromkeys(parked)
+        ordering = len(parked) * (1 + queue.standing_work) // COMPARISONS_PER_UNIT
+        work.done += ordering
+        for head in queue.heads_in_order(parked):
+            lane = queue.lane_of(head)
+            del self.pending[lane]
+            work.done += 2 + len(self._offered) // COMPARISONS_PER_UNIT
+            offered = [load for load, lanes in self._offered.items() if lane in lanes]
+            while offered and not self._may_take(lane, head, offered[-1]):
+                del self._offered[offered.pop()][lane]
+            if offered and lane.parked_in is not None:
+                queue.wake(lane)
+                self._taken, self._woken[lane] = offered[-1], offered
+                self._earliest = queue.standing(lane)
+                return True
+            # The next plan orders the lanes again, so that work must not use up this one.
+            if self._fleet.freed or work.done - ordering >= work_max:
+                break
+        return False
 
     def _withdraw(self, load: WorkerLoad) -> None:
         """A job has taken room on the worker. Drop all lanes at once that no longer fit anywhere."""
@@ -132,58 +151,15 @@ class Offers:
         }
         if fitting:
             self._offered[load] = fitting
-        left: dict[Lane, None] = {}
-        for lanes in self._offered.values():
-            left |= lanes
-            self._fleet.work.done += len(lanes) // COMPARISONS_PER_UNIT
-        self._turns = [turn for turn in self._turns if turn[3] in left] if left else []
-        self.pending = {lane: None for _, _, _, lane in self._turns}
-        heapq.heapify(self._turns)
+        self._fleet.work.done += sum(map(len, self._offered.values())) // COMPARISONS_PER_UNIT
+        left = chain.from_iterable(self._offered.values())
+        self.pending = dict.fromkeys(filter(self.pending.__contains__, left))
 
-    def _take_turn(self) -> bool:
-        """Let the first lane look at its offers. Return False if a lane that is awake is next."""
-        ranks, head, _, lane = self._turns[0]
-        best = self._queue.best()
-        if best is not None and self._queue.standing(best) < (ranks, head):
-            return False
-        if self._taken is not None and len(self._offered) <= limits.LANES_WOKEN_AT_ONCE_MAX:
-            self._withdraw(self._taken)
-            self._taken = None
-            return True
-        if head is None and lane.parked_in is not None:
-            self._fleet.work.done += self._queue.standing_work
-            heapq.heapreplace(self._turns, (*self._queue.standing(lane), lane.number, lane))
-            return True
-        self._fleet.work.done += len(self._offered) // COMPARISONS_PER_UNIT
-        offered = [load for load, lanes in self._offered.items() if lane in lanes]
-        while offered and lane.parked_in is not None and not self._may_take(lane, offered[-1]):
-            del self._offered[offered.pop()][lane]
-        if not offered or lane.parked_in is None:
-            heapq.heappop(self._turns)
-            del self.pending[lane]
-            return True
-        self._fleet.work.done += 3 * self._queue.standing_work
-        assert head is not None
-        known, now = (ranks, head), self._queue.standing(lane)
-        # As in `FairRace`, priorities always hold, and the ranks of many lanes only nearly.
-        is_close_enough = (
-            self._reranked >= limits.TURNS_RERANKED_MAX and now[1].urgency == known[1].urgency
-        )
-        if now > known and not is_close_enough:
-            self._reranked += 1
-            heapq.heapreplace(self._turns, (*now, lane.number, lane))
-            return True
-        heapq.heappop(self._turns)
-        del self.pending[lane]
-        self._queue.wake(lane)
-        self._taken, self._woken[lane] = offered[-1], offered
-        return now <= known
-
-    def _may_take(self, lane: Lane, load: WorkerLoad) -> bool:
+    def _may_take(self, lane: Lane, head: ReadyJob, load: WorkerLoad) -> bool:
         self._fleet.work.done += 1
         if load.is_closed or filters.lacks_room(load, lane.need, queued=True):
             return False
         self._fleet.work.done += DECISION
-        if self._reservations.keeps_out(lane, self._queue.head(lane), load):
+        if self._reservations.keeps_out(lane, head, load):
             return False
         return self._has_place(load, lane)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from operator import attrgetter
-from typing import Final
+from typing import Any, Final
 
 _CLOCK: Final = attrgetter("clock")
 
@@ -30,7 +30,7 @@ class Account:
         self.share = share
         self.children: dict[str, Account] = {}
         self.waiting: dict[Account, None] = {}  # children with ready jobs
-        self.lines = 0  # in which it has ready jobs
+        self.lines: dict[Any, Any] = {}  # its branch in each `FairLine` with its jobs, by root
         self.ready = 0  # of a team: how many, for people
         self.charges = 0  # its attempts and proposals
         self.slots = 0  # that those occupy
@@ -51,14 +51,14 @@ class Account:
         self.rank = self.clock + (self.slots * horizon_ms + self.queued) / self.share
         self.peak = max(self.peak, self.rank)
 
-    def start_waiting(self) -> None:
+    def start_waiting(self, root: object, *, branch: object) -> None:
         """It has ready jobs in one more line. It has saved nothing while it wanted nothing.
 
         It begins level with those who get turns or have come since the last. Other clocks stand still:
         a stream of newcomers that began there would go before everybody else for ever.
         """
-        self.lines += 1
-        if self.lines > 1 or self.parent is None:
+        self.lines[root] = branch
+        if len(self.lines) > 1 or self.parent is None:
             return
         rivals = self.parent.waiting
         moving = [one.clock for one in rivals if one.sets_pace or one is self.parent.arrival]
@@ -74,9 +74,9 @@ class Account:
         self.served_at, self.sets_pace = self.clock, True
         self.parent.arrival = None
 
-    def stop_waiting(self) -> None:
+    def stop_waiting(self, root: object) -> None:
         """In one line less."""
-        self.lines -= 1
+        del self.lines[root]
         if not self.lines and self.parent is not None:
             del self.parent.waiting[self]
             self.ready = 0  # also if some were of runs that are forgotten

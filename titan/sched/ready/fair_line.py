@@ -6,7 +6,8 @@ nothing is kept sorted by them: a look compares the siblings that wait here, how
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import heapq
+from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Final
 
@@ -15,6 +16,7 @@ from titan.sched.ready.priority_line import PriorityLine, ReadyJob
 from titan.sched.ready.turns import Turns
 
 _TURN: Final = attrgetter("urgency", "account.rank", "account.number")
+_RANK: Final = attrgetter("rank", "number")
 _URGENCY: Final = attrgetter("urgency")
 
 
@@ -68,10 +70,32 @@ class FairLine:
             ranks += account.rank, account.number
         return ranks, self._lines[leaf].first()
 
-    def best_ranks(self, teams: list[Account]) -> tuple[float, ...]:
-        """Return a cheap lower bound of the standing, given all waiting teams in their order."""
-        team = next(filter(self._root.branches.__contains__, teams))
-        return self._root.urgency, team.rank, team.number
+    @staticmethod
+    def in_order(lines: list[FairLine]) -> Iterator[ReadyJob]:
+        """Yield the first entry of each of the most urgent lines, by their standing.
+
+        It descends the accounts, so it reads the entries of one only when its turn has come.
+        """
+        left = {line._root: line for line in lines}
+        urgency = min(map(_URGENCY, left))
+        for leaves in _leaves_in_order(lines[0]._turns.root, left, urgency=urgency):
+            heap = [
+                (left[root]._lines[leaf].first(), at, root)
+                for at, (root, leaf) in enumerate(leaves.items())
+            ]
+            heapq.heapify(heap)
+            while heap:
+                first, at, root = heapq.heappop(heap)
+                if left[root]._is_live(first):
+                    del left[root]
+                    yield first
+                elif (live := left[root]._first_at(leaves[root])) and live.urgency == urgency:
+                    heapq.heappush(heap, (live, at, root))
+
+    def _first_at(self, leaf: _Branch) -> ReadyJob | None:
+        if leaf in self._lines:
+            self._drop_stale(leaf)
+        return self._lines[leaf].first() if leaf in self._lines else None
 
     def has_team(self, team: str) -> bool:
         """Whether the team has entries here, including stale ones."""
@@ -94,7 +118,7 @@ class FairLine:
         for account in lowest.path:
             if account not in branch.branches:
                 branch.branches[account] = _Branch(account, branch, urgency=urgency)
-                account.start_waiting()
+                account.start_waiting(self._root, branch=branch.branches[account])
                 self._chosen = None
             branch = branch.branches[account]
             if urgency < branch.urgency:
@@ -137,6 +161,24 @@ class FairLine:
                 branch.urgency = min(map(_URGENCY, branch.branches.values()))
             elif branch not in self._lines:
                 del branch.parent.branches[branch.account]
-                branch.account.stop_waiting()
+                branch.account.stop_waiting(self._root)
             branch = branch.parent
         branch.urgency = min(map(_URGENCY, branch.branches.values()), default=0)
+
+
+def _leaves_in_order(
+    parent: Account, lines: dict[_Branch, FairLine], *, urgency: int
+) -> Iterator[dict[_Branch, _Branch]]:
+    """For each lowest account, yield its leaves of this urgency in these lines. All are keyed by root."""
+    for account in sorted(parent.waiting, key=_RANK):
+        own = account.lines
+        shared = (
+            filter(lines.__contains__, own)
+            if len(own) < len(lines)
+            else filter(own.__contains__, lines)
+        )
+        roots = (root for root in shared if own[root].urgency == urgency)
+        if not account.children:
+            yield {root: own[root] for root in roots}
+        elif any(roots):
+            yield from _leaves_in_order(account, lines, urgency=urgency)

@@ -37,8 +37,10 @@ class Lane:
         "checked",
         "entered",
         "first_amounts",
+        "has_changed",
         "is_of_services",
         "key",
+        "known_head",
         "last_amount",
         "limit",
         "line",
@@ -49,7 +51,6 @@ class Lane:
         "passed",
         "port",
         "prefers",
-        "ranked",
         "service",
         "size",
         "unreserved_ms",
@@ -72,7 +73,8 @@ class Lane:
         ] = {}  # there its head would starve jobs: `run_services.py`
         self.line: PriorityLine | FairLine = PriorityLine()  # with stale entries
         self.entered: ReadyJob | None = None  # the head it competes with
-        self.ranked: Standing | None = None  # cached until its jobs change, unless turns decide
+        self.known_head: ReadyJob | None = None  # until its jobs change, unless turns decide
+        self.has_changed = True  # jobs have come or gone since its reservation last looked
         self.size = 0  # live entries
         self.parked_in: Room | None = None  # the waiting room, while parked
         self.parked_with: ReadyJob | None = None  # the head that found no room

@@ -11,7 +11,6 @@ from __future__ import annotations
 import heapq
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from operator import attrgetter
 from typing import cast
 
 from msgspec.structs import replace
@@ -29,9 +28,6 @@ from titan.sched.ready.priority_line import PriorityLine, ReadyJob
 from titan.sched.ready.turns import Flow, Turns
 from titan.sched.work import DECISION
 from titan.spec.worker_policy import JobTraits
-
-# The parts of a standing, or only its first ranks and None; then the lane's number, and the lane.
-Turn = tuple[tuple[float, ...], ReadyJob | None, int, Lane]
 
 
 class ReadyQueue:
@@ -87,7 +83,7 @@ class ReadyQueue:
         )
         is_first = lane.line.add(entry)
         lane.size += 1
-        lane.ranked = None
+        lane.known_head, lane.has_changed = None, True
         self._where[entry.seq] = (entry, lane)
         if self.turns is not None:
             self.turns.team_of(entry.run).ready += 1
@@ -105,7 +101,7 @@ class ReadyQueue:
             self.turns.team_of(entry.run).ready -= 1
             self._has_left(entry, lane)
         lane.size -= 1
-        lane.ranked = None
+        lane.known_head, lane.has_changed = None, True
         if lane.behind:
             self._let_go_on(lane)  # the job may have been the one to which they left a place
         if lane.size == 0:
@@ -135,14 +131,16 @@ class ReadyQueue:
 
     def head(self, lane: Lane) -> ReadyJob:
         """The lane's most urgent job."""
-        if lane.ranked is not None:
-            return lane.ranked[1]
+        if lane.known_head is not None:
+            return lane.known_head
         line = lane.line
         first = line.first()
         while not self._is_live(first, lane):
             assert isinstance(line, PriorityLine)
             line.drop(first)
             first = line.first()
+        if self.turns is None:
+            lane.known_head = first
         return first
 
     def samples(self, lane: Lane) -> list[ReadyJob]:
@@ -151,23 +149,20 @@ class ReadyQueue:
 
     def standing(self, lane: Lane) -> Standing:
         """Return the key by which the lane compares with others. The lowest goes first."""
-        if self.turns is not None:
-            return lane.standing()
-        if lane.ranked is None:
-            lane.ranked = (), self.head(lane)
-        return lane.ranked
+        return ((), self.head(lane)) if self.turns is None else lane.standing()
 
-    def early_standings(self, lanes: list[Lane]) -> list[Turn]:
-        """Return keys for a heap of many lanes. No lane's turn comes earlier than its key says."""
-        if self.turns is None:
-            return [
-                ((), (lane.ranked or self.standing(lane))[1], lane.number, lane) for lane in lanes
-            ]
-        teams = sorted(self.turns.root.waiting, key=attrgetter("rank", "number"))
-        return [
-            (cast("FairLine", lane.line).best_ranks(teams), None, lane.number, lane)
-            for lane in lanes
-        ]
+    def heads_in_order(self, lanes: list[Lane]) -> Iterator[ReadyJob]:
+        """Yield the heads by their standing, during which no job may come or go.
+
+        Under fair share it ends after the highest priority, whose entries may all have been stale.
+        """
+        if self.turns is not None and lanes:
+            yield from FairLine.in_order(cast("list[FairLine]", [lane.line for lane in lanes]))
+            return
+        heads = [lane.known_head or self.head(lane) for lane in lanes]
+        heapq.heapify(heads)
+        while heads:
+            yield heapq.heappop(heads)
 
     @property
     def standing_work(self) -> int:
@@ -240,7 +235,7 @@ class ReadyQueue:
             assert isinstance(lane.line, PriorityLine)
             line = self._fair_line(lane)
             line.adopt(lane.line, turns.open(self.flow))
-            lane.line, lane.ranked = line, None
+            lane.line, lane.known_head = line, None
             self.fair_race.enter(lane)
 
     def stop_turns(self) -> None:
@@ -309,6 +304,7 @@ class ReadyQueue:
         copy = replace(entry)  # the line may still hold the entry itself, as a stale one
         lane.line.add(copy)
         lane.size += 1
+        lane.has_changed = True
         assert self.turns is not None
         self.turns.team_of(entry.run).ready += 1
         self.discard(entry.seq)

@@ -49,19 +49,23 @@ class Window(msgspec.Struct):
     start_ms: int = 0  # later than that if one that has passed is late
     is_known: bool = True  # whether every estimate behind `start_ms` has grounds
 
-    def take(self, amounts: Amounts, *, sign: int = 1) -> None:
+    def take(self, amounts: Amounts) -> None:
         """Count what will still be taken when the reserved job starts."""
         for name, amount in amounts:
             if name in self.spare:
-                self.spare[name] -= sign * amount
+                self.spare[name] -= amount
 
     def wait_for(self, occupant: Occupant) -> None:
         """Count on its end."""
-        if any(amount and self.spare.get(name, 0) < 0 for name, amount in occupant.amounts):
+        spare, is_awaited = self.spare, False
+        for name, amount in occupant.amounts:
+            if amount and name in spare:
+                is_awaited |= spare[name] < 0
+                spare[name] += amount
+        if is_awaited:
             self.awaited[occupant.job] = None
             self.start_ms = max(self.start_ms, occupant.left.ms)
             self.is_known &= occupant.left.is_known
-        self.take(occupant.amounts, sign=-1)
 
     @property
     def fits(self) -> bool:
@@ -91,11 +95,11 @@ def window_of(
         window.wait_for(one)
     first = [one for one in occupants if one.job not in passed and one.left.ms < FOREVER_MS]
     # While one of the first must end, jobs that pass come and go without bringing the start nearer.
-    window.watched = [
-        one.job
-        for one in (before + first if window.fits else first)
-        if any(amount and name in scarce for name, amount in one.amounts)
-    ]
+    for occupant in before + first if window.fits else first:
+        for name, amount in occupant.amounts:
+            if amount and name in scarce:
+                window.watched.append(occupant.job)
+                break
     for one in sorted(first, key=attrgetter("left")):
         if window.fits:
             break

@@ -51,6 +51,7 @@ class Reservation(msgspec.Struct, eq=False):
     workers: dict[WorkerId, dict[JobKey, Pass]] = {}  # each with the jobs that have passed there
     windows: dict[WorkerId, Window] = {}  # computed once per plan
     reviewed_ms: int = 0
+    lane: Lane | None = None  # from which `head` was last taken
     idle: IdleLimit = msgspec.field(default_factory=IdleLimit)
 
     def nth(self, time_ms: Callable[[Window], int]) -> Window:
@@ -99,16 +100,25 @@ class Reservations:
     def advance(self, now_ms: int) -> None:
         """A plan begins. Estimates change with time, so at each review the refused jobs ask again."""
         self._now_ms, self._passing = now_ms, None
-        for one in list(self.by_lane.values()):
-            one.windows = {}
-            lane = self._queue.lanes.get(one.key)
-            if not self._is_waiting(one, lane) or self._has_lost_worker(one):
-                self._release(one)
-                continue
-            if lane is not None:
-                one.head = self._queue.head(lane)
-        if now_ms >= self.review_at_ms:
+        is_due = now_ms >= self.review_at_ms
+        # Turns change a lane's head but not its priority, so only limits need the exact head.
+        checks_all = (
+            self._fleet.has_lost_workers or self._queue.throttled or (is_due and self._queue.turns)
+        )
+        self._fleet.has_lost_workers = False
+        for reservation in list(self.by_lane.values()):
+            reservation.windows = {}
+            if checks_all or reservation.lane is None or reservation.lane.has_changed:
+                self._follow_lane(reservation)
+        if is_due:
             self._review()
+
+    def _follow_lane(self, reservation: Reservation) -> None:
+        lane = reservation.lane = self._queue.lanes.get(reservation.key)
+        if not self._is_waiting(reservation, lane) or self._has_lost_worker(reservation):
+            self._release(reservation)
+        elif lane is not None:
+            reservation.head, lane.has_changed = self._queue.head(lane), False
 
     def _review(self) -> None:
         """Review as many reservations as the work allows, beginning with the longest overdue."""
@@ -177,7 +187,7 @@ class Reservations:
                 self._release(other)
             own.workers.setdefault(load.id, {})
             self._fleet.reserved[load.id] = lane.key
-        own.windows = {}
+        own.windows, own.lane = {}, None
         self.by_lane[lane.key] = own
 
     # --- what placement asks -------------------------------------------------------------------

@@ -22,21 +22,25 @@ from titan.sched.workers.worker_load import FULL, OUT_OF_USE, Clock, WorkerLoad
 from titan.spec.gpu_shares import taken
 
 Veto = Callable[[WorkerLoad], bool]
+_Entry = tuple[int, WorkerId, WorkerLoad]  # with the load that it had then
 
 
 class Pool:
     """The workers that offer one shape, least loaded first. Entries go stale instead of moving."""
 
-    __slots__ = ("_aside", "_heap", "_narrowed", "_work", "members", "parked", "shape")
+    __slots__ = ("_aside", "_heap", "_least", "_narrowed", "_work", "members", "parked", "shape")
 
     def __init__(self, shape: Shape, *, work: Work) -> None:
         self.shape = shape
         self._work = work
         self.members: dict[WorkerId, WorkerLoad] = {}
         self.parked = Room()  # lanes that wait for room here
-        self._heap: list[tuple[int, WorkerId, WorkerLoad]] = []
-        self._aside: list[tuple[int, WorkerId, WorkerLoad]] = []
-        self._narrowed: list[tuple[int, WorkerId, WorkerLoad]] | None = None  # until `restore`
+        self._heap: list[_Entry] = []
+        self._aside: list[_Entry] = []
+        self._narrowed: list[_Entry] | None = None  # until `restore`
+        # The smallest amounts asked for since the pool was first full. Members with less room leave
+        # the heap until they change.
+        self._least: dict[str, int] = {}
 
     def admits(self, load: WorkerLoad) -> bool:
         """Whether the worker accepts such jobs, offers the tags and has any of each resource."""
@@ -68,6 +72,8 @@ class Pool:
         `queued` lets the job wait on the worker, so free slots do not matter. Members without room
         are set aside until `restore`: jobs of equal need that follow do not look at them again.
         """
+        if self._least and self._narrowed is None:
+            self._make_visible(need)
         heap = self._heap if self._narrowed is None else self._narrowed
         while heap:
             level, _, load = heap[0]
@@ -93,16 +99,40 @@ class Pool:
         members = [load for load in loads if load.id in self.members and not load.is_closed]
         self._narrowed = sorted((load.level, load.id, load) for load in members)
 
-    def _narrow(self, need: Need) -> list[tuple[int, WorkerId, WorkerLoad]]:
+    def _narrow(self, need: Need) -> list[_Entry]:
         """Return a heap of the entries with enough free resources. In a full fleet, this scan is far
         cheaper than taking every member off the heap and putting it back."""
+        self._work.done += 6 * len(self._heap) // COMPARISONS_PER_UNIT  # each is a cache miss
+        amounts = {name: n for name, n in need.others if name not in filters.CARD_RESOURCES}
+        if not self._least and not need.overlap:
+            self._least = dict(amounts)
+        self._heap, self._aside = self._keep_useful(self._heap), self._keep_useful(self._aside)
+        heapq.heapify(self._heap)
         entries = list(self._heap)
-        self._work.done += 6 * len(entries) // COMPARISONS_PER_UNIT  # each is a cache miss
-        for name, amount in need.others:
-            if name not in filters.CARD_RESOURCES:
-                entries = [entry for entry in entries if entry[2].room_for(name) >= amount]
+        for name, amount in amounts.items():
+            entries = [entry for entry in entries if entry[2].room_for(name) >= amount]
         heapq.heapify(entries)
         return entries
+
+    def _keep_useful(self, entries: list[_Entry]) -> list[_Entry]:
+        useful = []
+        for entry in entries:
+            load = entry[2]
+            for name, least in self._least.items():
+                if load.room_for(name) < least:
+                    load.is_left_out = True
+                    break
+            else:
+                useful.append(entry)
+        return useful
+
+    def _make_visible(self, need: Need) -> None:
+        """Bring back the members that left the heap if the job could use them."""
+        smaller = {name: n for name, n in need.others if n < self._least.get(name, 0)}
+        if smaller or need.overlap:  # such a call needs no room where it can join a process
+            self._least = {} if need.overlap else self._least | smaller
+            self._work.done += 6 * len(self.members) // COMPARISONS_PER_UNIT
+            self.compact()
 
     def restore(self) -> None:
         """Bring back what `pick` set aside."""
@@ -128,6 +158,7 @@ class Fleet:
         self.roomy: dict[WorkerId, None] = {}  # open, with a free slot
         self.resting: dict[WorkerId, None] = {}
         self.reserved: dict[WorkerId, LaneKey] = {}  # kept by `reserving/reservations.py`
+        self.has_lost_workers = False  # one has closed or gone since the reservations last looked
         self.kept: dict[WorkerId, list[Hold]] = {}  # `placing/kept.py`; also of unknown workers
         # By kind, the workers that take work and have a shared process with room; and the reverse.
         self.joinable: dict[str, dict[WorkerId, None]] = {}
@@ -183,7 +214,7 @@ class Fleet:
         """Forget a worker; answers what was known of it."""
         load = self.loads.pop(worker, None)
         if load is not None:
-            load.level = OUT_OF_USE
+            load.level, self.has_lost_workers = OUT_OF_USE, True
             for pool in self._pools_of.pop(worker):
                 del pool.members[worker]
             self.crowded.pop(worker, None)
@@ -372,9 +403,9 @@ class Fleet:
             self.crowded[load.id] = None
         else:
             self.crowded.pop(load.id, None)
-        if level == load.level:
+        if level == load.level and not load.is_left_out:
             return
-        load.level = level
+        load.level, load.is_left_out = level, False
         if OUT_OF_USE < level < FULL:
             self.roomy[load.id] = None
         else:
@@ -382,6 +413,8 @@ class Fleet:
         if level != OUT_OF_USE:
             for pool in self._pools_of[load.id]:
                 pool.push(load)
+        else:
+            self.has_lost_workers = True
 
     def _index_processes(self, worker: WorkerId, kinds: tuple[str, ...]) -> None:
         if kinds == self._joinable_on.get(worker, ()):

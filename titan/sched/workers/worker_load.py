@@ -51,6 +51,7 @@ class WorkerLoad:
         "free",
         "held",
         "id",
+        "is_left_out",
         "kept",
         "lenders",
         "lent",
@@ -115,6 +116,7 @@ class WorkerLoad:
         self.started: dict[AttemptId, None] = {}  # what the worker said it has started
         self.shared = SharedProcesses()
         self.level = OUT_OF_USE
+        self.is_left_out = False  # of the heap of some pool, for lack of room
         self.rooms: list[Room] = []  # the parked lanes of each pool that it is in
         self.waiting = Room()  # lanes that want this worker and no other
 
