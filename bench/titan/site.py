@@ -37,17 +37,24 @@ from chaos.launcher import Issuer
 from titan.api.base import Command
 from titan.api.commands import VERSION, encode_command
 from titan.api.jobs import FinishAttempt
-from titan.api.pipeline_changes import ApplyPipelineChanges
+from titan.api.pipeline_changes import (
+    ApplyPipelineChanges,
+    PlanPipelineChanges,
+    StagePipelineChanges,
+    Step,
+)
 from titan.api.pipelines import SavePipeline
-from titan.api.runs import SubmitRun
+from titan.api.runs import AddJobs, SubmitRun
 from titan.api.schedules import SetSchedule
 from titan.api.security import AddAccessToken, HandOver, SetUser
 from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.api.workers import JoinWorker
+from titan.cli.saved.pipeline_changes import STAGED_PART_BYTES, _parts
 from titan.fsm.kernel.outcomes import Applied
 from titan.ids import JobId, WorkerId, run_id_of
 from titan.master import app
+from titan.master.access.gateway import LOCAL
 from titan.master.process.config import MasterConfig
 from titan.master.process.slices import in_slices
 from titan.master.wiring import Master
@@ -55,6 +62,7 @@ from titan.sched.workers.liveness import Leases
 from titan.security.own_files import OwnFiles
 from titan.security.tokens import ACCESS, Token
 from titan.spec.model import Concurrency, JobSpec, ScheduleSpec, TriggerSpec
+from titan.wire.messages import Read, Write, WriteDone
 from titan.wire.room import make_room
 
 T = TypeVar("T")
@@ -65,7 +73,7 @@ OTHER_PAGES = (
     "namespaces", "gates", "services", "dead", "usage",
 )  # fmt: skip
 _TRIGGERS = {"input": TriggerSpec(on="key", what="input")}
-PARTS = ("jobs", "sync", "changes", "pages", "dashboards", "snapshot", "schedules")
+PARTS = ("jobs", "sync", "changes", "pages", "dashboards", "snapshot", "schedules", "large_sync")
 
 
 class Site:
@@ -88,7 +96,11 @@ class Site:
         submit = self.master.proposer.submit_encoded
         while batch := list(islice(rest, 100)):
             answers = [
-                submit(encode_command(command), namespace=names[number % len(names)])
+                submit(
+                    encode_command(command),
+                    namespace=names[number % len(names)],
+                    is_long=command.is_long,
+                )
                 for number, command in batch
             ]
             for settled in await asyncio.gather(*answers):
@@ -160,6 +172,25 @@ class Site:
                 SetTriggers(pipeline=f"p{number}", triggers=triggers),
             )
         await self.commit([(0, ApplyPipelineChanges(steps=tuple(steps)))])
+
+    async def plan_sync(self, parts: list[tuple[Step, ...]]) -> None:
+        """Plan a sync of a further namespace."""
+        for steps in parts:
+            query = msgspec.msgpack.encode(PlanPipelineChanges(steps=steps))
+            await self.master.reads.read(Read(query=query, namespace="large"), LOCAL)
+
+    async def apply_sync(self, parts: list[tuple[Step, ...]]) -> None:
+        """Stage and apply a sync of that namespace."""
+        stages = [
+            StagePipelineChanges(batch="b", part=n, steps=part) for n, part in enumerate(parts)
+        ]
+        for command in (*stages, ApplyPipelineChanges(batch="b", parts=len(parts))):
+            encoded, began_s = encode_command(command), time.thread_time()
+            write = Write(client="", request=0, floor=0, command=encoded, namespace="large")
+            done = await self.master.writes.write(write, LOCAL)
+            assert isinstance(done, WriteDone)
+            assert not done.rejected, done
+        print(f"other writes waited for {time.thread_time() - began_s:.1f} s of CPU time")
 
     async def fire(self, count: int) -> None:
         """Let that many schedules come due in the same second."""
@@ -354,10 +385,37 @@ class Benchmark:
     async def _sync(self, site: Site) -> None:
         await report("a sync of one namespace", site.sync(self.scaled(10_000)))
 
+    async def _large_sync(self, site: Site) -> None:
+        count = self.scaled(10_000)
+        for commit in ("new", "changed"):
+            dated = {"after": TriggerSpec(on="date", what="", upstream=(commit,))}
+            groups = (
+                (
+                    _pipeline(number, description=commit),
+                    _schedule(number, "0 0 29 2 *"),
+                    SetTriggers(pipeline=f"p{number}", triggers={} if number % 5 else dated),
+                )
+                for number in range(count)
+            )
+            parts = [part async for (part,) in in_slices(_parts(groups), size=1)]
+            await report(f"planning {count} {commit} pipelines", site.plan_sync(parts))
+            staged = _parts(
+                ((step,) for part in parts for step in part), bytes_max=STAGED_PART_BYTES
+            )
+            parts = [part async for (part,) in in_slices(staged, size=1)]
+            await report(f"syncing {count} {commit} pipelines", site.apply_sync(parts))
+
     async def _changes(self, site: Site) -> None:
         jobs = (JobSpec(id=JobId("web"), shell=b"true", type="service"),)
         deploy = DeployServices(run=run_id_of(10**9), name="web", jobs=jobs, wait_ms=600_000)
         await report("a service's deploy", site.commit([(0, deploy)]))
+        oldest = next(
+            run
+            for run in site.term.state.runs.values()
+            if run.namespace == "default" and not run.ended_ms
+        )
+        added = AddJobs(run=oldest.id, jobs=(msgspec.structs.replace(jobs[0], id="api"),))
+        await report("an old run's first service", site.commit([(0, added)]))
         hand_over = HandOver(name="former", successor="ops")
         await report("handing over a user's work", site.commit([(0, hand_over)]))
 

@@ -32,6 +32,9 @@ class Keys:
         self.keys: list[str] = []
         self.digest = bytes(32)
 
+    def advance(self, index: int, payload: bytes) -> bool:
+        return True
+
     def apply(self, index: int, payload: bytes) -> int:
         self.keys.append(payload.decode())
         self.digest = hashlib.sha256(self.digest + payload).digest()

@@ -75,7 +75,7 @@ class _Blind:
 def _apply_is_repeated_after_an_error() -> None:
     from titan.consensus.applier import Applier
 
-    Applier._apply_payload = lambda self, index, payload: self._machine.apply(index, payload)  # type: ignore[method-assign]
+    Applier._call = lambda _, method, index, command: method(index, command[1:])  # type: ignore[method-assign]
 
 
 CODE: Final[dict[str, Callable[[], None]]] = {

@@ -60,6 +60,12 @@ class Machine:
         self.digest = bytes(32)
         self.history: list[tuple[int, bytes]] = []
         self.freezing: Freezing | None = None
+        self.stays_partial = False  # an entry for the key `long` is not completed
+        self.is_partial = False
+
+    def advance(self, index: int, payload: bytes) -> bool:
+        self.is_partial = self.stays_partial and payload.startswith(b"long=")
+        return not self.is_partial
 
     def apply(self, index: int, payload: bytes) -> Any:
         assert self.freezing is None or self.freezing.steps_left <= 0, "applied while freezing"
@@ -70,12 +76,13 @@ class Machine:
         return index
 
     def freeze(self) -> Freezing:
+        assert not self.is_partial, "a snapshot of half an entry"
         self.freezing = Freezing([msgpack.packb([dict(self.data), self.digest])], steps=3)
         return self.freezing
 
     def restore(self, blocks: Iterable[bytes]) -> None:
         self.data, self.digest = msgpack.unpackb(b"".join(blocks))
-        self.freezing = None
+        self.freezing, self.is_partial = None, False
 
 
 class Node:

@@ -139,3 +139,22 @@ def test_without_a_readable_snapshot_the_member_does_not_start() -> None:
     c["A"].disk.names_now[str(newest)].data[40] ^= 1
     assert not c.restart("A")
     assert "snapshot" in str(c.fatal[0][1])
+
+
+def test_a_long_entry_keeps_its_leader_and_delays_snapshots_and_reads(monkeypatch) -> None:
+    monkeypatch.setattr("titan.limits.APPLY_ROUND_S", 0)
+    c = Cluster()
+    c.elect("A")
+    leader = c["A"]
+    term, leader.machine.stays_partial = leader.live.core.term, True
+    waiting = [leader.propose("long=1"), leader.propose("later=1")]
+    assert c.run(1, until=lambda: leader.machine.is_partial)
+    waiting.append(leader.read())
+    leader.live.core.request_compaction()
+    c.run(3)
+    assert (leader.is_leader, leader.live.core.term) == (True, term)
+    assert not any(waiter.is_ok for waiter in waiting)
+    assert not leader.live.counters["snapshot begun"]
+    leader.machine.stays_partial = False
+    assert c.run(1, until=lambda: all(waiter.is_ok for waiter in waiting))
+    assert leader.live.counters["snapshot begun"] == 1

@@ -150,6 +150,7 @@ from titan.api.workers import (
     SettleLaunch,
     SetWorkerMode,
 )
+from titan.fsm.cluster.definition_plan import revision_of
 from titan.fsm.graph import submitted
 from titan.fsm.kernel.handlers import UNBOUNDED
 from titan.fsm.machine import Machine
@@ -1162,7 +1163,8 @@ def _change_pipelines(state: State, dice: Dice) -> Command:
     steps = tuple(dice.choices(possible, k=dice.randrange(1, 4)))
     staged = len(state.pipeline_batches["b"].parts) if "b" in state.pipeline_batches else 0
     if dice.random() < 0.3:
-        return StagePipelineChanges(batch="b", part=staged, steps=steps)
+        revisions = {name: revision_of(state, name)} if state.version >= Since.LARGE_SYNCS else {}
+        return StagePipelineChanges(batch="b", part=staged, steps=steps, revisions=revisions)
     batch = dice.choice([{}, {"batch": "b", "parts": staged}])
     return ApplyPipelineChanges(
         steps=steps, base_versions=dice.choice([{}, {}, {name: 1}]), **batch

@@ -58,6 +58,9 @@ class Newer:
 
     digest = bytes(32)
 
+    def advance(self, index: int, payload: bytes) -> bool:
+        return True
+
     def apply(self, index: int, payload: bytes) -> None:
         pass
 

@@ -9,6 +9,7 @@ import pytest
 from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.commands import Entry, decode_entry, encode_command
 from titan.api.coordination import KvPut
+from titan.api.security import HandOver
 from titan.consensus.api import RaftStatus, Role
 from titan.errors import DiskFull, LimitExceeded, NotLeader, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -261,3 +262,15 @@ async def test_what_waits_for_a_settled_run_hears_of_the_end_of_the_reign() -> N
     log.commit(2, busy=("a",))
     with pytest.raises(NotLeader):
         await late
+
+
+async def test_a_long_command_has_an_entry_of_its_own() -> None:
+    log = HeldLog()
+    proposer = await leading(log)
+    short, long = KvPut(key="k", value=b""), HandOver(name="ann", pause=True)
+    for command in (short, short, long, short, short):
+        proposer.submit(command)
+    for at in (1, 2, 3):
+        await turn()
+        log.commit(at)
+    assert [len(entry.proposals) for entry in log.entries[1:]] == [2, 1, 2]

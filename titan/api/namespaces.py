@@ -16,6 +16,7 @@ class RemoveNamespace(ClientCommand, frozen=True, kw_only=True, tag="namespace.r
     """Forget a namespace that holds nothing, and who did what in it."""
 
     growth = Growth.NONE
+    is_long = True
     rules = Rules(Can.OPERATE, CLUSTER, Audit("cluster", "namespace {cmd.name}", "removed"))
     since: ClassVar[int] = Since.NAMESPACES
     name: str

@@ -12,6 +12,7 @@ from titan.api.rules import Can, Rules, named
 from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.api.triggers import SetTriggers
 from titan.spec.version_gates import Since
+from titan.spec.versions import Since10
 
 Step = SavePipeline | DeletePipeline | SetSchedule | DeleteSchedule | SetTriggers
 
@@ -25,11 +26,13 @@ class StagePipelineChanges(ClientCommand, frozen=True, kw_only=True, tag="pipeli
     """One part of a change that is too large for one log entry. It has no effect until it is applied."""
 
     rules = Rules(Can.SAVE_PIPELINES, named("batch", parts="steps"), audit=None)
+    is_long = True
     since: ClassVar[int] = Since.PIPELINE_CHANGES
 
     batch: str  # a random id
     part: int  # 0, 1, 2, …
     steps: tuple[Step, ...]
+    revisions: Since10[dict[str, str]] = {}  # added to those of `ApplyPipelineChanges`
 
 
 class ApplyPipelineChanges(ClientCommand, frozen=True, kw_only=True, tag="pipeline.apply"):
@@ -40,6 +43,7 @@ class ApplyPipelineChanges(ClientCommand, frozen=True, kw_only=True, tag="pipeli
     """
 
     rules = Rules(Can.SAVE_PIPELINES, named("batch", parts="steps"), audit=None, caller="owner")
+    is_long = True
     since: ClassVar[int] = Since.PIPELINE_CHANGES
 
     steps: tuple[Step, ...] = ()

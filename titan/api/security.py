@@ -97,6 +97,7 @@ class SetUser(ClientCommand, frozen=True, kw_only=True, tag="security.user"):
     """Add a person, or change one. What is None stays as it is."""
 
     _audit = Audit("user", "{cmd.name}", lambda cmd, _: cmd.role or "changed")
+    is_long = True
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 3
     name: str
@@ -115,6 +116,7 @@ class RemoveUser(ClientCommand, frozen=True, kw_only=True, tag="security.remove_
 
     growth = Growth.NONE
     _audit = Audit("user", "{cmd.name}", lambda cmd, _: ", ".join(["removed", *_handed_over(cmd)]))
+    is_long = True
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 3
     name: str
@@ -128,6 +130,7 @@ class HandOver(ClientCommand, frozen=True, kw_only=True, tag="security.hand_over
 
     _audit = Audit("user", "{cmd.name}", lambda cmd, _: ", ".join(_handed_over(cmd)))
     growth = Growth.NONE
+    is_long = True
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, _audit)
     since: ClassVar[int] = 7
     name: str

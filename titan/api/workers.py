@@ -139,6 +139,7 @@ class ConfirmWorkerOff(ClientCommand, frozen=True, kw_only=True, tag="worker.off
 
     growth = Growth.NONE
     rules = Rules(Can.OPERATE, CLUSTER, Audit("worker", "{cmd.worker}", "confirmed off"))
+    is_long = True
     since: ClassVar[int] = 8
     worker: str
 

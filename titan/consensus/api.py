@@ -79,6 +79,12 @@ class Freeze(Protocol):
 class ReplicatedMachine(Protocol):
     """The deterministic machine behind the log."""
 
+    def advance(self, index: int, payload: bytes) -> bool:
+        """Apply a part of a long entry. True when the rest is short, and `apply` must follow at once.
+
+        Until then, the member applies no other entry and takes no snapshot, but may `restore` one.
+        """
+
     def apply(self, index: int, payload: bytes) -> Any:
         """Apply one committed payload. Total: an exception here is fatal for the process."""
 

@@ -37,6 +37,10 @@ class Applier:
         self._files = files
         self.digests = Digests(members, clock=clock)
 
+    def advance(self, index: int, command: bytes) -> bool:
+        """Apply a part of a long entry, and return whether `apply` may follow."""
+        return command[:1] != REGULAR or bool(self._call(self._machine.advance, index, command))
+
     def apply(self, index: int, command: bytes) -> Any:
         """One committed entry. The machine is total, so an exception here stops the member."""
         kind = command[:1]
@@ -44,16 +48,16 @@ class Applier:
             raise Fatal(f"entry {index} is of an unknown kind {kind.hex()}", hint="upgrade it")
         if kind == CHANGE:
             self.check_own_place(self._members.at(index))
-        return self._apply_payload(index, command[1:]) if kind == REGULAR else index
+        return self._call(self._machine.apply, index, command) if kind == REGULAR else index
 
     def check_own_place(self, committed: Roster) -> None:
         """Raise `Removed` when this member is one no more."""
         if committed.has_removed(self._member_id, address=self._members.address):
             raise removed(self._members.address)
 
-    def _apply_payload(self, index: int, payload: bytes) -> Any:
+    def _call(self, method: Callable[[int, bytes], Any], index: int, command: bytes) -> Any:
         try:
-            return self._machine.apply(index, payload)
+            return method(index, command[1:])
         except Fatal:
             raise  # it knows better what to do about it
         except Exception as error:

@@ -40,6 +40,9 @@ class Hooks(Protocol):
     def outgoing(self, peer: str, message: Message) -> None:
         """The library wants `message` sent."""
 
+    def advance(self, index: int, command: bytes) -> bool:
+        """Apply a part of a committed entry; called until it returns True, and then `apply` is."""
+
     def apply(self, index: int, command: bytes) -> None:
         """An entry is committed; called once per index, in order."""
 
@@ -230,6 +233,10 @@ class Core:
             entries = self._so._SyncObj__getEntries(index, 1)
             if not entries:
                 break
+            while not self._hooks.advance(index, entries[0][0]):
+                if self._clock() >= due:
+                    self.is_behind = True
+                    return False
             self._hooks.apply(index, entries[0][0])
             self.applied_index = index
             if self._clock() >= due:

@@ -35,7 +35,7 @@ from titan.consensus.replication import Replication
 from titan.consensus.room import FreeSpace
 from titan.consensus.rules import ALL_RULES, Rule
 from titan.consensus.snapshots import Place, SnapshotFiles
-from titan.consensus.snapshotter import Background, Snapshotter
+from titan.consensus.snapshotter import BUSY, Background, Snapshotter
 from titan.errors import Fatal
 
 _AFTER_S: Final = 0.0005  # the library acts strictly after a deadline
@@ -74,6 +74,7 @@ class Replica:
         self._is_open = False
         self._is_asked = False  # by a message, for a round
         self._is_resting = False  # no snapshot needs a round
+        self._begun_index = 0  # ahead of the applied index while an entry is partly applied
         self._disk = disk
         self.members = Membership(address=config.address)
         self._journal = Journal(disk, directory=config.data_dir, watcher=self.members)
@@ -325,6 +326,13 @@ class Replica:
         """The library speaks: through the guard, never directly."""
         self.guard.outgoing(peer, message)
 
+    def advance(self, index: int, command: bytes) -> bool:
+        """Apply a part of a long entry, and return whether `apply` may follow."""
+        begun_s, self._begun_index = self._clock(), index
+        is_ready = self._applier.advance(index, command)
+        self.installer.replay_s += self._clock() - begun_s
+        return is_ready
+
     def apply(self, index: int, command: bytes) -> None:
         """One committed entry. The machine is total, so an exception here stops the member."""
         begun_s = self._clock()
@@ -367,6 +375,8 @@ class Replica:
 
     def snapshot_state(self) -> tuple[int, int]:
         """How far the snapshot being written is."""
+        if self._begun_index > self.core.applied_index:
+            return BUSY  # keeps the library from taking a snapshot of half an entry
         return self._snapshotter.poll()
 
     def trim(self, index: int) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import errno
 import logging
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from pysyncobj.config import SERIALIZER_STATE
 
@@ -20,6 +20,8 @@ from titan.consensus.snapshots import DamagedSnapshot, Place, SnapshotFiles
 
 Background = Callable[[Callable[[], None], Callable[[Exception | None], None]], None]
 """Runs the first callable elsewhere and then the second, in the loop, with its error or None."""
+
+BUSY: Final = (SERIALIZER_STATE.SERIALIZING, 0)  # an answer to the library, as from `poll`
 
 _log = logging.getLogger(__name__)
 

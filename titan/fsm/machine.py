@@ -9,7 +9,9 @@ differ from the others) and a fault in a handler (consensus then stops the proce
 from __future__ import annotations
 
 import weakref
-from collections.abc import Iterable
+from collections.abc import Generator, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -35,10 +37,11 @@ from titan.fsm.jobs import attempts, cancel, waits
 from titan.fsm.jobs import deadlocks as blockers
 from titan.fsm.jobs import retry as reruns
 from titan.fsm.kernel import digest
-from titan.fsm.kernel.events import AnyEvent, TimerSet
-from titan.fsm.kernel.handlers import HANDLERS, UNBOUNDED, Budget, Stamp, Turn
+from titan.fsm.kernel.events import AnyEvent, Event, TimerSet
+from titan.fsm.kernel.handlers import UNBOUNDED, Budget, Stamp, Turn, handle
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.kernel.request_dedup import encode_outcome, recall, remember
+from titan.fsm.kernel.slices import Sliced
 from titan.fsm.mutations import apply as mutations
 from titan.fsm.namespaces.writing import apply_inside
 from titan.fsm.pauses import handlers as pauses
@@ -139,6 +142,15 @@ class Result(msgspec.Struct, frozen=True):
     steps: int = 0  # how many edges and jobs their effects reached; see `graph/propagation.py`
 
 
+class _Begun(msgspec.Struct):
+    """An entry that is being applied."""
+
+    index: int
+    is_long: bool
+    slices: Generator[Sequence[Event] | None, None, Result]  # yields None before the last slice
+    events: list[AnyEvent]  # so far
+
+
 class Machine:
     """A state and the log's way into it. `state` is replaced by `restore`: do not keep it elsewhere."""
 
@@ -146,25 +158,70 @@ class Machine:
         self.state = State()
         # Weak: a snapshot that is given up, as on a full disk, saves no more rows.
         self._frozen: weakref.ref[Frozen] | None = None
+        self._begun: _Begun | None = None
 
     @property
     def digest(self) -> bytes:
         """32 bytes, equal on every master at the same index."""
         return self.state.digest
 
+    def advance(self, index: int, payload: bytes) -> Sequence[AnyEvent] | None:
+        """Apply a few slices of a long entry and return their events, or None once `apply` is quick.
+
+        Until `apply` has completed the entry, the state keeps its index and must not be frozen.
+        """
+        begun = self._begin(index, payload)
+        if not begun.is_long:
+            return None
+        known = len(begun.events)
+        with self._changing():
+            for events in islice(begun.slices, limits.SLICES_AT_ONCE):
+                if events is None:
+                    begun.is_long = False
+                    return None
+                begun.events.extend(events)  # type: ignore[arg-type]
+        return begun.events[known:]
+
     def apply(self, index: int, payload: bytes) -> Result:
-        """Apply the entry at `index` of the log. Raises `Fatal` when this version cannot read it."""
+        """Apply the entry at `index`, or the rest of it. Raises `Fatal` if this version cannot read it."""
+        begun = self._begin(index, payload)
+        self._begun = None
+        with self._changing():
+            try:
+                while True:
+                    begun.events.extend(next(begun.slices) or ())  # type: ignore[arg-type]
+            except StopIteration as end:
+                result: Result = end.value
+        return result
+
+    def _begin(self, index: int, payload: bytes) -> _Begun:
+        if self._begun is None:
+            assert index > self.state.index, f"entry {index} after entry {self.state.index}"
+            entry = _decode(index, payload)
+            # Other tasks must neither see the effects of other commands early, nor run in legacy mode.
+            is_long = (
+                len(entry.proposals) == 1
+                and entry.proposals[0].command.is_long
+                and self.state.version >= Since.PORTABLE_APPLY
+            )
+            events: list[AnyEvent] = []
+            self._begun = _Begun(
+                index, is_long, self._slices(index, payload, entry, events), events
+            )
+        assert self._begun.index == index, f"entry {self._begun.index} is not complete"
+        return self._begun
+
+    def _changing(self) -> AbstractContextManager[None]:
         frozen = None if self._frozen is None else self._frozen()
         if frozen is None or frozen.is_drawn:
-            return self._apply(index, payload)
+            return nullcontext()
         assert frozen.is_whole, "the state is being frozen"
-        with frozen.runs.watching(self.state):
-            return self._apply(index, payload)
+        return frozen.runs.watching(self.state)
 
-    def _apply(self, index: int, payload: bytes) -> Result:
+    def _slices(
+        self, index: int, payload: bytes, entry: Entry, events: list[AnyEvent]
+    ) -> Generator[Sequence[Event] | None, None, Result]:
         state = self.state
-        assert index > state.index, f"entry {index} after entry {state.index}"
-        entry = _decode(index, payload)
         due_ms = state.next_due_ms
         if entry.epoch >= state.epoch:
             state.now_ms = max(state.now_ms, entry.now_ms, 1)  # 0 means "never" in many fields
@@ -172,15 +229,15 @@ class Machine:
         at = Stamp(index, state.now_ms, entry.epoch, Budget(budget), wall_ms=entry.wall_ms)
         outcomes: list[Outcome] = []
         answers: list[bytes] = []
-        events: list[AnyEvent] = []
         is_legacy = state.version < Since.PORTABLE_APPLY
         take = _take_legacy if is_legacy else _take
         for proposal in entry.proposals:
-            outcome, answer = take(state, proposal, at)
+            outcome, answer = yield from take(state, proposal, at)
             outcomes.append(outcome)
             answers.append(answer)
             if isinstance(outcome, Applied):
                 events.extend(outcome.events)  # type: ignore[arg-type]
+        yield None
         next_due_ms = state.next_due_ms
         if next_due_ms is not None and next_due_ms != due_ms:
             events.append(TimerSet(next_due_ms))
@@ -200,7 +257,7 @@ class Machine:
     def restore(self, blocks: Iterable[bytes]) -> None:
         """Replace the whole state. Raises `Fatal` and keeps the old one when the blocks are not a state."""
         self.state = snapshot.decode(blocks)
-        self._frozen = None
+        self._frozen = self._begun = None
 
 
 def _decode(index: int, payload: bytes) -> Entry:
@@ -220,7 +277,7 @@ def _too_old(index: int, why: str) -> Fatal:
     )
 
 
-def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
+def _take(state: State, proposal: Proposal, at: Stamp) -> Sliced[tuple[Outcome, bytes]]:
     """One proposal: fences, memory, handler. Returns the outcome and what the digest covers of it."""
     command = proposal.command
     if at.epoch < state.epoch and not isinstance(command, OpenEpoch):
@@ -239,14 +296,16 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
         if fence is not None and not fence.is_for_now:
             adoption.fence(state, proposal.attempt)
         if proposal.namespace or (state.namespaces and (proposal.client or proposal.attempt)):
-            outcome = fence or apply_inside(state, proposal, _signed(at, proposal))
+            outcome = fence or (yield from apply_inside(state, proposal, _signed(at, proposal)))
         else:
-            outcome = fence or HANDLERS[type(command)](state, command, _signed(at, proposal))
+            outcome = fence or (yield from handle(state, command, _signed(at, proposal)))
     answer = encode_outcome(outcome)
     attempt = command.attempt if type(command) is PublishCheckpoint else proposal.attempt
     if attempt and isinstance(outcome, Applied):
         progress.note_command(Turn(state, at), command, attempt_id=attempt)
     if proposal.who and isinstance(outcome, Applied):
+        if outcome.steps:
+            yield from audit.note_steps(state, proposal, outcome, at)
         audit.note(state, proposal, outcome, index=at.index, now_ms=at.now_ms)
     if proposal.client and not (isinstance(outcome, Rejected) and outcome.is_for_now):
         remember(state, proposal, answer)
@@ -255,12 +314,12 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
     return outcome, answer
 
 
-def _take_legacy(state: State, proposal: Proposal, at: Stamp) -> tuple[Outcome, bytes]:
+def _take_legacy(state: State, proposal: Proposal, at: Stamp) -> Sliced[tuple[Outcome, bytes]]:
     """The same up to version 6, which uses the interpreter's Unicode database and hashes messages."""
     if state.version >= Since.PORTABLE_APPLY:  # raised earlier in this entry
-        return _take(state, proposal, at)
+        return (yield from _take(state, proposal, at))
     with portable.legacy():
-        outcome, _ = _take(state, proposal, at)
+        outcome, _ = yield from _take(state, proposal, at)
     if isinstance(outcome, Rejected):
         state.digest_varies |= portable.varies(outcome.why)
     elif proposal.command.message_at is not None and isinstance(outcome.value, list):

@@ -187,6 +187,7 @@ class Since:
     EDITION_3: Final = 10  # older masters and workers would treat such a job as one of edition 2
     # Also, unchanged triggers leave the ledgers alone, and reasons sample a large fleet.
     LARGE_SITES: Final = 10  # higher limits; versions share equal jobs, and old ones make room
+    LARGE_SYNCS: Final = 10  # revisions are staged, and a changed trigger touches only its ledgers
     DETACHED_CALLS: Final = 10  # a run can be one detached call, and calls are found by their ID
     IDLE_HEARTBEATS: Final = 10  # the idle workers of a large fleet send fewer heartbeats
     CONFINED_CALLS: Final = 10  # calls share processes of job users, sandboxes and containers

@@ -5,8 +5,8 @@ from __future__ import annotations
 import secrets
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import groupby
-from typing import TYPE_CHECKING, Any, NamedTuple
+from itertools import groupby, islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -27,9 +27,13 @@ from titan.cli.saved import deploy_notes
 from titan.errors import TitanError, UserError
 from titan.sdk.caller import owner
 from titan.spec.model import PipelineSpec, Scalar, ScheduleSpec
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
+
+STAGED_PART_BYTES: Final = 64 * 1024  # a master decodes each part without a pause
+_REVISIONS_PER_PART: Final = 200  # fit into a log entry, even with the longest names
 
 
 class Deployed(NamedTuple):
@@ -171,19 +175,38 @@ async def apply(
 
 
 async def _staged(client: AsyncClient, command: ApplyPipelineChanges) -> ApplyPipelineChanges:
-    batch, parts = secrets.token_hex(16), list(_parts((step,) for step in command.steps))
-    for number, steps in enumerate(parts):
-        await client._write(StagePipelineChanges(batch=batch, part=number, steps=steps))
-    return msgspec.structs.replace(command, steps=(), batch=batch, parts=len(parts))
+    allows_large = await client._transport.cluster_version() >= Since.LARGE_SYNCS
+    size = STAGED_PART_BYTES if allows_large else COMMAND_BYTES_MAX
+    batch, parts = (
+        secrets.token_hex(16),
+        _parts(((step,) for step in command.steps), bytes_max=size),
+    )
+    stages = [
+        StagePipelineChanges(batch=batch, part=number, steps=steps)
+        for number, steps in enumerate(parts)
+    ]
+    revisions = iter(command.revisions.items())
+    if allows_large:
+        while some := dict(islice(revisions, _REVISIONS_PER_PART)):
+            stages.append(
+                StagePipelineChanges(batch=batch, part=len(stages), steps=(), revisions=some)
+            )
+    for stage in stages:
+        await client._write(stage)
+    return msgspec.structs.replace(
+        command, steps=(), batch=batch, parts=len(stages), revisions=dict(revisions)
+    )
 
 
-def _parts(groups: Iterable[tuple[Step, ...]]) -> Iterator[tuple[Step, ...]]:
+def _parts(
+    groups: Iterable[tuple[Step, ...]], *, bytes_max: int = COMMAND_BYTES_MAX
+) -> Iterator[tuple[Step, ...]]:
     """Join the groups into parts of about one log entry."""
     part: list[Step] = []
     taken = 0
     for group in groups:
         size = sum(len(encode_command(step)) for step in group)
-        if part and taken + size > COMMAND_BYTES_MAX:
+        if part and taken + size > bytes_max:
             yield tuple(part)
             part, taken = [], 0
         part += group

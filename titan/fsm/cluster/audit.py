@@ -28,12 +28,21 @@ from titan.fsm.jobs import cuts
 from titan.fsm.jobs.retention import ages_in
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced
 from titan.fsm.namespaces.writing import namespace_for
 from titan.fsm.state.model import State
 from titan.fsm.state.records import AuditEntry
 from titan.limits import AUDIT_CHARS_MAX, AUDIT_KEPT_PER_KIND, LIST_PAGE_MAX
 from titan.spec.namespaces import namespace_of, plain, plain_text, qualified
 from titan.spec.version_gates import Since
+
+
+def note_steps(state: State, proposal: Proposal, outcome: Applied, at: Stamp) -> Sliced[None]:
+    """Record the commands that an applied command consists of."""
+    for step, done in outcome.steps:
+        part = msgspec.structs.replace(proposal, command=step)
+        note(state, part, done, index=at.index, now_ms=at.now_ms, is_step=True)
+        yield ()
 
 
 def note(
@@ -46,9 +55,6 @@ def note(
     is_step: bool = False,
 ) -> None:
     """Record an applied command in the audit log, if its rules call for that."""
-    for step, done in outcome.steps:
-        part = msgspec.structs.replace(proposal, command=step)
-        note(state, part, done, index=index, now_ms=now_ms, is_step=True)
     command = proposal.command
     rule = command.rules.audit
     if rule is None or outcome.value is False or state.version < rule.since:

@@ -1,11 +1,13 @@
 """Atomic changes to pipelines, schedules and triggers: every step is checked before any is applied.
 
+One log entry applies a whole change, in slices (`kernel/slices.py`), so no other command sees a part of it.
 Owns `State.pipeline_batches`. An abandoned batch is dropped by the first change after it has expired.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -17,12 +19,17 @@ from titan.api.triggers import SetTriggers
 from titan.fsm.cluster.definition_plan import DryRun, revision_of, why_not_declared
 from titan.fsm.kernel.handlers import HANDLERS, Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced, each
+from titan.fsm.namespaces import generations
 from titan.fsm.pipelines import handlers as pipelines
+from titan.fsm.rules.namespace_capacity import limit_in, pipelines_counted_with
 from titan.fsm.schedules import handlers as schedules
 from titan.fsm.state.model import State
 from titan.fsm.state.records import PipelineBatch
 from titan.fsm.triggers import handlers as triggers
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import (
+    MIB,
     NAME_CHARS_MAX,
     PIPELINE_BATCH_BYTES_MAX,
     PIPELINE_BATCH_STEPS_MAX,
@@ -33,25 +40,30 @@ from titan.spec.namespaces import plain
 
 _PART_BYTES: Final = 4096  # charged per part, so that the byte limit also bounds their number
 _decoder = msgspec.msgpack.Decoder(tuple[Step, ...])
+_revisions_decoder = msgspec.msgpack.Decoder(dict[str, str])
 
 
 @handles(StagePipelineChanges)
-def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Outcome:
+def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Sliced[Outcome]:
     """Keep one more part of a batch."""
     if not 0 < len(plain(cmd.batch)) <= NAME_CHARS_MAX:
         return Rejected("invalid", f"a batch id must have 1 to {NAME_CHARS_MAX} characters")
-    parts = _why_not_declared(state, cmd.steps) or _staged(state, cmd.batch, at, count=cmd.part)
-    if isinstance(parts, Rejected):
-        return parts
+    refusal = yield from _check(cmd.steps, partial(why_not_declared, state))
+    staged = refusal or _staged(state, cmd.batch, at, count=cmd.part)
+    if isinstance(staged, Rejected):
+        return staged
+    revisions = (msgspec.msgpack.encode(cmd.revisions),) if cmd.revisions else ()
     batches = _unexpired(state, at)
     batches[cmd.batch] = PipelineBatch(
         client=at.client,
-        parts=(*parts, msgspec.msgpack.encode(cmd.steps)),
+        parts=(*staged.parts, msgspec.msgpack.encode(cmd.steps)),
         expires_ms=at.now_ms + STAGE_TTL_MS,
+        revisions=staged.revisions + revisions,
     )
-    size = sum(len(part) + _PART_BYTES for one in batches.values() for part in one.parts)
-    if size > PIPELINE_BATCH_BYTES_MAX:
-        why = f"pending pipeline changes exceed {PIPELINE_BATCH_BYTES_MAX} bytes"
+    parts = (part for batch in batches.values() for part in batch.parts + batch.revisions)
+    limit = limit_in(state, PIPELINE_BATCH_BYTES_MAX, formerly=8 * MIB)
+    if sum(len(part) + _PART_BYTES for part in parts) > limit:
+        why = f"pending pipeline changes exceed {limit} bytes"
         return Rejected(
             "stage_full", f"{why}; wait two minutes, then change fewer pipelines at once"
         )
@@ -60,71 +72,89 @@ def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Outcome
 
 
 @handles(ApplyPipelineChanges)
-def apply_changes(state: State, cmd: ApplyPipelineChanges, at: Stamp) -> Outcome:
+def apply_changes(state: State, cmd: ApplyPipelineChanges, at: Stamp) -> Sliced[Outcome]:
     """Apply all steps or none."""
-    parts = _why_not_declared(state, cmd.steps) or _staged(state, cmd.batch, at, count=cmd.parts)
-    if isinstance(parts, Rejected):
-        return parts
-    steps = [
-        msgspec.structs.replace(step, **{step.rules.caller: cmd.owner})
-        if step.rules.caller
-        else step
-        for part in (*map(_decoder.decode, parts), cmd.steps)
-        for step in part
-    ]
-    refusal = _why_not(state, cmd, steps, at)
-    if refusal is not None:
+    refusal = yield from _check(cmd.steps, partial(why_not_declared, state))
+    staged = refusal or _staged(state, cmd.batch, at, count=cmd.parts)
+    if isinstance(staged, Rejected):
+        return staged
+    cmd = yield from _joined(staged, cmd)
+    if refusal := (yield from _why_not(state, cmd, at)):
         return refusal
     state.pipeline_batches = _unexpired(state, at)
     state.pipeline_batches.pop(cmd.batch, None)
-    outcomes = [_apply(state, step, at) for step in steps]
-    done = Applied(
-        [one.value for one in outcomes],
-        tuple([event for one in outcomes for event in one.events]),
-        tuple(zip(steps, outcomes, strict=True)),
-    )
-    changed = (name_of(step) for step in steps if isinstance(step, SavePipeline | SetSchedule))
-    return pipelines.after_saving(state, list(changed), at, done)
+    if at.namespace != DEFAULT_NAMESPACE:  # readers hide its rows from others only once it exists
+        generations.begin(state, at.namespace, now_ms=at.now_ms)
+    values, audited, changed = [], [], []
+    for step in cmd.steps:
+        done = _apply(state, step, at)
+        values.append(done.value)
+        audited.append((step, done))
+        if isinstance(step, SavePipeline | SetSchedule):
+            changed.append(step.name)
+        yield done.events
+    yield from pipelines.after_saving(state, changed, at)
+    return Applied(values, steps=tuple(audited))
+
+
+def _joined(staged: PipelineBatch, cmd: ApplyPipelineChanges) -> Sliced[ApplyPipelineChanges]:
+    """Return the command with all steps and revisions, and with its owner in every step."""
+
+    def signed(step: Step) -> Step:
+        field = step.rules.caller
+        return msgspec.structs.replace(step, **{field: cmd.owner}) if field else step
+
+    steps: list[Step] = []
+    for part in staged.parts:
+        steps += yield from each(_decoder.decode(part), signed)
+    steps += yield from each(cmd.steps, signed)
+    revisions: dict[str, str] = {}
+    for part in staged.revisions:
+        revisions |= _revisions_decoder.decode(part)
+        yield ()
+    return msgspec.structs.replace(cmd, steps=tuple(steps), revisions=revisions | cmd.revisions)
 
 
 def _unexpired(state: State, at: Stamp) -> dict[str, PipelineBatch]:
     return {name: one for name, one in state.pipeline_batches.items() if one.expires_ms > at.now_ms}
 
 
-def _staged(state: State, name: str, at: Stamp, *, count: int) -> tuple[bytes, ...] | Rejected:
-    """Return the parts of the caller's own batch, if there are exactly `count`."""
+def _staged(state: State, name: str, at: Stamp, *, count: int) -> PipelineBatch | Rejected:
+    """Return the caller's own batch, if it has exactly `count` parts."""
     batch = _unexpired(state, at).get(name)
     if batch is None and not count:
-        return ()
+        return PipelineBatch(client=at.client, parts=(), expires_ms=0)
     if batch is None or batch.client != at.client or len(batch.parts) != count:
         return Rejected(
             "stage_incomplete", "the staged pipeline changes are incomplete or have expired"
         )
-    return batch.parts
+    return batch
 
 
-def _why_not_declared(state: State, steps: Sequence[Step]) -> Rejected | None:
-    return next(
-        (_about(step, why) for step in steps if (why := why_not_declared(state, step))), None
-    )
+def _check(steps: Sequence[Step], check: Callable[[Step], object]) -> Sliced[Rejected | None]:
+    """Return the first refusal of a step, with the name of its pipeline."""
+    for step in steps:
+        if isinstance(found := check(step), Rejected):
+            return Rejected(found.code, f"{plain(name_of(step))[:200]}: {found.why}")
+        yield ()
+    return None
 
 
-def _why_not(
-    state: State, cmd: ApplyPipelineChanges, steps: Sequence[Step], at: Stamp
-) -> Rejected | None:
-    if len(steps) > PIPELINE_BATCH_STEPS_MAX:
-        return Rejected("too_large", f"a change can have at most {PIPELINE_BATCH_STEPS_MAX} steps")
+def _why_not(state: State, cmd: ApplyPipelineChanges, at: Stamp) -> Sliced[Rejected | None]:
+    limit = limit_in(state, PIPELINE_BATCH_STEPS_MAX, formerly=6000)
+    if len(cmd.steps) > limit:
+        return Rejected("too_large", f"a change can have at most {limit} steps")
     if len(cmd.owner) > NAME_CHARS_MAX:
         return Rejected("invalid", msg("owner can have at most {} characters", NAME_CHARS_MAX))
-    for name in dict.fromkeys(map(name_of, steps)):
+    names: dict[str, None] = {}
+    yield from each(map(name_of, cmd.steps), names.setdefault)
+    for name in names:
         if refusal := why_stale(state, cmd, name):
             return refusal
-    dry_run = DryRun(state, at, steps)
-    for step in steps:
-        outcome = dry_run.take(step)
-        if isinstance(outcome, Rejected):
-            return _about(step, outcome)
-    return next((_about(one, why) for one in steps if (why := dry_run.why_not_finally(one))), None)
+        yield ()
+    dry_run = DryRun(state, at, saved=pipelines_counted_with(state, names))
+    refusal = yield from _check(cmd.steps, dry_run.take)
+    return refusal or (yield from _check(cmd.steps, dry_run.why_not_finally))
 
 
 def why_stale(state: State, cmd: ApplyPipelineChanges, name: str) -> Rejected | None:
@@ -140,10 +170,6 @@ def why_stale(state: State, cmd: ApplyPipelineChanges, name: str) -> Rejected | 
     if short in cmd.revisions and cmd.revisions[short] != revision_of(state, name):
         return Rejected("stale_base", f"pipeline '{short[:200]}' was changed in the meantime")
     return None
-
-
-def _about(step: Step, refusal: Rejected) -> Rejected:
-    return Rejected(refusal.code, f"{plain(name_of(step))[:200]}: {refusal.why}")
 
 
 def _apply(state: State, step: Step, at: Stamp) -> Applied:

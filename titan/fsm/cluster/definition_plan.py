@@ -7,7 +7,8 @@ It never changes the state.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, MutableMapping
+from typing import Any, Final
 
 import msgspec
 
@@ -17,6 +18,8 @@ from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.kernel.slices import Sliced, at_once
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines.starters import why_not_startable
 from titan.fsm.rules import namespace_capacity
@@ -29,6 +32,8 @@ from titan.fsm.triggers import handlers as triggers
 from titan.limits import PIPELINE_VERSIONS_MAX
 from titan.spec.version_gates import Since
 
+_STARTERS: Final = ("schedules", "triggers", "pipeline_schedules", "pipeline_triggers")
+
 
 def plan_changes(state: State, query: PlanPipelineChanges) -> dict[str, PipelinePlan] | None:
     return plan(state, query.steps) if state.version >= Since.PIPELINE_CHANGES else None
@@ -36,9 +41,26 @@ def plan_changes(state: State, query: PlanPipelineChanges) -> dict[str, Pipeline
 
 def plan(state: State, steps: tuple[Step, ...]) -> dict[str, PipelinePlan]:
     """Plan the changes to each pipeline. `state` is the view of one namespace."""
-    dry_run = DryRun(state, Stamp(state.index, state.now_ms, state.epoch), steps)
+    return at_once(_plan(state, steps))
+
+
+def plan_in_slices(
+    state: State, steps: tuple[Step, ...], *, namespace: str
+) -> Sliced[dict[str, PipelinePlan]]:
+    """Plan on the whole state, which may change meanwhile. The revisions then make the plan stale."""
+    tables = {name: dict(getattr(state, name)) for name in _STARTERS}
+    return _plan(seen_from(msgspec.structs.replace(state, **tables), namespace), steps)
+
+
+def _plan(state: State, steps: tuple[Step, ...]) -> Sliced[dict[str, PipelinePlan]]:
     names = dict.fromkeys(map(name_of, steps))
-    plans = {name: PipelinePlan(revision=revision_of(state, name)) for name in names}
+    dry_run = DryRun(
+        state, Stamp(state.index, state.now_ms, state.epoch), saved=_Draft(state.pipelines)
+    )
+    plans = {}
+    for name in names:
+        plans[name] = PipelinePlan(revision=revision_of(state, name))
+        yield ()
     for step in steps:
         one = plans[name_of(step)]
         if one.code:
@@ -48,10 +70,12 @@ def plan(state: State, steps: tuple[Step, ...]) -> dict[str, PipelinePlan]:
             one.code, one.problem = outcome.code, outcome.why
         else:
             one.changes += outcome
+        yield ()
     for step in steps:
         one = plans[name_of(step)]
         if not one.code and (refusal := dry_run.why_not_finally(step)):
             one.code, one.problem = refusal.code, refusal.why
+        yield ()
     return plans
 
 
@@ -73,20 +97,52 @@ def why_not_declared(state: State, step: Step) -> Rejected | None:
     return pipelines.why_not_declared(state, step) if isinstance(step, SavePipeline) else None
 
 
-class DryRun:
-    """Takes steps on copies of the tables, so that each is checked against those before it."""
+class _Draft(MutableMapping[str, Any]):
+    """A table with changes that do not reach it. The view of a namespace is too slow to copy."""
 
-    def __init__(self, state: State, at: Stamp, steps: Sequence[Step]) -> None:
+    def __init__(self, rows: Mapping[str, Any]) -> None:
+        self._rows = rows
+        self._changed: dict[str, Any] = {}  # None for a deleted row
+        self._count, self._growth = -1, 0
+
+    def __getitem__(self, key: str) -> Any:
+        row = self._changed[key] if key in self._changed else self._rows[key]
+        if row is None:
+            raise KeyError(key)
+        return row
+
+    def __setitem__(self, key: str, row: Any) -> None:
+        self._growth += (row is not None) - (key in self)
+        self._changed[key] = row
+
+    def __delitem__(self, key: str) -> None:
+        self[key] = None
+
+    def __iter__(self) -> Iterator[str]:
+        rows = dict.fromkeys(self._rows, True) | self._changed
+        return (key for key, row in rows.items() if row is not None)
+
+    def __len__(self) -> int:
+        if self._count < 0:
+            self._count = len(self._rows)
+        return self._count + self._growth
+
+
+class DryRun:
+    """Takes steps on drafts of the tables, so that each is checked against those before it."""
+
+    def __init__(
+        self, state: State, at: Stamp, *, saved: MutableMapping[str, SavedPipeline]
+    ) -> None:
         self._at = at
-        self._state = msgspec.structs.replace(
-            state,
-            pipelines=namespace_capacity.pipelines_counted_with(state, set(map(name_of, steps))),
-            pipelines_bytes=dict(state.pipelines_bytes),
-            schedules=dict(state.schedules),
-            triggers=dict(state.triggers),
-            pipeline_schedules=dict(state.pipeline_schedules),
-            pipeline_triggers=dict(state.pipeline_triggers),
-        )
+        drafts: dict[str, Any] = {
+            "pipelines": saved,
+            "pipelines_bytes": dict(state.pipelines_bytes),
+        }
+        for name in _STARTERS:
+            rows = getattr(state, name)
+            drafts[name] = dict(rows) if isinstance(rows, dict) else _Draft(rows)
+        self._state = msgspec.structs.replace(state, **drafts)
 
     def take(self, step: Step) -> list[str] | Rejected:
         """Return what the step changes, or its refusal."""

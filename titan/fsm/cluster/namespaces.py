@@ -12,6 +12,7 @@ from titan.fsm.jobs import cuts, retention
 from titan.fsm.kernel.events import TeamChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced, at_once, parts_of
 from titan.fsm.namespaces import generations
 from titan.fsm.rules.pauses import namespace_of_pause
 from titan.fsm.state.model import TABLES, State, Worker
@@ -59,13 +60,22 @@ def _expired(state: State, name: str) -> list[Segment]:
 
 def holdings(state: State) -> dict[str, dict[str, int]]:
     """Count the objects of each namespace by noun, omitting zeroes."""
+    return at_once(_holdings(state))
+
+
+def _holdings(state: State) -> Sliced[dict[str, dict[str, int]]]:
     runs = Counter(stage.run.namespace for stage in state.stages.values())
-    for (namespace, _, date), ids in state.named_runs.items():
-        runs[namespace] += 0 if date else len(ids)
+    for part in parts_of(state.named_runs.items()):
+        for (namespace, _, date), ids in part:
+            runs[namespace] += 0 if date else len(ids)
+        yield ()
     counts = {"runs": runs + _archived(state)}
     for table in dict.fromkeys((*_FIRST, *TABLES)):
         if TABLES[table].visibility == BY_NAME and table not in _RECORDS:
-            counts[_NOUNS.get(table, table)] = Counter(map(namespace_of, getattr(state, table)))
+            counted = counts[_NOUNS.get(table, table)] = Counter()
+            for names in parts_of(getattr(state, table)):
+                counted.update(map(namespace_of, names))
+                yield ()
     counts["pauses"] = Counter(namespace_of_pause(state, key) for key in state.pauses)
     found: dict[str, dict[str, int]] = {}
     for noun, of_noun in counts.items():
@@ -99,20 +109,20 @@ def namespace_views(state: State, *, live: Counter[str]) -> list[NamespaceView]:
 
 
 @handles(RemoveNamespace)
-def remove_namespace(state: State, cmd: RemoveNamespace, at: Stamp) -> Outcome:
+def remove_namespace(state: State, cmd: RemoveNamespace, at: Stamp) -> Sliced[Outcome]:
     """Remove a namespace, unless it holds anything but expired runs or rights still name it."""
     if cmd.name == DEFAULT_NAMESPACE:
         return Rejected("invalid", "the default namespace cannot be removed")
     if cmd.name not in state.namespaces:
         return Rejected("unknown_namespace", msg("namespace {} not found", cmd.name[:100]))
-    held, expired = holdings(state).get(cmd.name, {}), _expired(state, cmd.name)
+    held, expired = (yield from _holdings(state)).get(cmd.name, {}), _expired(state, cmd.name)
     if held.get("runs") == sum(one.runs for one in expired):
         del held["runs"]
     if held:
         what = ", ".join(f"{noun}: {count}" for noun, count in held.items())
         return Rejected("namespace_in_use", f"the namespace {cmd.name} is not empty; {what}")
     keeps_apart = state.version >= Since.DELETED_NAMESPACES
-    if keeps_apart and (refusal := _why_inherited(state, cmd.name)):
+    if keeps_apart and (refusal := (yield from _why_inherited(state, cmd.name))):
         return refusal
     for segment in expired:
         retention.remove_segment(Turn(state, at), segment, why=[cuts.of_segment("prune", segment)])
@@ -139,13 +149,13 @@ def remove_namespace(state: State, cmd: RemoveNamespace, at: Stamp) -> Outcome:
     return Applied()
 
 
-def _why_inherited(state: State, name: str) -> Rejected | None:
+def _why_inherited(state: State, name: str) -> Sliced[Rejected | None]:
     """Return a rejection if a later namespace of this name would inherit something from this one."""
     keys = [key for key in state.kept_folders if namespace_of(key) == name]
     if count := sum(len(folders.listed(state, key)) for key in keys):
         why = f"the namespace {name} is not empty; folders of volumes: {count}"
         return Rejected("namespace_in_use", why)
-    if found := references_to(state, name):
+    if found := (yield from references_to(state, name)):
         return Rejected("namespace_referenced", f"the namespace {name} is still named by {found}")
     return None
 
@@ -153,7 +163,7 @@ def _why_inherited(state: State, name: str) -> Rejected | None:
 _NAMED_MAX: Final = 10  # of each kind
 
 
-def references_to(state: State, name: str) -> str:
+def references_to(state: State, name: str) -> Sliced[str]:
     """Describe the outside rights that name the namespace, with remedies, or return an empty text.
 
     They would apply to the next namespace of that name. They are not dropped with it: an empty list of
@@ -179,9 +189,10 @@ def references_to(state: State, name: str) -> str:
         if serves(one.policy) and not one.is_over(now_ms=now_ms)
     ]
     pools = [key for key, one in state.pools.items() if serves(one.policy) and not one.is_removed]
-    workers: list[str] = [
-        one.id for one in state.workers.values() if serves(one.policy) and _may_work(state, one)
-    ]
+    workers: list[str] = []
+    for part in parts_of(state.workers.values()):
+        workers += [row.id for row in part if serves(row.policy) and _may_work(state, row)]
+        yield ()
     kinds = (
         ("users", users, "titan users set, or delete"),
         ("tokens", tokens, "titan tokens delete"),

@@ -32,13 +32,40 @@ from titan.fsm.state.watched import read_only
 from titan.ids import RunId
 from titan.limits import DATE_RESULTS_MAX, LEDGER_RESULTS_MAX
 from titan.spec.dates import ms_of
-from titan.spec.model import Scalar
+from titan.spec.model import Scalar, TriggerSpec
 from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.triggers import DATE, SKIPPED, Event, judge
 from titan.spec.version_gates import Since
 
 
-def follow_triggers(turn: Turn) -> None:
+def follow_triggers(turn: Turn, pipeline: str, *, former: Iterable[TriggerSpec]) -> None:
+    """Create and delete ledgers after a change to the pipeline's triggers, which were `former`."""
+    state = turn.state
+    if state.version < Since.LARGE_SYNCS:
+        _follow_all_triggers(turn)
+        return
+    dated = [row for row in lookups.triggers(state).of(pipeline).values() if row.spec.on == DATE]
+    wanted = [needs.beside(pipeline, name) for row in dated for name in row.spec.upstream]
+    before = [needs.beside(pipeline, name) for spec in former for name in spec.upstream]
+    new = {name: Ledger() for name in (pipeline, *wanted) if dated and name not in state.ledgers}
+    state.ledgers.update(new)
+    state.ledgers[pipeline].trigger = plain(dated[0].name) if dated else ""
+    for name in dict.fromkeys((*before, *wanted)):
+        below = list(state.ledgers[name].downstream)
+        if name not in before:
+            below.append(plain(pipeline))
+        while name not in wanted and plain(pipeline) in below:
+            below.remove(plain(pipeline))
+        state.ledgers[name].downstream = tuple(below)
+    if not _holds(state, pipeline):
+        _stop_depending(turn, state.ledgers[pipeline])
+    for name in dict.fromkeys((pipeline, *before)):
+        if not (state.ledgers[name].trigger or state.ledgers[name].downstream):
+            del state.ledgers[name]
+    _take_existing(turn, new)
+
+
+def _follow_all_triggers(turn: Turn) -> None:
     """Create the ledgers that the current triggers need, and delete all others."""
     state = turn.state
     own: dict[str, str] = {}

@@ -41,7 +41,7 @@ def connect(state: State, run: Run, new: Sequence[Job]) -> None:
             run.services[job.id] = new_service(job)
     state.next_job_seq = seq
     if run.services and not had_services and run.id in state.runs:
-        lookups.index_services(state, run.namespace)
+        lookups.index_services(state, run)
     nobody_ended = len(run.counts) == (JobState.PENDING in run.counts) and not any(
         service.released for service in run.services.values()
     )

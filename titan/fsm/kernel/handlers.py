@@ -14,12 +14,14 @@ from titan import limits
 from titan.api.base import Command
 from titan.fsm.kernel.events import Event
 from titan.fsm.kernel.outcomes import Applied, Outcome
+from titan.fsm.kernel.slices import Sliced
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, AttemptId
 
 C = TypeVar("C", bound=Command)
+R = TypeVar("R", bound=Outcome | Sliced[Outcome])
 UNBOUNDED: Final = 1 << 62
-Handler: TypeAlias = Callable[[State, Any, "Stamp"], Outcome]
+Handler: TypeAlias = Callable[[State, Any, "Stamp"], Outcome | Sliced[Outcome]]
 
 
 class Budget(msgspec.Struct):
@@ -73,17 +75,24 @@ class Turn(msgspec.Struct):
 HANDLERS: dict[type[Command], Handler] = {}
 
 
+def handle(state: State, command: Command, at: Stamp) -> Sliced[Outcome]:
+    """Pass a command to its handler, which may work in slices."""
+    found = HANDLERS[type(command)](state, command, at)
+    return found if isinstance(found, Outcome) else (yield from found)
+
+
 def handles(
     kind: type[C],
-) -> Callable[[Callable[[State, C, Stamp], Outcome]], Callable[[State, C, Stamp], Outcome]]:
+) -> Callable[[Callable[[State, C, Stamp], R]], Callable[[State, C, Stamp], R]]:
     """Register the one handler of a command.
 
-    A handler validates fully before it changes anything: whatever it refuses had no effect.
+    A handler validates fully before it changes anything: whatever it refuses had no effect. The handler
+    of a command with `is_long` is a generator: see `slices.py`.
     """
 
     def register(
-        handler: Callable[[State, C, Stamp], Outcome],
-    ) -> Callable[[State, C, Stamp], Outcome]:
+        handler: Callable[[State, C, Stamp], R],
+    ) -> Callable[[State, C, Stamp], R]:
         assert kind not in HANDLERS, f"{kind.__name__} has two handlers"
         HANDLERS[kind] = handler
         return handler

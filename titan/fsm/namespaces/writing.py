@@ -14,8 +14,9 @@ from titan.api.base import Command
 from titan.api.commands import Proposal
 from titan.api.rules import CLUSTER, RUN, Scope
 from titan.api.waits import Wait
-from titan.fsm.kernel.handlers import HANDLERS, Stamp
+from titan.fsm.kernel.handlers import Stamp, handle
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced, each
 from titan.fsm.namespaces import generations
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId
@@ -32,23 +33,26 @@ def namespace_for(state: State, proposal: Proposal) -> str:
     return proposal.namespace or _of_attempt(state, proposal.attempt) or DEFAULT_NAMESPACE
 
 
-def apply_inside(state: State, proposal: Proposal, at: Stamp) -> Outcome:
+def apply_inside(state: State, proposal: Proposal, at: Stamp) -> Sliced[Outcome]:
     """Hand the command to its handler, confined to its namespace."""
-    handler = HANDLERS[type(proposal.command)]
     if proposal.command.rules.scope is CLUSTER:
-        return handler(state, proposal.command, at)
+        return (yield from handle(state, proposal.command, at))
     namespace = namespace_for(state, proposal)
     command = _why_not(state, namespace, at) or _confined(state, proposal.command, namespace)
     if isinstance(command, Rejected):
         return command
+    assert isinstance(command, Command)
     if namespace == DEFAULT_NAMESPACE:
-        return handler(state, command, at)
-    outcome = handler(state, command, msgspec.structs.replace(at, namespace=namespace))
+        return (yield from handle(state, command, at))
+    outcome = yield from handle(state, command, msgspec.structs.replace(at, namespace=namespace))
     if isinstance(outcome, Rejected):
         return msgspec.structs.replace(outcome, why=plain_text(outcome.why, namespace))
     if outcome.value is not False:  # else there was nothing to delete
         generations.begin(state, namespace, now_ms=at.now_ms)
-    return Applied(_plain_value(outcome.value, namespace), outcome.events, outcome.steps)
+    if not outcome.steps:
+        return Applied(_plain_value(outcome.value, namespace), outcome.events)
+    values = yield from each(outcome.value, lambda value: _plain_value(value, namespace))
+    return Applied(values, outcome.events, outcome.steps)
 
 
 def _why_not(state: State, namespace: str, at: Stamp) -> Rejected | None:

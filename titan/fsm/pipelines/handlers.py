@@ -7,6 +7,7 @@ of it, so that a client, a schedule or a job of another run can start it by name
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import chain
 
 import msgspec
 
@@ -19,6 +20,7 @@ from titan.fsm.graph.validation import why_not_graph
 from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced
 from titan.fsm.pipelines.starters import why_not_startable
 from titan.fsm.rules import authors, namespace_capacity
 from titan.fsm.rules.admission import make_jobs
@@ -57,23 +59,26 @@ def save_pipeline(state: State, cmd: SavePipeline, at: Stamp) -> Outcome:
     refusal = why_not_declared(state, cmd)
     refusal = refusal or why_not_save(state, cmd, at, next_version(state, cmd, at))
     refusal = refusal or why_not_startable(state, cmd)
-    return refusal or after_saving(state, [cmd.name], at, apply_save(state, cmd, at))
+    if refusal is not None:
+        return refusal
+    done = apply_save(state, cmd, at)
+    return Applied(done.value, tuple(chain(done.events, *after_saving(state, [cmd.name], at))))
 
 
-def after_saving(state: State, names: list[str], at: Stamp, done: Applied) -> Applied:
+def after_saving(state: State, names: list[str], at: Stamp) -> Sliced[None]:
     """Finish a change of these pipelines. In a crowded namespace, they lose their oldest versions."""
-    done = follow_parameters(state, names, at, done)
-    if not any(namespace_capacity.is_crowded(state, name) for name in names):
-        return done
-    turn = Turn(state, at, list(done.events))
+    names = list(dict.fromkeys(names))
+    for name in names:
+        yield follow_parameters(state, [name], at, Applied()).events
     for saved in filter(None, map(state.pipelines.get, names)):
+        turn = Turn(state, at)
         pinned = [row.version for row in lookups.schedules(state).of(saved.name).values()]
         for number in list(saved.versions)[:-PIPELINE_VERSIONS_MIN]:
             if not namespace_capacity.is_crowded(state, saved.name):
                 break
             if number not in pinned:
                 _drop(turn, saved, [number])
-    return msgspec.structs.replace(done, events=turn.done().events)
+        yield turn.events
 
 
 def why_not_declared(state: State, cmd: SavePipeline) -> Rejected | None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from titan.fsm.kernel.outcomes import Rejected
@@ -28,7 +28,8 @@ def why_full(state: State, name: str, *, size: int) -> Rejected | None:
     if state.version >= Since.STORAGE_BUDGETS:
         namespace = _namespace(state, name)
         used, where = state.pipelines_bytes.get(namespace, 0), f" in namespace {namespace}"
-        if count >= most and name not in state.pipelines:
+        has_all_namespaces = isinstance(state.pipelines, dict)  # a plan sees only its own
+        if count >= most and name not in state.pipelines and has_all_namespaces:
             count = sum(_namespace(state, one) == namespace for one in state.pipelines)
     if name not in state.pipelines and count >= most:
         return Rejected("too_large", f"there are {most} saved pipelines{where}; delete some")
@@ -40,7 +41,7 @@ def why_full(state: State, name: str, *, size: int) -> Rejected | None:
     return None
 
 
-def pipelines_counted_with(state: State, names: set[str]) -> dict[str, SavedPipeline]:
+def pipelines_counted_with(state: State, names: Collection[str]) -> dict[str, SavedPipeline]:
     """Copy the pipelines for a dry run that changes those with the given names.
 
     A large cluster's other namespaces are left out, or `why_full` would read them for each new name.

@@ -30,6 +30,7 @@ from titan.api.workers import ExpireWorker
 from titan.fsm.kernel.events import TrustChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced, at_once
 from titan.fsm.security import former, ownership
 from titan.fsm.state.model import State
 from titan.fsm.state.security import ANYBODY, AccessToken, JoinToken, Root, User
@@ -137,7 +138,7 @@ def invite_user(state: State, cmd: InviteUser, at: Stamp) -> Outcome:
     change = SetUser(name=cmd.name, role=cmd.role, namespaces=cmd.namespaces)
     if cmd.is_recovery:
         change = SetUser(name=cmd.name, role="admin", may=(), namespaces={})
-    if isinstance(outcome := set_user(state, change, at), Rejected):
+    if isinstance(outcome := at_once(set_user(state, change, at)), Rejected):
         return outcome
     trust = state.trust
     trust.tokens = _other_tokens(state, cmd, at)
@@ -322,7 +323,7 @@ def _expire(state: State, holder: str, at: Stamp) -> Outcome:
 
 
 @handles(SetUser)
-def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
+def set_user(state: State, cmd: SetUser, at: Stamp) -> Sliced[Outcome]:
     """Add or change a person. The last admin stays one."""
     users = state.trust.users
     known = users.get(cmd.name)
@@ -356,7 +357,9 @@ def set_user(state: State, cmd: SetUser, at: Stamp) -> Outcome:
                 "an admin has permissions in all namespaces: clear the list with --in-namespace ''"
             ),
         )
-    if known is not None and (refusal := ownership.why_not_edited(state, cmd.name, known, made)):
+    if known is not None and (
+        refusal := (yield from ownership.why_not_edited(state, cmd.name, known, made))
+    ):
         return refusal
     users[cmd.name] = made
     return _changed(state, at)
@@ -441,7 +444,7 @@ def _has_admin_token(state: State, name: str) -> bool:
 
 
 @handles(RemoveUser)
-def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Outcome:
+def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Sliced[Outcome]:
     """Before version 7, tokens have no issuer, so only the user's own are revoked."""
     if cmd.name not in state.trust.users:
         return Rejected("not_found", msg("user {} not found", cmd.name))
@@ -449,7 +452,9 @@ def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Outcome:
         return refusal
     order = HandOver(name=cmd.name, successor=cmd.successor, pause=cmd.pause)
     outcome = ownership.why_not_kept(state, cmd) or (
-        ownership.hand_over(state, order, at) if cmd.successor or cmd.pause else _changed(state, at)
+        (yield from ownership.hand_over(state, order, at))
+        if cmd.successor or cmd.pause
+        else _changed(state, at)
     )
     if isinstance(outcome, Applied):
         former.forget_unused(state)

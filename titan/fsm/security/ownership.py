@@ -3,19 +3,21 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Final
 
 import msgspec
 
+from titan import limits
 from titan.api.security import HandOver, ListOwned, OwnedView, RemoveUser
 from titan.fsm.kernel.events import ScheduleChanged, TriggerChanged, TrustChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced, each
 from titan.fsm.rules import authors
 from titan.fsm.security import former
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import Attempt, Run, State
 from titan.fsm.state.records import Author, Authors, Schedule
 from titan.fsm.state.security import User
 from titan.fsm.state.triggers import Trigger
@@ -43,7 +45,8 @@ def learn_issuers(state: State) -> None:
 
 def list_owned(state: State, query: ListOwned) -> list[OwnedView]:
     """Needs the whole state, not the view of one namespace."""
-    return [*_tokens(state, query.name), *islice(_work(state, query.name), LIST_PAGE_MAX)]
+    work = filter(None, _work(state, query.name, state.runs.values()))
+    return [*_tokens(state, query.name), *islice(work, LIST_PAGE_MAX)]
 
 
 def _tokens(state: State, user: str) -> Iterator[OwnedView]:
@@ -56,19 +59,33 @@ def _tokens(state: State, user: str) -> Iterator[OwnedView]:
             yield OwnedView(kind="token", name=name, detail=f"access token of {access.owner}")
 
 
-def _work(state: State, user: str, runs: list[Run] | None = None) -> Iterator[OwnedView]:
+def _work(state: State, user: str, runs: Iterable[Run]) -> Iterator[OwnedView | None]:
+    """Yield the user's work, and None for every other row, so that callers can divide the search."""
     for kind, table in (("schedule", state.schedules), ("trigger", state.triggers)):
         for key, row in table.items():
-            if _is_among(user, found := _authors_of(state, row)):
-                detail = "paused" if row.is_paused else "active"
-                detail += "" if row.owner == user else f", set by {row.owner}"
-                detail += _whose(state, user, found)
-                yield OwnedView(
-                    kind=kind, name=plain(key), namespace=namespace_of(key), detail=detail
-                )
-    for run in _live_runs(state, user) if runs is None else runs:
+            if not _is_among(user, found := _authors_of(state, row)):
+                yield None
+                continue
+            detail = "paused" if row.is_paused else "active"
+            detail += "" if row.owner == user else f", set by {row.owner}"
+            detail += _whose(state, user, found)
+            yield OwnedView(kind=kind, name=plain(key), namespace=namespace_of(key), detail=detail)
+    for run in runs:
+        if not is_live_run_of(user, run):
+            yield None
+            continue
         detail = run.name + _whose(state, user, authors.in_run(run))
         yield OwnedView(kind="run", name=run.id, namespace=run.namespace, detail=detail)
+
+
+def _first_work(state: State, user: str, where: Callable[[str], bool]) -> Sliced[OwnedView | None]:
+    """Return the first of the user's schedules, triggers and live runs whose namespace matches."""
+    for count, work in enumerate(_work(state, user, read_only(state.runs).values()), 1):
+        if work is not None and where(work.namespace):
+            return work
+        if count % limits.ROWS_PER_SLICE == 0:
+            yield ()
+    return None
 
 
 def _authors_of(state: State, row: Schedule | Trigger) -> Authors:
@@ -89,26 +106,24 @@ def _whose(state: State, user: str, found: Iterable[Author]) -> str:
     return ", of a deleted user" if is_earlier else ""
 
 
-def why_not_edited(state: State, name: str, before: User, after: User) -> Rejected | None:
+def why_not_edited(state: State, name: str, before: User, after: User) -> Sliced[Rejected | None]:
     """A job without scopes has no limits, so an edit that takes rights away could give it more."""
     had_keys, has_keys = (any(one.kind == KEYS for one in each.may) for each in (before, after))
     drops_limit = (had_keys and not has_keys) or (before.may and not after.may)
     if state.version < Since.GENERATIONS or not drops_limit:
         return None
-    for one in _work(state, name):
-        if after.may or not _may_submit(after, one.namespace):
-            what, remedy = (
-                ("write every key", "keep a keys: permission, or grant keys:*")
-                if had_keys
-                else ("call every pipeline", "keep the permissions")
-            )
-            why = f"this would let the jobs of {name}'s {one.kind} {one.name} {what}; {remedy}"
-            return Rejected("in_use", why)
-    return None
-
-
-def _live_runs(state: State, user: str) -> list[Run]:
-    return [run for run in read_only(state.runs).values() if is_live_run_of(user, run)]
+    work = yield from _first_work(
+        state, name, lambda namespace: bool(after.may) or not _may_submit(after, namespace)
+    )
+    if work is None:
+        return None
+    what, remedy = (
+        ("write every key", "keep a keys: permission, or grant keys:*")
+        if had_keys
+        else ("call every pipeline", "keep the permissions")
+    )
+    why = f"this would let the jobs of {name}'s {work.kind} {work.name} {what}; {remedy}"
+    return Rejected("in_use", why)
 
 
 def is_live_run_of(user: str, run: Run) -> bool:
@@ -161,29 +176,35 @@ def revoke_tokens(state: State, cmd: RemoveUser) -> None:
 
 
 @handles(HandOver)
-def hand_over(state: State, cmd: HandOver, at: Stamp) -> Outcome:
+def hand_over(state: State, cmd: HandOver, at: Stamp) -> Sliced[Outcome]:
     """Jobs act as the successor from now on, within the restrictions of the token that created them."""
-    runs = _live_runs(state, cmd.name) if cmd.successor else []
-    if refusal := _why_not(state, cmd, runs):
+    if refusal := (yield from _why_not(state, cmd)):
         return refusal
     turn = Turn(state, at, [TrustChanged()])
-    for key, schedule in state.schedules.items():
-        if _change(state, schedule, cmd):
-            schedule.changed_ms = at.now_ms
-            turn.events.append(ScheduleChanged(key))
-    for key, trigger in state.triggers.items():
-        if _change(state, trigger, cmd):
-            turn.events.append(TriggerChanged(key))
+
+    def change(row: Schedule | Trigger) -> None:
+        if not _change(state, row, cmd):
+            return
+        if isinstance(row, Schedule):
+            row.changed_ms = at.now_ms
+            turn.events.append(ScheduleChanged(row.name))
+        else:
+            turn.events.append(TriggerChanged(row.name))
+
+    yield from each(state.schedules.values(), change)
+    yield from each(state.triggers.values(), change)
     if cmd.successor:
-        _hand_over_jobs(state, cmd, runs)
+        yield from _hand_over_jobs(state, cmd)
     return turn.done()
 
 
-def _hand_over_jobs(state: State, cmd: HandOver, runs: list[Run]) -> None:
+def _hand_over_jobs(state: State, cmd: HandOver) -> Sliced[None]:
     def succeeded(before: Authors) -> Authors:
         return tuple(_successor(state, one, cmd) if one.name == cmd.name else one for one in before)
 
-    for seen in runs:
+    def change_run(seen: Run) -> None:
+        if not is_live_run_of(cmd.name, seen):
+            return
         run = state.runs[seen.id]  # through the table, for copy-on-write snapshots
         if run.owner == cmd.name:
             authors.set_owner(run, _successor(state, authors.owner_of(run), cmd))
@@ -192,14 +213,20 @@ def _hand_over_jobs(state: State, cmd: HandOver, runs: list[Run]) -> None:
         for job in list(read_only(run.jobs).values()):
             if job.authors and _is_among(cmd.name, job.authors):
                 run.jobs[job.id].authors = succeeded(job.authors)
-    for attempt in (*state.attempts.values(), *(a.attempt for a in state.lost_attempts.values())):
+
+    def change_attempt(attempt: Attempt) -> None:
         if attempt.authors:
             attempt.authors = succeeded(attempt.authors)
+
+    yield from each(read_only(state.runs).values(), change_run)
+    yield from each(state.attempts.values(), change_attempt)
+    yield from each((lost.attempt for lost in state.lost_attempts.values()), change_attempt)
     for saved in state.pipelines.values():
         for number, version in saved.versions.items():
             if _is_among(cmd.name, version.authors):
                 savers = succeeded(version.authors)
                 saved.versions[number] = msgspec.structs.replace(version, authors=savers)
+        yield ()
 
 
 def _change(state: State, row: Schedule | Trigger, cmd: HandOver) -> bool:
@@ -233,7 +260,7 @@ def _successor_token(state: State, name: str, cmd: HandOver) -> str:
     return copy
 
 
-def _why_not(state: State, cmd: HandOver, runs: list[Run]) -> Rejected | None:
+def _why_not(state: State, cmd: HandOver) -> Sliced[Rejected | None]:
     may_adopt = state.version >= Since.GENERATIONS  # the work of an earlier user of the name
     if not cmd.name or (cmd.name == cmd.successor and not may_adopt):
         return Rejected("invalid", "owner and successor must be two different users")
@@ -244,12 +271,11 @@ def _why_not(state: State, cmd: HandOver, runs: list[Run]) -> Rejected | None:
         return Rejected("not_found", msg("user {} not found", cmd.successor[:100]))
     if successor.role == "admin":
         return None
-    forbidden = [run for run in runs if not _may_submit(successor, run.namespace)]
-    for one in _work(state, cmd.name, forbidden):
-        if not _may_submit(successor, one.namespace):
-            where = f"namespace {one.namespace}, which has {one.kind} {one.name}"
-            return Rejected("invalid", f"{cmd.successor} may not submit in {where}")
-    return None
+    work = yield from _first_work(state, cmd.name, lambda name: not _may_submit(successor, name))
+    if work is None:
+        return None
+    where = f"namespace {work.namespace}, which has {work.kind} {work.name}"
+    return Rejected("invalid", f"{cmd.successor} may not submit in {where}")
 
 
 def _may_submit(user: User, namespace: str) -> bool:

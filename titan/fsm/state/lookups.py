@@ -8,6 +8,9 @@ its table, so a master that has restored a snapshot finds the same order as one 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
+from itertools import takewhile
+from operator import ne
 from typing import Final, Generic, TypeVar
 
 from titan.fsm.state.model import Run, State
@@ -39,11 +42,14 @@ def runs_with_services(state: State, namespace: str) -> list[Run]:
     return runs_named(state, namespace, _SERVICES[0], date=_SERVICES[1])
 
 
-def index_services(state: State, namespace: str) -> None:
-    """Record that a visible run has gained its first service, which is rare."""
-    runs = read_only(state.runs).values()
-    if found := {run.id: None for run in runs if run.services and run.namespace == namespace}:
-        state.named_runs[namespace, *_SERVICES] = found
+def index_services(state: State, run: Run) -> None:
+    """Record that a visible run has gained its first service."""
+    known = state.named_runs.setdefault((run.namespace, *_SERVICES), {})
+    # Only the table knows the order. This reads the IDs of newer runs, without a Python call for each.
+    newer = takewhile(partial(ne, run.id), reversed(state.runs)) if known else ()
+    later = list(filter(known.__contains__, newer))
+    for name in (run.id, *reversed(later)):
+        known[name] = known.pop(name, None)
 
 
 def _keys(run: Run) -> list[tuple[str, str, str]]:
@@ -106,13 +112,16 @@ class ByPipeline(Generic[_Row]):
         """Remove a row, and return whether it existed."""
         if (row := self._rows.pop(name, None)) is None:
             return False
-        if rest := tuple(other for other in self._index.pop(row.pipeline) if other != plain(name)):
+        if rest := tuple(
+            other for other in self._index.pop(row.pipeline, ()) if other != plain(name)
+        ):
             self._index[row.pipeline] = rest
         return True
 
     def rebuild(self) -> None:
         """Derive the index from the table."""
-        self._index.clear()
+        for pipeline in list(self._index):
+            del self._index[pipeline]
         for name, row in self._rows.items():
             self._index[row.pipeline] = (*self._index.get(row.pipeline, ()), plain(name))
 

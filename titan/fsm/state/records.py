@@ -317,6 +317,7 @@ class PipelineBatch(msgspec.Struct, frozen=True, kw_only=True):
     client: str
     parts: tuple[bytes, ...]  # each is the msgpack of a tuple of steps
     expires_ms: int
+    revisions: Since10[tuple[bytes, ...]] = ()  # the msgpack of those that came with the parts
 
 
 class SubrunLink(NamedTuple):

@@ -60,6 +60,9 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
     for name, spec in wanted.items():
         known = state.triggers.get(name)
         if known is not None and known.spec.on != spec.on:  # what it remembers means nothing now
+            if state.version >= Since.LARGE_SYNCS:  # it moves to the end of its table and indexes
+                lookups.triggers(state).remove(name)
+                trigger_outbox.stop_listening(state, known)
             known = None
         trigger = known or Trigger(name=name, pipeline=cmd.pipeline, spec=spec, created=at.index)
         if (trigger.spec.on, trigger.spec.what) != (
@@ -76,12 +79,12 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
         if not trigger.problem:
             telling.source_changed(turn, trigger)
         turn.events.append(TriggerChanged(name))
-    # These read all triggers, and a sync sets those of every pipeline again.
-    if any(former.get(name, spec).on != spec.on for name, spec in wanted.items()):
+    has_new_source = any(former.get(name, spec).on != spec.on for name, spec in wanted.items())
+    if has_new_source and state.version < Since.LARGE_SYNCS:
         trigger_outbox.listen(state)
     has_dates = any(spec.on == DATE for spec in (*former.values(), *wanted.values()))
-    if (has_dates and wanted != former) or state.version < Since.LARGE_SITES:
-        ledger.follow_triggers(turn)
+    if (has_dates and wanted != former) or state.version < Since.LARGE_SYNCS:
+        ledger.follow_triggers(turn, cmd.pipeline, former=former.values())
     return turn.done(list(wanted))
 
 
@@ -157,8 +160,8 @@ def delete_trigger(state: State, cmd: DeleteTrigger, at: Stamp) -> Outcome:
     telling.trigger_forgotten(state, cmd.name)
     trigger_outbox.stop_listening(state, trigger)
     turn = Turn(state, at, [TriggerChanged(cmd.name)])
-    if trigger.spec.on == DATE or state.version < Since.LARGE_SITES:
-        ledger.follow_triggers(turn)
+    if trigger.spec.on == DATE or state.version < Since.LARGE_SYNCS:
+        ledger.follow_triggers(turn, trigger.pipeline, former=[trigger.spec])
     return turn.done(True)
 
 

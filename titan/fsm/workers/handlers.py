@@ -26,6 +26,7 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import ProgressReported, WorkerChanged, WorkerExpired, WorkerJoined
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.kernel.slices import Sliced, parts_of
 from titan.fsm.replicas import routes, unconfirmed
 from titan.fsm.replicas.deployments import is_own_job
 from titan.fsm.rules.worker_policies import traits_of
@@ -33,7 +34,7 @@ from titan.fsm.services import handlers as services
 from titan.fsm.state.model import State, Worker
 from titan.fsm.volumes import claims as volume_claims
 from titan.fsm.workers import adoption, lost_after, pools, volume_inventory
-from titan.ids import AttemptId
+from titan.ids import AttemptId, WorkerId
 from titan.limits import (
     BUILD_TEXT_CHARS_MAX,
     DURATION_MS_MAX,
@@ -247,13 +248,16 @@ def _expire(turn: Turn, worker: Worker, *, has_left: bool) -> None:
 
 
 @handles(ConfirmWorkerOff)
-def confirm_worker_off(state: State, cmd: ConfirmWorkerOff, at: Stamp) -> Outcome:
+def confirm_worker_off(state: State, cmd: ConfirmWorkerOff, at: Stamp) -> Sliced[Outcome]:
     """Also for a worker that is no longer listed. Answers its ID."""
     names = {one: holder.name for one, holder in state.route_holders.items()}
-    names |= {one.id: one.name for one in state.workers.values()}
-    found = [one for one in names if one == cmd.worker] or [
-        one for one, name in names.items() if name and name == cmd.worker
-    ]
+    for workers in parts_of(state.workers.values()):
+        names |= {row.id: row.name for row in workers}
+        yield ()
+    found = [WorkerId(cmd.worker)] if cmd.worker in names else []
+    for part in parts_of(() if found else names.items()):
+        found += [key for key, name in part if name and name == cmd.worker]
+        yield ()
     if not found:
         return Rejected("unknown_worker", f"worker {cmd.worker[:200]} not found")
     away = [one for one in found if one not in state.workers or not state.workers[one].online]

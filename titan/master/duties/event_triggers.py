@@ -67,7 +67,8 @@ class DateTriggers(LeaderService):
                 continue
             names = (pipeline, *(beside(pipeline, one) for one in trigger.spec.upstream))
             seen = (
-                [state.ledgers[name].changed for name in names],
+                # An entry that is still being applied may change a ledger again.
+                [min(state.ledgers[name].changed, state.index) for name in names],
                 (trigger.revision, trigger.is_paused, len(state.pauses)),
                 now_ms // IDLE_MS,
             )

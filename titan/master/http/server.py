@@ -165,6 +165,8 @@ def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
         call = await take(endpoint, request)
         if getattr(call.query, "consistent", False):
             await api.catch_up()
+        if not endpoint.in_outage:
+            await api.gateway.replica.wait_whole()
         if endpoint.changes:
             what = _fingerprint(endpoint, call) if call.idempotency_key else 0
             trace = request.headers.get(traceparent.VARIABLE, "")

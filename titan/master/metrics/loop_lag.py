@@ -175,6 +175,14 @@ class LagMeter(ReplicatedMachine):
         """Of the replica."""
         return self._replica.digest
 
+    def advance(self, index: int, payload: bytes) -> bool:
+        """Apply a part of a long entry by the replica, timed."""
+        started = time.perf_counter()
+        is_ready = self._replica.advance(index, payload)
+        took_ms = self._did("apply", started, index=index, payload=payload)
+        self.apply_max_ms = max(self.apply_max_ms, took_ms)
+        return is_ready
+
     def apply(self, index: int, payload: bytes) -> AppliedEntry:
         """Apply by the replica, timed."""
         started, cpu_started = time.perf_counter(), time.thread_time()

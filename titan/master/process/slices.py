@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
 from itertools import islice
-from typing import TypeVar
+from typing import Final, TypeVar, cast
 
 from titan import limits
 from titan.api.blockers import DeadlockView
 from titan.fsm.activity.scan import still_kept
 from titan.fsm.activity.totals import Totals
 from titan.fsm.blockers.deadlocks import find_deadlocks
+from titan.fsm.kernel.slices import Sliced
 from titan.fsm.state.model import Run, State
 
 T = TypeVar("T")
 R = TypeVar("R")
+_SLICES_PER_TURN: Final = 50
 
 
 async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
@@ -28,6 +30,17 @@ async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
         yield part
         if len(part) == size:
             await asyncio.sleep(0)
+
+
+async def in_turns(work: Sliced[T]) -> T:
+    """Run read-only work with a turn of the event loop after every few slices."""
+    while True:
+        try:
+            for _ in range(_SLICES_PER_TURN):
+                next(work)
+        except StopIteration as end:
+            return cast("T", end.value)
+        await asyncio.sleep(0)
 
 
 async def search_table(table: dict[str, R], find: Callable[[dict[str, R]], Iterable[T]]) -> list[T]:

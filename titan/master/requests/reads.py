@@ -24,6 +24,7 @@ from titan.api.fleet import FleetStatus
 from titan.api.jobs import GetJob
 from titan.api.namespaces import ListNamespaces
 from titan.api.paging import first_part
+from titan.api.pipeline_changes import PlanPipelineChanges
 from titan.api.queries import decode_query
 from titan.api.security import ListOwned, OwnedView
 from titan.api.usage import GetUsage, UsageReport
@@ -37,6 +38,7 @@ from titan.errors import (
     UserError,
 )
 from titan.fsm.backups.views import list_backup_plans
+from titan.fsm.cluster.definition_plan import plan_in_slices
 from titan.fsm.jobs.cuts import REMOVED
 from titan.fsm.namespaces.reading import among, seen_from
 from titan.fsm.queries.views import read, read_part
@@ -60,7 +62,7 @@ from titan.master.history.usage import usage_report
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.metrics.throughput import Pulse
 from titan.master.peers.forwarding import READ_TIMEOUT_S, LeaderForwarding
-from titan.master.process.slices import runs_where
+from titan.master.process.slices import in_turns, runs_where
 from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
@@ -176,6 +178,7 @@ class Reads:
         return await self._answer(query, message, age_ms=0)
 
     async def _answer(self, query: Query, message: Read, *, age_ms: int) -> ReadDone:
+        await self.replica.wait_whole()
         state = seen_from(self.replica.state, message.namespace)
         reading = Reading(self.history, message.namespace)
         if isinstance(query, ListOwned):
@@ -183,6 +186,9 @@ class Reads:
         elif isinstance(query, ListBackupPlans):
             plans = list_backup_plans(state, query, now_ms=self.now_ms() - age_ms)
             value, is_cut = _encode(plans), False
+        elif isinstance(query, PlanPipelineChanges) and state.version >= query.since:
+            work = plan_in_slices(self.replica.state, query.steps, namespace=message.namespace)
+            value, is_cut = _encode(await in_turns(work)), False
         elif reading.covers(query):
             found = await reading.answer(query)
             if query.cursor is None:

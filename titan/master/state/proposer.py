@@ -61,6 +61,7 @@ def write_done(settled: Settled) -> WriteDone:
 class _Waiting(NamedTuple):
     proposal: bytes
     answer: Answer
+    is_long: bool = False  # see `Command.is_long`
 
 
 class Proposer:
@@ -123,7 +124,7 @@ class Proposer:
     def submit(self, command: Command) -> Answer:
         """Propose one of the leader's own commands. `Unavailable` while a master could not read it."""
         refuse_unreadable(command, version=self._version())
-        return self._enqueue(_encode((command,)))
+        return self._enqueue(_encode((command,)), is_long=command.is_long)
 
     def submit_encoded(
         self,
@@ -137,18 +138,16 @@ class Proposer:
         token: str = "",
         trace: str = "",
         namespace: str = "",
+        is_long: bool = False,
     ) -> Answer:
         """Propose a client's command, which has been checked to decode, without encoding it again."""
         fields = (msgspec.Raw(command), client, request, floor, attempt)
-        if namespace:
-            return self._enqueue(_encode((*fields, who, token, trace, namespace)))
-        if trace:
-            return self._enqueue(_encode((*fields, who, token, trace)))
-        if token:
-            return self._enqueue(_encode((*fields, who, token)))
-        return self._enqueue(_encode((*fields, who) if who else fields))
+        optional = [who, token, trace, namespace]
+        while optional and not optional[-1]:
+            optional.pop()
+        return self._enqueue(_encode((*fields, *optional)), is_long=is_long)
 
-    def _enqueue(self, proposal: bytes) -> Answer:
+    def _enqueue(self, proposal: bytes, *, is_long: bool) -> Answer:
         if not self._epoch:
             raise NotLeader(leader=self._raft.status.leader or None)
         if len(proposal) > ENTRY_BYTES_MAX - _ENTRY_OVERHEAD_BYTES:
@@ -160,7 +159,7 @@ class Proposer:
         if is_full or len(self._waiting) + len(self._held_back) >= PROPOSALS_WAITING_MAX:
             raise Unavailable("this master has too many requests waiting")
         answer: Answer = Promise(loop=self._loop)
-        self._wait(_Waiting(proposal, answer))
+        self._wait(_Waiting(proposal, answer, is_long))
         return answer
 
     def _wait(self, one: _Waiting) -> None:
@@ -184,10 +183,12 @@ class Proposer:
     def _take_batch(self) -> list[_Waiting]:
         size, count = _ENTRY_OVERHEAD_BYTES, 0
         for one in self._waiting[:ENTRY_COMMANDS_MAX]:
-            if size + len(one.proposal) > ENTRY_BYTES_MAX:
+            if size + len(one.proposal) > ENTRY_BYTES_MAX or (one.is_long and count):
                 break
             size += len(one.proposal)
             count += 1
+            if one.is_long:
+                break
         batch, self._waiting = self._waiting[:count], self._waiting[count:]
         self._waiting_bytes -= size - _ENTRY_OVERHEAD_BYTES
         return batch

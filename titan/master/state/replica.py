@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
 import msgspec
 
@@ -19,6 +20,7 @@ from titan.fsm.state.model import State
 from titan.master.state.snapshot_stream import FramedFreeze, unframed
 
 Listener = Callable[[int, Sequence[AnyEvent]], None]
+_LONG_ENTRY_TIMEOUT_S: Final = 30.0
 
 
 class AppliedEntry(msgspec.Struct, frozen=True):
@@ -36,6 +38,8 @@ class Replica:
         # At the last applied entry. Read it, never change it, never keep parts of it.
         self.state: State = self._machine.state
         self.applied_bytes = 0  # of all entries since the process started
+        self._begun_index = 0  # of the last entry that was applied in parts
+        self._events_told = 0  # of an entry that is partly applied
         self._listeners: list[Listener] = []
         self._observers: list[Listener] = []
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
@@ -54,11 +58,29 @@ class Replica:
         group.append(listener)
         return lambda: group.remove(listener)
 
+    def advance(self, index: int, payload: bytes) -> bool:
+        """Apply a part of a long entry, and return whether `apply` may follow.
+
+        Listeners hear of the part now, because the planner must not lag behind the state that it reads.
+        Observers hear of the whole entry at its end.
+        """
+        events = self._machine.advance(index, payload)
+        if events is None:
+            return True
+        self._begun_index = index
+        self._events_told += len(events)
+        for listener in tuple(self._listeners) if events else ():
+            listener(index, events)
+        return False
+
     def apply(self, index: int, payload: bytes) -> AppliedEntry:
         """Apply one committed entry and tell the listeners."""
         result = self._machine.apply(index, payload)
         self.applied_bytes += len(payload)
-        for listener in (*self._listeners, *self._observers):
+        untold, self._events_told = result.events[self._events_told :], 0
+        for listener in tuple(self._listeners):
+            listener(index, untold)
+        for listener in tuple(self._observers):
             listener(index, result.events)
         self._wake(index)
         return AppliedEntry(index, result)
@@ -71,9 +93,15 @@ class Replica:
         """Replace the state; listeners hear of that one event and look anew."""
         self._machine.restore(unframed(blocks))
         self.state = self._machine.state
+        self._begun_index = self._events_told = 0
         for listener in (*self._listeners, *self._observers):
             listener(self.state.index, (StateReplaced(),))
         self._wake(self.state.index)
+
+    async def wait_whole(self) -> None:
+        """Wait until no entry is partly applied. Raises `TimedOut`."""
+        while self._begun_index > self.state.index:
+            await self.wait_applied(self._begun_index, timeout_s=_LONG_ENTRY_TIMEOUT_S)
 
     async def wait_applied(self, index: int, *, timeout_s: float) -> None:
         """Until this master has applied `index`. Raises `TimedOut`."""

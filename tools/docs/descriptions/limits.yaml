@@ -517,6 +517,8 @@ Display and search:
   FRESH_ANSWER_ROWS_MAX: Runs and schedules beyond which callers share recent overviews
   SHARED_ANSWER_S: Time for which such an overview is reused
   SHARED_ANSWERS_MAX: Overviews that a master keeps
+  ROWS_PER_SLICE: Rows that one slice of a long log entry visits
+  SLICES_AT_ONCE: Slices of a long log entry that are applied without a pause
   WORKERS_PER_TURN: Workers that a list or a new leader reads without a pause
   SHARED_ANSWER_ROWS: Runs and schedules above which overviews are shared for proportionally longer
   RUNS_PER_TURN: Runs that an overview reads without a pause
