@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from typing import Final
 
 from titan import limits
 from titan.consensus import codec
@@ -17,6 +18,8 @@ from titan.consensus.disk import File
 from titan.consensus.journal import Journal
 from titan.consensus.library import Core
 from titan.consensus.snapshots import SnapshotFiles
+
+_CHUNKS_PER_ROUND: Final = 32  # encrypting a whole window at once would stall the loop
 
 
 class _Transfer:
@@ -142,7 +145,9 @@ class Replication:
         transfer = peer.transfer or self._begin_transfer(peer)
         if peer.in_flight_bytes >= limits.PEER_WINDOW_BYTES:
             self._send_chunk(address, peer, transfer=transfer, data=None)
-        while not transfer.is_sent and peer.in_flight_bytes < limits.PEER_WINDOW_BYTES:
+        for _ in range(_CHUNKS_PER_ROUND):
+            if transfer.is_sent or peer.in_flight_bytes >= limits.PEER_WINDOW_BYTES:
+                break
             data = transfer.file.read(offset=transfer.offset, size=limits.SNAPSHOT_CHUNK_BYTES)
             transfer.offset += len(data)
             transfer.is_sent = len(data) < limits.SNAPSHOT_CHUNK_BYTES
