@@ -198,3 +198,39 @@ asyncio.run(main())
 def test_frozen_cycles_are_collected_once_the_pause_is_affordable():
     """In a process of its own, since it collects and unfreezes everything."""
     subprocess.run([sys.executable, "-c", FROZEN_CYCLE], check=True, timeout=60)
+
+
+GROWN_FOLLOWER = """
+import asyncio, sys, weakref
+from titan.master.process import gc_tuning
+
+async def main():
+    gc_tuning.FULL_EVERY_S, gc_tuning.FREEZE_EVERY_S = 0, 0.01
+    cycle, asked, follows = asyncio.Event(), asyncio.Event(), True
+    cycle.itself, left = cycle, weakref.ref(cycle)
+
+    def pause_max_s():
+        asked.set()
+        return -1
+
+    async def is_collected():
+        asked.clear()
+        await asked.wait()
+        return left() is None
+
+    work = gc_tuning.keep_garbage_small(pause_max_s=pause_max_s, is_follower=lambda: follows)
+    task = asyncio.create_task(work)
+    await asked.wait()
+    del cycle
+    assert not await is_collected()
+    follows, left().ballast = False, [[] for _ in range(sys.getallocatedblocks())]
+    assert not await is_collected()
+    follows = True
+    assert await is_collected()
+
+asyncio.run(main())
+"""
+
+
+def test_a_follower_takes_a_long_pause_only_once_its_memory_has_grown():
+    subprocess.run([sys.executable, "-c", GROWN_FOLLOWER], check=True, timeout=60)

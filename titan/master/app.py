@@ -10,7 +10,6 @@ import asyncio
 import errno
 import importlib
 import logging
-import math
 import os
 import socket
 from collections.abc import Callable, Coroutine, Sequence
@@ -145,7 +144,9 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
         local = LocalProvider(ProviderContext(data_dir=config.data_dir))
         tasks["strays"] = Strays(local, master.raft, master.replica).run()
         tasks["garbage"] = keep_garbage_small(
-            pause_max_s=lambda: _pause_max_s(master), measures_first=not config.is_temporary
+            pause_max_s=lambda: _pause_max_s(master),
+            is_follower=lambda: not master.leads(),
+            measures_first=not config.is_temporary,
         )
     return tasks
 
@@ -183,8 +184,6 @@ async def _serve_on_demand(master: Master, bound: socket.socket) -> None:
 
 def _pause_max_s(master: Master) -> float:
     """How long the master may stand still without an election or a lost connection."""
-    if not master.leads():
-        return math.inf
     if not master.member.others():
         return LONE_PAUSE_MAX_S
     return master.member.election_min_s / 2

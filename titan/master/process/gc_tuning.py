@@ -5,9 +5,10 @@ ready queue 40-85 ms, and it grows with the state. Nearly all of it is the state
 So what survives a second, or sooner when there is much of it, is frozen: collected once while it is
 young, and not looked at again. A full collection then costs 0.3 ms, and 0.2 ms for each 1,000 new objects.
 
-Frozen objects that later become cyclic garbage are found only by a look at everything, which a leader
+Frozen objects that later become cyclic garbage are found only by a look at everything, which a master
 with a large state cannot afford. So what lives for seconds must end without a reference cycle, as
-connections do. `tests/cluster/test_flat_memory.py` checks that.
+connections do. `tests/cluster/test_flat_memory.py` checks that. The cycles that remain, such as those of
+an ended leadership, are bounded: a follower takes the long pause once its memory has grown by half.
 """
 
 from __future__ import annotations
@@ -26,12 +27,16 @@ LOOK_EVERY_S: Final = 0.1
 FREEZE_EVERY_S: Final = 1.0
 FREEZE_OBJECTS: Final = 25_000  # new ones after which it is done at once: about 5 ms
 FULL_EVERY_S: Final = 600.0
+GROWTH_MAX: Final = 1.5  # of the allocated blocks, since the last full collection
 LONE_PAUSE_MAX_S: Final = 1.0  # of the only master: workers and clients bear three of silence
 THRESHOLDS: Final = (5_000, 10, 1_000_000)  # young: 1 ms; middle: about 10 ms; old: by us alone
 
 
 async def keep_garbage_small(
-    *, pause_max_s: Callable[[], float], measures_first: bool = True
+    *,
+    pause_max_s: Callable[[], float],
+    is_follower: Callable[[], bool] = bool,
+    measures_first: bool = True,
 ) -> None:
     """Collect and freeze until cancelled. `pause_max_s` tells how long the process may stand still now.
 
@@ -43,11 +48,14 @@ async def keep_garbage_small(
     before = gc.get_threshold()
     gc.set_threshold(*THRESHOLDS)
     try:
-        block_s, unfrozen_at = _collect_all() if measures_first else 0.0, clock()
+        block_s = _collect_all() if measures_first else 0.0
+        live_blocks, checked_at = sys.getallocatedblocks(), clock()
         while True:
-            is_due = clock() - unfrozen_at >= full_every_s
-            if is_due and block_s * sys.getallocatedblocks() <= pause_max_s():
-                block_s, unfrozen_at = _collect_all(), clock()
+            if clock() - checked_at >= full_every_s:
+                blocks, checked_at = sys.getallocatedblocks(), clock()
+                has_grown = blocks > GROWTH_MAX * live_blocks
+                if block_s * blocks <= pause_max_s() or (has_grown and is_follower()):
+                    block_s, live_blocks = _collect_all(), sys.getallocatedblocks()
             gc.collect()
             gc.freeze()
             frozen_at = clock()
