@@ -17,6 +17,7 @@ from tests.sim.tls import SimDoor
 from titan.errors import ConnectionLost, TimedOut
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
+from titan.master.requests.worker_relay import WorkerRelay
 from titan.sdk.transport.retry import Transport
 from titan.wire.connection import Connection
 from titan.wire.endpoint import Listener, dial, listen
@@ -265,6 +266,39 @@ def test_a_worker_registers_with_a_master_whose_every_turn_takes_seconds(two: Tw
     owner.on_registered = lambda _: session.close()
     assert two.run(two.client, session.run(owner), seconds=60) is None
     assert session.presence.registrations == 1
+
+
+@pytest.mark.parametrize(
+    ("stall_s", "is_replaced", "wanted"),
+    [(1, False, (1, False)), (0, False, (0, True)), (1, True, (0, True))],
+)
+def test_a_follower_waits_for_a_stalling_leader_on_behalf_of_a_worker(
+    two: Two, stall_s: float, is_replaced: bool, wanted: tuple[int, bool]
+) -> None:
+    leader, greetings = Life("t", 1), []
+    welcome = Welcome(cluster_id="", id="s", address="s:1", leader="t:1")
+
+    def has_successor() -> bool:
+        return is_replaced and two.loop.now > began_s + 2
+
+    def relay(_connection: Connection, hello: Hello) -> tuple[Welcome, WorkerRelay]:
+        greetings.append(hello)
+        return welcome, WorkerRelay(
+            "t:1", hello=hello, blobs=None, stall_s=stall_s, is_replaced=has_successor
+        )
+
+    registered = Registered(epoch=1, live=(), heartbeat_ms=1000, masters=())
+    two.handler.on_call = lambda *_: asyncio.sleep(9, registered)
+    two.handler.on_note = lambda *_: None
+    two.run(leader, listen("t:1", lambda *_: (welcome, two.handler)))
+    two.run(two.server, listen("s:1", relay))
+    began_s = two.loop.now
+    two.loop.busy(leader, 9)
+    session, owner = worker_session()
+    two.run(two.client, session.run(owner), seconds=20)
+    assert (session.presence.registrations, len(greetings) > 1) == wanted
+    two.loop.post(two.client, session.close)
+    two.loop.run(two.loop.now + 5)
 
 
 @pytest.mark.parametrize("first_leader", ["s:1", ""])  # It may connect during an election.

@@ -64,6 +64,7 @@ class RaftStatus(msgspec.Struct, frozen=True, kw_only=True):
     unready: dict[str, Unready] = {}  # on the leader, by learner
     stalled_by: tuple[str, ...] = ()  # on the leader: full voters that keep it from committing
     rtt_budget_ms: int = 0  # in effect: the setting, or what was measured
+    stall_ms: int = 0  # the length of the recent, repeated stalls of this member or its leader
 
 
 class Freeze(Protocol):

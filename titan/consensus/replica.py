@@ -478,6 +478,7 @@ def _status_of(
         full=full,
         stalled_by=stalled_by,
         rtt_budget_ms=core.times.rtt_budget_ms,
+        stall_ms=core.times.stall_ms,
     )
 
 

@@ -54,6 +54,7 @@ log = logging.getLogger(__name__)
 
 _DIAL_TIMEOUT_S: Final = 2.0
 _REGISTER_TIMEOUT_S: Final = 3.0  # a leader without a quorum never answers
+_RELAYED_TIMEOUT_S: Final = 60.0  # a follower that relays decides how long its leader may take
 _BACKOFF_S: Final = Backoff(0.02, cap=1.0)
 _PATIENCE_STEP_S: Final = 2.0  # added to both timeouts each time that a master was too slow
 _PATIENCE_S_MAX: Final = (
@@ -232,9 +233,10 @@ class LeaderSession:
                 found_host = await _own_host(link.connection)
                 registration = msgspec.structs.replace(registration, found_host=found_host)
             _check_policy_support(registration, link.connection)
-            reply = await link.connection.call(
-                registration, timeout_s=_REGISTER_TIMEOUT_S + patience_s
-            )
+            welcome = link.connection.welcome
+            is_relayed = welcome.leader not in ("", address, welcome.address)
+            timeout_s = _RELAYED_TIMEOUT_S if is_relayed else _REGISTER_TIMEOUT_S + patience_s
+            reply = await link.connection.call(registration, timeout_s=timeout_s)
             if not isinstance(reply, Registered):
                 raise ProtocolError(f"unexpected response from {address}: {type(reply).__name__}")
             log.info("registered with %s, epoch %d", address, reply.epoch)

@@ -152,7 +152,12 @@ class Connections:
             status = self.member.raft.status
             if hello.unreachable and hello.unreachable == status.leader in status.peers_up:
                 return WorkerRelay(
-                    status.leader, hello=hello, blobs=self.blobs, tls=self.member.tls
+                    status.leader,
+                    hello=hello,
+                    blobs=self.blobs,
+                    tls=self.member.tls,
+                    stall_s=status.stall_ms / 1000,
+                    is_replaced=lambda: self.member.raft.status.leader not in ("", status.leader),
                 )
             return WorkerSession(self.leadership.need().sessions, self.blobs)
         if hello.role == ROLE_PEER:
