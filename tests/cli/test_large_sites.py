@@ -11,10 +11,11 @@ import pytest
 
 from titan.api.attention import AttentionKind
 from titan.cli import ask
-from titan.cli.monitor.jobs import _read_overview
+from titan.cli.monitor.jobs import _overview, _read_overview
 from titan.cli.saved.sync import _upload
 from titan.errors import TimedOut
 from titan.sdk.listing import selected
+from titan.wire.messages import ClusterInfo, MasterInfo
 
 
 @pytest.mark.parametrize("noun", ["pipelines", "schedules", "triggers"])
@@ -59,3 +60,16 @@ def test_a_sync_uploads_a_shared_project_first_and_the_other_files_together() ->
     files = [mock.Mock(save=SimpleNamespace(bundle="project")) for _ in range(20)]
     asyncio.run(_upload(mock.Mock(_bundled=bundled), files))
     assert (counts[0], max(counts), len(counts)) == (1, 8, 20)
+
+
+@pytest.mark.parametrize(("listed", "mentions"), [("m2", 0), ("other", 1)])
+def test_status_names_a_silent_master_that_the_leader_does_not_list(
+    listed: str, mentions: int, monkeypatch, capsys
+) -> None:
+    masters = MasterInfo(id="a", address="m1", role="leader"), MasterInfo(id="", address="m2")
+    cluster = ClusterInfo(cluster_id="c", leader="m1", masters=masters)
+    attention = SimpleNamespace(items=[SimpleNamespace(subject=listed)])
+    monkeypatch.setattr(ask, "look", lambda _: (attention, cluster, [], [], mock.Mock()))
+    monkeypatch.setattr("titan.cli.monitor.jobs.print_attention", mock.Mock())
+    _overview()
+    assert capsys.readouterr().out.count("m2") == mentions

@@ -176,6 +176,13 @@ def _overview() -> None:
     output.say(
         f"{up} of {output.counted(len(cluster.masters), 'master')} up, leader {cluster.leader or 'unknown'}"
     )
+    explained = {item.subject for item in attention.items} if attention else set()
+    for master in cluster.masters:
+        if master.role == "down" and not master.impostor and master.address not in explained:
+            output.say(
+                f"{master.address} did not answer in time; the masters may be overloaded, "
+                "so check their CPU, memory and disks"
+            )
     load = f"{output.counted(busy, 'job')} on {output.counted(slots, 'slot')}"
     output.say(f"{output.counted(online, 'worker')}, {load}")
     output.print_table(
