@@ -368,7 +368,7 @@ class Benchmark:
     async def _run_connected(self, site: Site, members: Members, parts: list[str]) -> None:
         await report("workers connect", members.connect_workers(self.folder / "tls/worker"))
         await report("the rest of its first plans", site.planned())
-        await report("10 seconds of heartbeats", asyncio.sleep(10))
+        await report("5 seconds of heartbeats", asyncio.sleep(5))
         await report("results from workers", members.end_jobs(self.scaled(100)))
         await self._run_parts(site, parts)
 

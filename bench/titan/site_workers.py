@@ -22,7 +22,7 @@ from titan.master.process.gc_tuning import THRESHOLDS
 from titan.wire.messages import ROLE_WORKER, AttemptEnded, Heartbeat, Hello, Register, Registered
 from titan.wire.room import make_room
 
-JOINING_MAX = 8  # a TLS handshake costs each side milliseconds, and both share this machine
+JOINING_MAX = 32  # a TLS handshake costs each side milliseconds, and both share this machine
 TOOK_US = 100_000_000
 
 

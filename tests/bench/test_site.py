@@ -42,6 +42,7 @@ from titan.master.history.reading import Reading
 from titan.master.history.usage import usage_report
 from titan.master.http.activity import ActivityQuery, get_activity
 from titan.master.leader.fleet_status import FleetWatch
+from titan.master.leader.services import LeaderService, running
 from titan.sched.planner import Planner
 from titan.security.permissions import EVERYBODY
 from titan.wire.messages import AskFleet, Read
@@ -228,3 +229,23 @@ async def test_dashboards_share_an_answer_only_within_their_namespace(site, monk
     assert (await ask("team1")).live_total == 51
     await site.add_runs(range(103, 104), sizes=1)
     assert (await ask("team1")).live_total == 52
+
+
+async def test_a_dormant_service_ticks_again_only_once_it_has_work(site):
+    work, ticks, asked = ["first"], asyncio.Queue(), asyncio.Queue()
+
+    class Service(LeaderService):
+        period_s = 0
+
+        def is_dormant(self):
+            asked.put_nowait(None)
+            return not work
+
+        async def tick(self):
+            ticks.put_nowait(work.pop() if work else None)
+
+    async with running([Service(site.term)]):
+        for _ in range(3):
+            await asked.get()
+        work.append("second")
+        assert [await ticks.get(), await ticks.get()] == ["first", "second"]

@@ -17,7 +17,8 @@ from titan.master.discovery.routes import all_routes, route_of
 from titan.master.dispatch.orders import run_message
 from titan.master.leader.route_publisher import RoutePublisher
 from titan.master.leader.service_load import ServiceLoad
-from titan.master.leader.worker_sessions import WorkerSession
+from titan.master.leader.worker_sessions import WorkerSession, WorkerSessions
+from titan.sched.workers.heartbeats import are_plain_jobs
 from titan.sdk import TitanJob
 from titan.spec.operations import ExpressionError
 from titan.spec.service import HealthSpec
@@ -137,7 +138,9 @@ async def test_a_worker_hears_of_its_namespaces_only_and_of_replicas_that_were_l
         session.watch = WatchServices(keys=(key,), connections=((endpoint, 2),))
     foreign.offers = SimpleNamespace(policy=WorkerPolicy(namespaces=("other",)))
     load = ServiceLoad(lambda: 0)
-    term = SimpleNamespace(state=machine.state, sessions=sessions, epoch=1, service_load=load)
+    term = SimpleNamespace(state=machine.state, epoch=1, service_load=load)
+    term.sessions = WorkerSessions(term, masters=())
+    term.sessions.watchers = dict.fromkeys(sessions)
     publisher = RoutePublisher(term)
     await publisher.tick()
     assert load.connections(db) == 4
@@ -233,3 +236,11 @@ def test_a_loopback_address_never_leaves_its_machine(machine, listens, beside, e
         assert (route.is_stopped, len(order.warnings)) == (not host, not host)
         nowhere = "10.0.0.1" if listens else "unreachable.invalid"
         assert direct == f"{host or nowhere}:{db.port}"
+
+
+def test_only_workers_without_services_may_send_fewer_heartbeats(machine: MachineDriver) -> None:
+    service = deploy(machine, "v1", job("user", "db"))
+    plain = machine.assign(RunId("v1"), "user")
+    ended = machine.state.next_attempt
+    verdicts = [are_plain_jobs(machine.state, (plain, other)) for other in (plain, service, ended)]
+    assert verdicts == [True, False, False]

@@ -37,6 +37,9 @@ class BundleScanner(LeaderService):
     _indexes: dict[Digest, BundleIndex] = field(default_factory=dict, init=False)
     period_s = 0.1
 
+    def is_dormant(self) -> bool:
+        return not self.term.state.scans
+
     async def tick(self) -> None:
         """Fill the free threads."""
         bundles = dict.fromkeys(one.request.bundle for one in self.term.state.scans.values())

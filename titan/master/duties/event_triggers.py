@@ -37,6 +37,9 @@ class EventTriggers(LeaderService):
 
     period_s = 0.1
 
+    def is_dormant(self) -> bool:
+        return not self.term.state.triggers
+
     async def tick(self) -> None:
         """Process the oldest events of every trigger."""
         state = self.term.state
@@ -55,6 +58,9 @@ class DateTriggers(LeaderService):
     now_ms: Callable[[], int]
     period_s = 0.1
     _idle: dict[str, object] = field(default_factory=dict, init=False)
+
+    def is_dormant(self) -> bool:
+        return not self.term.state.ledgers
 
     async def tick(self) -> None:
         """Advance due dates. An idle trigger is skipped until a ledger changes, or for a few seconds."""

@@ -54,6 +54,9 @@ class FileTriggers(LeaderService):
         self._lister = ListingProcess()
         self._room = asyncio.Semaphore(TRIGGER_LOOKS_AT_ONCE)
 
+    def is_dormant(self) -> bool:
+        return not (self.term.state.triggers or self.tasks)
+
     async def tick(self) -> None:
         """Start polling for new triggers, and stop for those that were changed, paused or removed."""
         wanted = {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from titan.api.storage import Allowance, SetAllowances
@@ -11,6 +11,7 @@ from titan.fsm.cluster.storage import exists
 from titan.fsm.rules.pauses import storage_key
 from titan.master.leader.services import LeaderService
 from titan.master.peers.connections import Peers
+from titan.master.storage.budgets import Budgets
 from titan.master.storage.monitor import StorageMonitor
 from titan.spec.version_gates import Since
 
@@ -25,6 +26,8 @@ class StorageEnforcer(LeaderService):
     peers: Peers
     monitor: StorageMonitor
     period_s = 0.1
+    _agreed: Budgets | None = field(default=None, init=False)  # with the state at `_agreed_index`
+    _agreed_index: int = field(default=0, init=False)
 
     async def run(self) -> None:
         """Measure anew before enforcing: before the term, the state may still have been loading."""
@@ -39,6 +42,9 @@ class StorageEnforcer(LeaderService):
             self.monitor.smallest_master_bytes = min([self.monitor.memory_bytes, *others])
             await asyncio.sleep(_MASTERS_PERIOD_S)
 
+    def is_dormant(self) -> bool:
+        return self._agreed is self.monitor.budgets and self._agreed_index == self.term.state.index
+
     async def tick(self) -> None:
         """Compare the last measurement with the state."""
         state, budgets = self.term.state, self.monitor.budgets
@@ -48,6 +54,8 @@ class StorageEnforcer(LeaderService):
         wanted = {name: budgets.allowance(name) for name in names}
         if changed := {name: one for name, one in wanted.items() if self._differs(name, one)}:
             await self.term.propose(SetAllowances(allowances=changed))
+        else:
+            self._agreed, self._agreed_index = budgets, state.index
 
     def _differs(self, name: str, wanted: Allowance) -> bool:
         state = self.term.state

@@ -35,6 +35,9 @@ class LedgerFeeder(LeaderService):
 
     writer: SegmentWriter
 
+    def is_dormant(self) -> bool:
+        return not self.term.state.ledgers
+
     async def tick(self) -> None:
         """One namespace's lost segment must not hold up the others."""
         failure = None

@@ -93,6 +93,7 @@ class Leadership:
         self._advancing = False
         self._plan_scheduled = False
         self._plan_timer: asyncio.TimerHandle | None = None
+        self._resting: dict[asyncio.Event, Callable[[], bool]] = {}
         self._expiring: set[WorkerId] = set()
         self.stopping: set[WorkerId] = set()  # got SIGTERM, so their jobs are not worth waiting for
         self.sessions = WorkerSessions(
@@ -167,6 +168,18 @@ class Leadership:
             self._displace()
             self._advance_if_overdue()
             self._scale()
+            for woken, is_dormant in self._resting.items():
+                if not is_dormant():
+                    woken.set()
+
+    async def rest_while(self, is_dormant: Callable[[], bool]) -> None:
+        """Wait without a timer. The watch checks the condition at least ten times a second."""
+        woken = asyncio.Event()
+        self._resting[woken] = is_dormant
+        try:
+            await woken.wait()
+        finally:
+            del self._resting[woken]
 
     def _end(self) -> None:
         self.is_on = False

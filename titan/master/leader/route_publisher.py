@@ -32,13 +32,17 @@ class RoutePublisher(LeaderService):
     _ticks: int = field(default=0, init=False)
     _peers: tuple[str, ...] = field(default=(), init=False)
 
+    def is_dormant(self) -> bool:
+        return not (self._ticks or self.term.sessions.watchers or self.term.state.route_holders)
+
     async def tick(self) -> None:
         """Compare the routes if the state has changed, and now and then for the peers."""
         state, sessions = self.term.state, self.term.sessions
+        stale = (sessions.get(name) for name, holder in state.route_holders.items() if holder.stale)
         watchers = [
-            (one, one.watch or WatchServices())
-            for one in sessions
-            if one.is_open and (one.watch is not None or _stale_index(state, one))
+            (session, session.watch or WatchServices())
+            for session in sessions.watchers | dict.fromkeys(filter(None, stale))
+            if session.is_open
         ]
         if not watchers:
             self._ticks = 0

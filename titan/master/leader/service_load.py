@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -31,7 +32,8 @@ class ServiceLoad:
         self._now_ms = now_ms
         self._connections: dict[WorkerId, _Report[int]] = {}
         self._usage: dict[WorkerId, _Report[tuple[int, int]]] = {}
-        self._running: dict[WorkerId, tuple[int, tuple[AttemptId, ...] | None]] = {}
+        # A plain dict finds its first entry only by passing all the deleted ones.
+        self._running = OrderedDict[WorkerId, tuple[int, tuple[AttemptId, ...] | None]]()
 
     def report(self, worker: WorkerId, connections: Mapping[AttemptId, int]) -> None:
         """The open connections from a worker's proxy to each replica."""

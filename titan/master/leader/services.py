@@ -43,6 +43,10 @@ class LeaderService(ABC):
     async def tick(self) -> None:
         """Do what is due. An error is logged, and the next tick retries."""
 
+    def is_dormant(self) -> bool:
+        """Return whether a tick would do nothing. Asking must cost far less than waking the service."""
+        return False
+
     def spawn(self, key: Hashable, work: Coroutine[Any, Any, None]) -> None:
         """Process one item in the background. It is in `tasks` until it ends."""
         self.tasks[key] = asyncio.create_task(work, name=f"{type(self).__name__} {key}")
@@ -82,6 +86,8 @@ class LeaderService(ABC):
             # Long ticks stay apart, so that they do not add up to one stall.
             is_short = time.monotonic() - began_s < _SHORT_TICK_S
             await asyncio.sleep(aligned_s(self.period_s) if is_short else self.period_s)
+            if self.is_dormant():
+                await self.term.rest_while(self.is_dormant)
 
 
 @asynccontextmanager

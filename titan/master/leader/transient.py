@@ -77,6 +77,7 @@ def with_transient(
             by_holder.setdefault(holder, []).extend(manifest.digests)
             if found is not None and holder != session.worker:
                 session.copies[found.attempt] = manifest
+                sessions.sharers[session] = None
     inputs = []
     for holder, digests in by_holder.items():
         one = HeldInputs(worker=holder, digests=tuple(digests))
@@ -155,6 +156,11 @@ class ResultCollector(LeaderService):
     _changed_s: float = field(default=0.0, init=False)
     period_s = _QUIET_PERIOD_S
 
+    def is_dormant(self) -> bool:
+        return not (
+            self._seen or self._told or self.term.sessions.sharers or self.term.state.held_results
+        )
+
     async def tick(self) -> None:
         """Look at the runs that have changed."""
         began_s = time.monotonic()
@@ -217,7 +223,9 @@ class ResultCollector(LeaderService):
 
     def _tell_workers(self) -> None:
         state = self.term.state
-        holders = [one for one in self.term.sessions if one.serves is not None and one.is_open]
+        holders = [
+            one for one in self.term.sessions.sharers if one.serves is not None and one.is_open
+        ]
         kept: dict[WorkerId, list[AttemptId]] = {}
         for rows in state.held_results.values() if holders else ():
             for one in rows.values():
@@ -233,7 +241,7 @@ class ResultCollector(LeaderService):
 
     def _drop_copies(self) -> None:
         """Copies that an earlier session has fetched are left to the worker's cache."""
-        fetchers = [one for one in self.term.sessions if one.copies and one.is_open]
+        fetchers = [one for one in self.term.sessions.sharers if one.copies and one.is_open]
         results = self.term.state.held_results.values() if fetchers else ()
         kept = {one.attempt for rows in results for one in rows.values()}
         for session in fetchers:

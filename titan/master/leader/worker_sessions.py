@@ -48,7 +48,6 @@ from titan.limits import (
     CARRIED_NEAR_BYTES_MAX,
     DISTANT_WORKER_S,
     DURATION_MS_MAX,
-    IDLE_HEARTBEAT_MS_MAX,
     RESTART_TIMEOUT_S_MAX,
     ROUND_TRIP_PAUSE_S,
     ROUND_TRIP_SAMPLES,
@@ -65,6 +64,8 @@ from titan.master.leader.fleet_status import without_harmless
 from titan.master.leader.problems import CAPTURED_WORDS
 from titan.master.leader.rank_reports import RankReports
 from titan.master.state.proposer import Answer
+from titan.sched.workers import heartbeats
+from titan.sched.workers.heartbeats import HEARTBEAT_MS
 from titan.sched.workers.reconcile import Reconciliation, reconcile
 from titan.spec import traceparent
 from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER
@@ -112,8 +113,6 @@ _STALE_EPOCH: Final = (
 )
 TokenOf = Callable[[Attempt], str]  # what the job of an attempt shows, in a safe cluster
 TraceOf = Callable[[Attempt], str]  # its `traceparent`, "" for none
-HEARTBEAT_MS: Final = 1000
-IDLE_HEARTBEATS_PER_S: Final = 100  # of the whole fleet, until the longest interval is reached
 _MEASURE_EVERY: Final = 10  # heartbeats, once the worker's distance is known
 NEVER_STARTED: Final = 126  # the exit code of what could not be run
 REPEAT_S: Final = 0.25  # until a result that the log did not take is proposed again
@@ -200,10 +199,12 @@ class WorkerSession(Refusing):
                 self._sessions.on_restarting(self, message)
             case ServesResults():
                 self.serves = message
+                self._sessions.sharers[self] = None
             case WatchServices():
                 if self.watch is None or self.watch.keys != message.keys:
                     self.routes = None
                 self.watch = message
+                self._sessions.watchers[self] = None
             case ResultsFound():
                 self._sessions.on_results_found(self, message)
             case ResultLost():
@@ -283,6 +284,9 @@ class WorkerSessions:
         self.is_leader_slow: Callable[[], bool] = bool  # and this
         self._masters = masters
         self._by_worker: dict[WorkerId, WorkerSession] = {}
+        # These ordered sets spare periodic services a pass over the whole fleet.
+        self.watchers: dict[WorkerSession, None] = {}  # whose proxies have asked for routes
+        self.sharers: dict[WorkerSession, None] = {}  # that serve or fetch transient results
         self._captured_ms: dict[str, int] = {}  # by name: when it last tried
         self.rank_reports = RankReports(leadership)
         self._preparing: set[asyncio.Task[None]] = set()
@@ -549,7 +553,10 @@ class WorkerSessions:
 
     def on_heartbeat(self, session: WorkerSession, message: Heartbeat) -> None:
         """The worker lives."""
-        quiet_ms = self._quiet_ms(session, message)
+        quiet_ms = 0
+        if every_ms := self._interval_ms(session, message):
+            now_ms = int(asyncio.get_running_loop().time() * 1000)
+            quiet_ms = heartbeats.until_slot_ms(session.worker, every_ms=every_ms, now_ms=now_ms)
         self._leadership.on_heartbeat(session.worker, started=message.started, quiet_ms=quiet_ms)
         session.answer_heartbeat(quiet_ms)
         if session.carried.waits:
@@ -587,22 +594,22 @@ class WorkerSessions:
         if worker is not None and (worker.unconfirmed or worker.stopping):
             self._confirm_exits(worker, message.attempts)
 
-    def _quiet_ms(self, session: WorkerSession, message: Heartbeat) -> int:
-        """Return the time until the worker's next heartbeat, or 0 for the usual interval.
-
-        In a large fleet it is longer for idle workers, and for all while this leader is slow.
-        """
-        quiet_ms = min(len(self._by_worker) * 1000 // IDLE_HEARTBEATS_PER_S, IDLE_HEARTBEAT_MS_MAX)
-        if (
-            quiet_ms < 2 * HEARTBEAT_MS
-            or min(session.reads, self._state.version) < Since.IDLE_HEARTBEATS
-        ):
+    def _interval_ms(self, session: WorkerSession, message: Heartbeat) -> int:
+        """Return the time between the worker's heartbeats, or 0 for the usual interval."""
+        idle_ms, state = heartbeats.interval_ms(len(self), per_s=heartbeats.IDLE_PER_S), self._state
+        if not idle_ms or min(session.reads, state.version) < Since.IDLE_HEARTBEATS:
             return 0
-        worker = self._state.workers.get(session.worker)
+        worker = state.workers.get(session.worker)
         if worker is None or worker.stopping or worker.unconfirmed or message.rest_ms:
             return 0
-        is_in_use = worker.live or message.attempts or (session.watch and session.watch.keys)
-        return 0 if is_in_use and not self.is_leader_slow() else quiet_ms
+        uses_services = session.watch and session.watch.keys
+        if not (worker.live or message.attempts or uses_services) or self.is_leader_slow():
+            return idle_ms
+        busy_ms = (
+            0 if uses_services else heartbeats.interval_ms(len(self), per_s=heartbeats.BUSY_PER_S)
+        )
+        attempts = message.attempts or worker.live
+        return busy_ms if busy_ms and heartbeats.are_plain_jobs(state, attempts) else 0
 
     def _confirm_exits(self, worker: Worker, running: tuple[AttemptId, ...] | None) -> None:
         """An early heartbeat may have crossed the order to run. A worker that lists no attempts has
@@ -805,6 +812,8 @@ class WorkerSessions:
 
     def on_closed(self, session: WorkerSession) -> None:
         """A connection ended."""
+        self.watchers.pop(session, None)
+        self.sharers.pop(session, None)
         session.is_heard = session.is_open = False
         if self._by_worker.get(session.worker) is session:
             del self._by_worker[session.worker]

@@ -156,6 +156,9 @@ class LogPacker(LeaderService):
     blobs: BlobKeeper
     period_s = 0.1
 
+    def is_dormant(self) -> bool:
+        return self.term.state.log_tail_bytes < LOG_TAIL_PACK_BYTES
+
     async def tick(self) -> None:
         """Pack while there is enough."""
         while self.term.state.log_tail_bytes >= LOG_TAIL_PACK_BYTES:

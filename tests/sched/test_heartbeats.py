@@ -1,0 +1,30 @@
+"""The heartbeats of a large fleet are rarer and evenly spread."""
+
+from collections import Counter
+
+import pytest
+
+from titan.sched.workers import heartbeats
+
+
+@pytest.mark.parametrize(
+    ("workers", "wanted_ms"),
+    [(199, [0, 0]), (200, [2000, 0]), (999, [5000, 0]), (1000, [5000, 2000]), (5000, [5000, 5000])],
+)
+def test_only_a_large_fleet_has_longer_intervals(workers, wanted_ms):
+    rates = heartbeats.IDLE_PER_S, heartbeats.BUSY_PER_S
+    assert [heartbeats.interval_ms(workers, per_s=rate) for rate in rates] == wanted_ms
+
+
+def test_heartbeats_that_arrive_together_are_spread_again():
+    pauses_ms = Counter(
+        heartbeats.until_slot_ms(f"w{number}", every_ms=5000, now_ms=1234) for number in range(5000)
+    )
+    assert 0 < min(pauses_ms) < max(pauses_ms) <= 5000
+    assert max(pauses_ms.values()) < 100
+
+
+@pytest.mark.parametrize(("late_ms", "wanted_ms"), [(-2, 5000), (0, 5000), (300, 4700)])
+def test_a_worker_keeps_its_place_in_the_interval(late_ms, wanted_ms):
+    slot_ms = heartbeats.until_slot_ms("w", every_ms=5000, now_ms=0)
+    assert heartbeats.until_slot_ms("w", every_ms=5000, now_ms=slot_ms + late_ms) == wanted_ms
