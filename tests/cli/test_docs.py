@@ -70,6 +70,22 @@ def test_a_generated_page_describes_every_entry(page: str) -> None:
     assert [entry for entry in EXPECTED[page] if entry not in text] == []
 
 
+@pytest.mark.parametrize(("edition", "position"), [(3, 0), (2, 0), (1, -1)])
+def test_the_yaml_reference_has_the_defaults_of_each_edition(
+    edition: int, position: int, tmp_path: Path
+) -> None:
+    path = tmp_path / "pipeline.yaml"
+    path.write_text(f"edition: {edition}\njobs: [{{id: a, command: echo hi}}]")
+    (job,) = load_pipeline(path).spec.jobs
+    page = generate("reference/yaml.md")
+    for name, value in {
+        "retries": job.retries,
+        "shell": "strict" if job.strict else "bash",
+    }.items():
+        shown = page.partition(f"### {name}\n")[2].partition("**Default:**")[2].splitlines()[0]
+        assert re.findall(r"`(.*?)`", shown)[position] == str(value)
+
+
 def test_missing_and_stale_descriptions_fail_the_build(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "NEW_MAX", 1, raising=False)
     monkeypatch.delattr(limits, "RETRIES_MAX")
