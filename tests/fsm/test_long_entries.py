@@ -20,6 +20,7 @@ from titan.fsm.cluster.definition_plan import revision_of
 from titan.fsm.machine import Machine
 from titan.fsm.namespaces.reading import seen_from
 from titan.master.state.replica import Replica
+from titan.master.watch.feed import EVERYTHING, Feed, Interest
 from titan.spec.model import ScheduleSpec, TriggerSpec
 
 SAVES = tuple(SavePipeline(name=name, jobs=chain("a")) for name in "abcd")
@@ -82,6 +83,17 @@ async def test_readers_wait_for_the_whole_entry_and_listeners_hear_each_event_on
     events = replica.apply(*entry).result.events
     await reader
     assert heard == observed == list(events)
+
+
+async def test_streams_read_everything_again_after_a_large_sync(machine, monkeypatch):
+    monkeypatch.setattr("titan.master.watch.feed._DEFINITIONS_MAX", 3)
+    replica, interest = Replica(), Interest(schedules=True, namespace="ml")
+    feed = Feed(replica)
+    index, payload = half_synced(machine, replica)
+    follower = feed.follow(interest)
+    replica.apply(index, payload)
+    assert await follower.changes(timeout_s=60) == [EVERYTHING]
+    assert (feed.since(index - 1, interest), feed.since(index, interest)) == (None, [])
 
 
 async def test_an_installed_snapshot_replaces_half_an_entry(machine):

@@ -8,7 +8,7 @@ is told to read everything anew. A slow follower gets fewer, larger updates, nev
 from __future__ import annotations
 
 import asyncio
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -49,10 +49,11 @@ from titan.master.state.replica import Replica
 Id = tuple[str, ...]
 FACT: Final[Id] = ("fact",)  # something happened
 INDEX: Final[Id] = ("index",)  # something that is on no stream: whoever shows it asks again
-EVERYTHING: Final[Id] = ("everything",)  # a snapshot replaced the state
+EVERYTHING: Final[Id] = ("everything",)  # a snapshot or a large sync replaced the state
 
 _EVENT_BYTES: Final = 100
 _NAME_BYTES: Final = 16
+_DEFINITIONS_MAX: Final = 2000  # changed schedules and triggers of one entry that are named
 
 
 class Interest(NamedTuple):
@@ -175,15 +176,21 @@ class Feed:
         if not events:
             return
         if isinstance(events[0], StateReplaced):
+            self._kept.clear()
+            self._weights.clear()
+            self._bytes_kept = 0
             self._start_anew(index)
             return
         if self._replica.state.namespaces:
             self._has_namespaces = True
+        if _is_large_sync(events):
+            self._start_anew(index)
+            return
         self._kept.append((index, self._replica.state.now_ms, events))
         self._weights.append(_weight(events))
         self._bytes_kept += self._weights[-1]
         while len(self._kept) > FEED_ENTRIES_KEPT or self._bytes_kept > FEED_BYTES_KEPT:
-            self._oldest = self._kept.popleft()[0]
+            self._oldest = max(self._oldest, self._kept.popleft()[0])
             self._bytes_kept -= self._weights.popleft()
         changes: dict[str, list[Id]] = {}
         for follower in self._followers:
@@ -203,11 +210,17 @@ class Feed:
         return [heard_in(state, namespace, event) for event in events]
 
     def _start_anew(self, index: int) -> None:
-        self._kept.clear()
-        self._weights.clear()
-        self._bytes_kept, self._oldest = 0, index
+        self._oldest = index
         for follower in self._followers:
             follower.touch([EVERYTHING])
+
+
+def _is_large_sync(events: Sequence[AnyEvent]) -> bool:
+    """Return whether followers should read everything again, as naming each change would stall."""
+    if len(events) <= _DEFINITIONS_MAX:
+        return False
+    kinds = Counter(map(type, events))
+    return kinds[ScheduleChanged] + kinds[TriggerChanged] > _DEFINITIONS_MAX
 
 
 def _weight(events: Sequence[AnyEvent]) -> int:
