@@ -216,8 +216,11 @@ async def test_every_acknowledged_call_has_one_result_through_kills(
     async with AsyncClient(cluster.addresses) as client:
         before = await serve(25)
         awaited = asyncio.gather(*map(client.future, before))
+        held = [client.future(ticket).run_id for ticket in before[10:]]  # The others can end.
         await wait_until(
-            cluster.list_workers, lambda found: all(it.running for it in found), timeout_s=60
+            lambda: asyncio.gather(*(client.get_job("held", run) for run in held)),
+            lambda jobs: len({job.worker for job in jobs if job.live}) == len(cluster.workers),
+            timeout_s=60,
         )
         assert not (await cluster.kill_worker()).is_alive
         tickets = await serve(40, kills_leader_at=20)

@@ -166,13 +166,14 @@ async def spend(name: str, amount: int) -> Reply:
 
 @task(calls_per_process=4, stop_timeout=1)
 def suspended():
+    current().client.store_put("process", str(os.getpid()))
     current().suspend_after(0)
     current().wait_signal("go")
     open("report.txt", "w").close()
     return current().number
 
 if __name__ == "__main__":
-    import time
+    import psutil, time
     from titan.sdk import pipeline
 
     client, runs = TitanClient(), []
@@ -188,6 +189,9 @@ if __name__ == "__main__":
     replies = [run.result(node) for run, node in runs[1:]]
     future = suspended.submit()
     while not (future.run_id and client.get_job(future.job_id, future.run_id).history):
+        time.sleep(0.05)
+    # Beside its suspended attempt, the next one would not be the last call, which reports files.
+    while psutil.pid_exists(int(client.store_get("process"))):
         time.sleep(0.05)
     client.signal(future.run_id, "go")
     processes = {reply.process for reply in replies}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import hashlib
 import io
 import os
@@ -50,12 +51,12 @@ def forked(*words: str | Path) -> forks.Process:
 
 def bundle(master: FakeMaster, **files: str) -> str:
     buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w:gz") as tar:
+    with tarfile.open(fileobj=buffer, mode="w") as tar:
         for name, text in files.items():
             member = tarfile.TarInfo(name.replace("_", "."))
             member.size = len(text)
             tar.addfile(member, io.BytesIO(text.encode()))
-    data = buffer.getvalue()
+    data = gzip.compress(buffer.getvalue(), mtime=0)  # The digest must not depend on the time.
     digest = hashlib.sha256(data).hexdigest()
     master.blobs[digest] = data
     return digest

@@ -13,9 +13,14 @@ from tests.exec.test_large_values import BIG, put, put_out
 from tests.live_folders import matching
 from titan.api.states import SHARED_CRASH
 from titan.calls.values import decode_result, encode_result
+from titan.exec import app
+from titan.exec.attempt import Phase
+from titan.exec.core_events import TimePassed
 from titan.spec.call_values import Ref
 from titan.wire.messages import ReadLog
 
+HOUR_MS = 3_600_000
+BLOCKING = "open('blocking.waits', 'w').close(); time.sleep(600)"
 CODE = """
 import asyncio, os, time
 IDENTITY = os.urandom(8).hex()
@@ -73,7 +78,16 @@ class Overlapping:
         return decode_result(ended.output)
 
 
-async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(master, start, place):
+def skip_an_hour(running, monkeypatch):
+    """Advance the worker's clock, so that a timeout expires exactly when the test is ready for it."""
+    now_ms = app.now_ms
+    monkeypatch.setattr(app, "now_ms", lambda: now_ms() + HOUR_MS)
+    running.worker._feed(TimePassed())
+
+
+async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(
+    master, start, place, monkeypatch
+):
     running = await start(slots=1, **place[0])
     secret = {"secrets": {"K": "${{ secrets.K }}"}, "given": {"K": "a-secret"}}
     calls = Overlapping(master, running, **secret, **place[1])
@@ -84,13 +98,15 @@ async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(mast
         calls.send(attempt, "wait", str(attempt), Ref(0), inputs=("a",), **large)
     await calls.release("4")
     assert put_out(master, await result(master, 4)) == BIG
-    calls.send(6, "wait", "6", timeout_ms=3000, stop_timeout_ms=20_000)
-    await calls.waiting("6")
+    calls.send(6, "wait", "6", timeout_ms=HOUR_MS, stop_timeout_ms=HOUR_MS)
+    for name in "12356":
+        await calls.waiting(name)
     await running.hand_over()
     await calls.release("1")
 
     running = await start(slots=1, **place[0])
     process = await calls.value(1)
+    skip_an_hour(running, monkeypatch)
     assert (await result(master, 6)).cause == "timeout"
     so_far, _ = await read_log(master, ReadLog(run=RUN, job="job2", attempt=2))
     assert so_far == b"before 2 ***\n"
@@ -107,8 +123,11 @@ async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(mast
 
 
 @pytest.mark.parametrize("stuck", ["in_thread", "awaiting_thread"])
-async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(master, start, stuck):
-    calls = Overlapping(master, await start(slots=1))
+async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(
+    master, start, stuck, monkeypatch
+):
+    running = await start(slots=1)
+    calls = Overlapping(master, running)
     calls.send(1, "wait", "first")
     await calls.waiting("first")
     master.say(order(9))  # It needs the slot.
@@ -118,7 +137,12 @@ async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(mas
     process = await calls.value(3)
     assert master.result(3).log.endswith(b"\nchild\n")
 
-    calls.send(4, stuck, "time.sleep(600)", timeout_ms=1000, stop_timeout_ms=2000)
+    calls.send(4, stuck, BLOCKING, timeout_ms=HOUR_MS, stop_timeout_ms=HOUR_MS)
+    await calls.waiting("blocking")
+    skip_an_hour(running, monkeypatch)
+    calls.send(6, "in_thread")  # The process answers the order to stop before it makes this call.
+    assert await calls.value(6) == process
+    skip_an_hour(running, monkeypatch)
     assert (await result(master, 4)).cause == "timeout"
     calls.send(5, "in_thread")
     assert await calls.value(5) != process
@@ -133,25 +157,35 @@ async def test_a_timeout_ends_one_call_and_a_stuck_thread_drains_its_process(mas
     ("source", "timeout_ms", "alone"),
     [
         ("os.abort()", 0, ""),
-        ("time.sleep(600)", 1000, "timeout"),
-        ("x = b'x' * 2**28; time.sleep(9)", 0, "out_of_memory"),
+        (BLOCKING, 1000, "timeout"),
+        ("x = b'x' * 2**28; time.sleep(600)", 0, "out_of_memory"),
     ],
 )
-async def test_only_a_call_that_was_alone_is_blamed(master, start, source, timeout_ms, alone):
+async def test_only_a_call_that_was_alone_is_blamed(
+    master, start, monkeypatch, *, source, timeout_ms, alone
+):
     running = await start(slots=1, resources={"memory_mb": 150})
     calls = Overlapping(master, running, resources={"memory_mb": 150}, stop_timeout_ms=200)
     calls.send(1, "wait", "innocent")
     await calls.waiting("innocent")
-    calls.send(2, "on_loop", source, timeout_ms=timeout_ms)
+    calls.send(2, "on_loop", source, timeout_ms=HOUR_MS)
+    if timeout_ms:
+        await calls.waiting("blocking")
+        skip_an_hour(running, monkeypatch)
     assert [(await result(master, attempt)).cause for attempt in (1, 2)] == [SHARED_CRASH] * 2
     calls.send(3, "on_loop", source, timeout_ms=timeout_ms)
     ended = await result(master, 3)
     assert (ended.cause, bool(ended.exit_code)) == (alone, True)
 
 
-async def test_a_call_that_times_out_behind_a_blocked_loop_is_not_blamed(master, start):
-    calls = Overlapping(master, await start(slots=1), stop_timeout_ms=200)
-    calls.send(1, "on_loop", "open('loop.waits', 'w').close(); time.sleep(600)")
-    await calls.waiting("loop")
-    calls.send(2, "wait", "innocent", timeout_ms=100)
+async def test_a_call_that_times_out_behind_a_blocked_loop_is_not_blamed(
+    master, start, monkeypatch
+):
+    running = await start(slots=1)
+    calls = Overlapping(master, running, stop_timeout_ms=200)
+    calls.send(1, "on_loop", BLOCKING)
+    await calls.waiting("blocking")
+    calls.send(2, "wait", "innocent", timeout_ms=HOUR_MS)
+    await until(lambda: running.worker._core.phase(2) is Phase.RUNNING)
+    skip_an_hour(running, monkeypatch)
     assert [(await result(master, attempt)).cause for attempt in (1, 2)] == [SHARED_CRASH] * 2

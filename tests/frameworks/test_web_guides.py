@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from bench.program import end, free_ports
+from bench.program import end
 from tests.cluster.cluster import Cluster, wait_until
 from tests.contract.programs import write_files
 from tests.examples.manual import Reader, blocks, shows
+from titan.cli.local import quiet_ports
 
 
 @pytest.mark.cluster
@@ -28,7 +29,7 @@ async def test_a_web_guide_works_as_written(page: str, shared: Cluster, tmp_path
         "HOME": str(tmp_path),
         "no_proxy": "127.0.0.1",
     }
-    (port,) = free_ports(1)
+    ((port, _),) = quiet_ports(1)
     places = {":8000": f":{port}", " 8000": f" {port}", "/var/tmp/shop": f"{tmp_path}/shop"}
     reader = Reader(tmp_path, env=env, places=places)
     *files, starting, session = blocks(page)

@@ -63,9 +63,17 @@ def python(*arguments, cwd=None, masters=(), stdin=""):
 
 def wait_until(condition):
     deadline_s = time.monotonic() + TIMEOUT_S
-    while not condition():
+    while not (found := condition()):
         assert time.monotonic() < deadline_s
         time.sleep(0.1)
+    return found
+
+
+def leader_of(cluster):
+    """Return the leader's address, or None during an election."""
+    done = python("-m", "titan", "cluster", "status", "--json", masters=cluster.addresses)
+    masters = json.loads(done.stdout)["masters"]
+    return next((master["address"] for master in masters if master["role"] == "leader"), None)
 
 
 def is_running(pid):
@@ -135,10 +143,7 @@ def test_a_job_outlives_the_leader_and_leaves_no_process_when_it_is_cancelled(
 ):
     run, pids = start_family(client, tmp_path / "pids", "stay")
     other, other_pids = start_family(client, tmp_path / "other", "stay")
-    status = json.loads(
-        python("-m", "titan", "cluster", "status", "--json", masters=local.addresses).stdout
-    )
-    address = next(master["address"] for master in status["masters"] if master["role"] == "leader")
+    address = wait_until(lambda: leader_of(local))
     leader = local.masters[local.addresses.index(address)]
     leader.kill()
     assert not leader.is_alive
