@@ -10,7 +10,7 @@ from tests.contract.programs import write_files
 from tests.exec.support import order
 from titan.exec.files import ranks
 from titan.exec.files.inputs import Placed
-from titan.master.leader.rank_files import Union
+from titan.master.leader.rank_reports import Union
 from titan.project.build_variables import read_by_build
 from titan.spec.manifest import FileEntry
 

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from titan.exec.services.listening import observed
+from titan.exec.services.monitor import observed
 
 FOUND = "127.0.0.7"
 

@@ -23,7 +23,7 @@ from tests.exec.support import order, until
 from tests.exec.wheels import make_wheel
 from titan.cli.submit.init import pipeline_for
 from titan.exec.python.installers import uv_program
-from titan.exec.python.node_installs import files_read
+from titan.exec.python.setups import node_install_inputs
 from titan.pipeline_file.loader import load_pipeline
 from titan.spec.environments import EnvironmentSpec, SetupSpec
 from titan.spec.manifest import FileEntry, manifest_of
@@ -401,7 +401,9 @@ async def test_setup_runs_once_for_a_key_and_jobs_get_copies(project):
 def test_a_node_install_may_read_any_source(tmp_path, package, reads_sources):
     member = {"packages/a/package.json": '{"scripts": {"postinstall": "x"}}'}
     Project(tmp_path, None).write({"package.json": package, "yarn.lock": "", **member})
-    assert (files_read(tmp_path, "yarn install", key=["yarn.lock"]) is None) == reads_sources
+    assert (
+        node_install_inputs(tmp_path, "yarn install", key=["yarn.lock"]) is None
+    ) == reads_sources
 
 
 async def test_the_node_pipeline_of_init_follows_what_the_install_reads(project):

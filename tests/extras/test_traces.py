@@ -16,7 +16,7 @@ from titan.errors import UserError
 from titan.fsm.kernel.events import SpansSent
 from titan.fsm.machine import Machine
 from titan.ids import JobId, RunId
-from titan.master.traces import exporter, otlp, settings
+from titan.master.traces import exporter, settings
 from titan.master.traces.exporter import Traces
 from titan.master.traces.spans import Span, context_of_attempt, ended
 from titan.spec import traceparent
@@ -322,7 +322,7 @@ def test_a_missing_library_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     def missing() -> Any:
         raise UserError("traces need the library opentelemetry-proto", hint="pip install …")
 
-    monkeypatch.setattr(otlp, "needed", missing)
+    monkeypatch.setattr(exporter, "require_otlp", missing)
     traces = Traces(FakeReplica(), now_ms=lambda: 0)  # type: ignore[arg-type]
     assert not traces.set_up({ENDPOINT: "http://127.0.0.1:9"})
     assert "pip install" in traces.problem

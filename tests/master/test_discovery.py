@@ -12,9 +12,9 @@ from titan.api.services import DeployServices, SetServiceHealth, StopService
 from titan.api.workers import DescribeWorker, ExpireWorker
 from titan.errors import InvalidSpec, UserError
 from titan.ids import RunId
-from titan.master.discovery import formats
 from titan.master.discovery.routes import all_routes, route_of
 from titan.master.dispatch.orders import run_message
+from titan.master.http import discovery
 from titan.master.leader.route_publisher import RoutePublisher
 from titan.master.leader.service_load import ServiceLoad
 from titan.master.leader.worker_sessions import WorkerSession, WorkerSessions
@@ -174,7 +174,7 @@ ROUTES = [
 
 
 def test_traefik_gets_services_without_routers_or_empty_sections() -> None:
-    config = formats.traefik(ROUTES)
+    config = discovery.traefik_config(ROUTES)
     assert config["http"]["services"] == {
         "web": {
             "loadBalancer": {
@@ -187,12 +187,12 @@ def test_traefik_gets_services_without_routers_or_empty_sections() -> None:
     assert config["tcp"] == {
         "services": {"web": {"loadBalancer": {"servers": [{"address": "[fd00::1]:31000"}]}}}
     }
-    assert list(formats.traefik([])["http"]) == ["middlewares"]
+    assert list(discovery.traefik_config([])["http"]) == ["middlewares"]
 
 
 def test_caddy_gets_the_requested_routes_in_order() -> None:
     wanted = ["web@a.example/api/*", "down@b.example", "unknown"]
-    config = formats.caddy(ROUTES, listen=":80", wanted=wanted, loader={})
+    config = discovery.caddy_config(ROUTES, listen=":80", wanted=wanted, loader={})
     web, down, unknown = config["apps"]["http"]["servers"]["titan"]["routes"]
     assert web["match"] == [{"host": ["a.example"], "path": ["/api/*"]}]
     assert web["handle"][0]["upstreams"] == [{"dial": "[fd00::1]:31000"}]
@@ -206,7 +206,7 @@ def test_caddy_gets_the_requested_routes_in_order() -> None:
 )
 def test_caddy_gets_no_configuration_that_it_would_misread(listen: str, wanted: list[str]) -> None:
     with pytest.raises(UserError):
-        formats.caddy(ROUTES, listen=listen, wanted=wanted, loader={})
+        discovery.caddy_config(ROUTES, listen=listen, wanted=wanted, loader={})
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ from titan.api.services import (
 from titan.api.states import JobState
 from titan.errors import NotFound, TitanError
 from titan.exec.isolation.context import ProcessContext
-from titan.exec.services.probes import ProbeFailed
+from titan.exec.services.monitor import ProbeFailed
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import CLOSED
 from titan.ids import JobId, new_run_id

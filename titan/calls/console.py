@@ -75,14 +75,6 @@ def of_process() -> Console:
     return Console(separates, found, logging.root.manager.disable)
 
 
-def is_complete() -> bool:
-    """Whether `of_process` has all that the program has set."""
-    own = [one for one, is_own in _configured() if is_own]
-    return len(own) <= _LOGGERS_MAX and all(
-        not one.filters and all(map(_described, one.handlers)) for one in own
-    )
-
-
 def _configured() -> Iterator[tuple[logging.Logger, bool]]:
     """With whether it is the program's own."""
     yield logging.root, True

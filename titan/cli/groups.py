@@ -1,4 +1,4 @@
-"""Nouns and their verbs: from the typed words to a command, or to the one that was probably meant."""
+"""Resolves the typed nouns and verbs to a command, or to the one that was probably meant."""
 
 from __future__ import annotations
 
@@ -6,11 +6,13 @@ import copy
 import difflib
 import re
 import sys
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import click
 
-from titan.cli import aliases, slips
+from titan.cli import aliases
 from titan.errors import UserError
 from titan.spec.file_names import readable
 
@@ -132,6 +134,10 @@ TOPICS: Final = {
     "master --help": ("metrics", "prometheus", "dashboard", "ui"),
     "help --all": ("config", "configure", "configuration", "settings"),
 }
+_SAID_KEY: Final = "titan.slips"  # in `click.Context.meta`: a line may be parsed twice
+# An empty one, such as an unset variable, makes the command act on more.
+_SELECTORS: Final = ("--run", "--pipeline", "--from", "--error", "--only", "--state")
+_TARGETS: Final = ("what", "run", "job")
 
 
 class _Text(click.types.StringParamType):
@@ -156,7 +162,7 @@ def mount(command: click.Command, path: str, *, root: Group) -> None:
     command.context_class = Context
     aliases.add_option_aliases(command, path)
     if not isinstance(command, click.Group):
-        slips.watch(command, path)
+        _watch_for_slips(command, path)
     for param in command.params:
         if param.type is click.STRING:
             param.type = _Text()
@@ -171,25 +177,27 @@ def mount(command: click.Command, path: str, *, root: Group) -> None:
 
 
 class Group(click.Group):
-    """A noun. It has no options or behavior of its own: without a verb, it means the verb `bare`."""
+    """Represents a noun. It has no options or behavior of its own: without a verb, it means the verb
+    `bare`."""
 
     def __init__(self, *args: Any, bare: str = "list", **settings: Any) -> None:
         super().__init__(*args, **settings)
         self.bare, self.path, self.root = bare, "", self
 
     def canonical(self, name: str) -> click.Command | None:
-        """The command of this name, without regard to aliases."""
+        """Return the command of this name, without regard to aliases."""
         return self.commands.get(name)
 
     def at(self, path: str) -> click.Command:
-        """The command at a canonical path below this one."""
+        """Return the command at a canonical path below this one."""
         first, _, rest = path.partition(" ")
         found = self.canonical(first)
         assert found is not None, path
         return found.at(rest) if rest and isinstance(found, Group) else found
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """The command of a canonical name or an alias. `ctx.info_name` has the noun as it was typed."""
+        """Return the command of a canonical name or an alias. `ctx.info_name` has the noun as it was
+        typed."""
         typed = (ctx.info_name or "").removeprefix("titan").strip() if self.path else ""
         for name in dict.fromkeys((cmd_name, aliases.VERBS.get(cmd_name, cmd_name))):
             for noun in (typed or self.path, self.path):
@@ -200,7 +208,7 @@ class Group(click.Group):
         return None
 
     def named(self, ctx: click.Context, name: str) -> click.Command:
-        """`get_command`, which raises `UserError` with a suggestion when there is none."""
+        """Return the named command, or raise `UserError` with a suggestion when there is none."""
         found = self.get_command(ctx, name)
         if found is None:
             hint = self._meant(ctx, name) or f"{ctx.command_path} --help"
@@ -210,7 +218,8 @@ class Group(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """The verb that the words name or imply, with its words; a noun only for help and completion."""
+        """Return the verb that the words name or imply, with its words; a noun only for help and
+        completion."""
         name, *rest = args
         if name.startswith("-") or (ctx.resilient_parsing and not self.get_command(ctx, name)):
             return super().resolve_command(ctx, args)
@@ -225,7 +234,8 @@ class Group(click.Group):
         return name, found, rest
 
     def _verb_first(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """The words after this noun, starting with the verb; none if they ask for the noun's help."""
+        """Return the words after this noun, starting with the verb; none if they ask for the noun's
+        help."""
         options = {flag: one for one in self.params for flag in one.opts if flag.startswith("-")}
         at, flags = 0, {}
         while at < len(args) and (flag := args[at].partition("=")[0]) in options:
@@ -262,7 +272,7 @@ class Group(click.Group):
         return not extra and not set(args) & set(ctx.help_option_names)
 
     def implied_params(self) -> list[click.Parameter]:
-        """What the noun accepts without a verb, for its help and for completion."""
+        """Return what the noun accepts without a verb, for its help and for completion."""
         params = [
             one
             for one in self.commands[self.bare].params
@@ -281,7 +291,7 @@ class Group(click.Group):
         return ["[COMMAND] [ARGS]..." if self.path else "COMMAND [ARGS]..."]
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The verbs, then the options of the one that is meant without a verb."""
+        """List the verbs, then the options of the one that is meant without a verb."""
         self.format_commands(ctx, formatter)
         rows = [row for one in self.get_params(ctx) if (row := one.get_help_record(ctx))]
         with formatter.section(f"Options of `{self.bare}`, the default command"):
@@ -319,12 +329,11 @@ class Group(click.Group):
 
 
 def flags_of(command: click.Command) -> set[str]:
-    """All spellings of the command's options."""
     return {flag for param in command.params for flag in param.opts}
 
 
 class ValueCommand(click.Command):
-    """A command whose values may be negative numbers: `titan store set offset -5`."""
+    """Accepts negative numbers as values: `titan store set offset -5`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Read the words; once more with `-5` as a value when there is no such option."""
@@ -335,3 +344,55 @@ class ValueCommand(click.Command):
                 raise
         ctx.ignore_unknown_options = True
         return super().parse_args(ctx, args)
+
+
+# --- Repeated options and empty selectors ---------------------------------------------------------
+# Released scripts may rely on both, so they get a warning. A spelling that no release has is refused.
+
+
+def _watch_for_slips(command: click.Command, path: str) -> None:
+    """Checks each line that the command at the canonical `path` parses."""
+    make_parser = command.make_parser
+
+    def make_checking_parser(ctx: click.Context) -> Any:
+        parser = make_parser(ctx)
+        parse = parser.parse_args
+
+        def parse_and_check(args: list[str]) -> Any:
+            values, _, order = parsed = parse(args)
+            if not ctx.resilient_parsing:
+                _check(ctx, path, values=values, order=order)
+            return parsed
+
+        parser.parse_args = parse_and_check  # type: ignore[method-assign]
+        return parser
+
+    command.make_parser = make_checking_parser  # type: ignore[method-assign]
+
+
+def _check(
+    ctx: click.Context, path: str, *, values: Mapping[str, Any], order: Sequence[click.Parameter]
+) -> None:
+    for param, count in Counter(order).items():
+        value, flag = values.get(str(param.name)), max(param.opts, key=len)
+        is_empty = value == "" or (isinstance(value, list | tuple) and "" in value)
+        if not isinstance(param, click.Option):
+            if is_empty and param.name in _TARGETS:
+                _warn(
+                    ctx, "an empty argument is ignored, so this command acts as it does without it"
+                )
+        elif count > 1 and not (param.multiple or param.is_flag or param.count):
+            _warn(ctx, f"{flag} takes one value, so only the last counts: {value!r}")
+        elif is_empty and flag in _SELECTORS and not path.endswith((" list", " get")):
+            if flag in aliases.OPTIONS.get(path, {}).values():
+                raise click.UsageError(f"{flag} is empty; give it a value, or leave it out", ctx)
+            _warn(ctx, f"{flag} is empty, so this command acts as it does without it")
+
+
+def _warn(ctx: click.Context, text: str) -> None:
+    from titan.cli import output
+
+    said = ctx.meta.setdefault(_SAID_KEY, set())
+    if text not in said:
+        said.add(text)
+        output.say(f"warning: {text}", err=True)

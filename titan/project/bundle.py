@@ -1,4 +1,4 @@
-"""A project folder, or a few files, as one deterministic blob named by its SHA-256.
+"""Packs a project folder, or a few files, as one deterministic blob named by its SHA-256.
 
 The same files give the same bytes on every machine: sorted names, no times, no owners, only the
 executable bit kept. The archive is a tar, gzipped when that saves a fifth or more; where the cluster allows
@@ -16,6 +16,7 @@ import hashlib
 import heapq
 import io
 import os
+import re
 import stat
 import tarfile
 import tempfile
@@ -48,7 +49,6 @@ from titan.project.bundle_entry import NAME_CODEC, Entry, changed, unreadable
 from titan.project.bundle_split import Parts, is_worth_fast_packing, is_worth_splitting
 from titan.project.git_index import refuse_lfs_pointers
 from titan.project.git_pointers import self_contained
-from titan.project.git_repository import repository_files
 from titan.project.git_versions import repositories
 from titan.project.ignore import walk
 from titan.project.ignored_data import IgnoredData
@@ -67,10 +67,11 @@ _SURELY: Final = 1.1  # nearer to the limit only packing tells
 _FAST_GROWTH_MAX: Final = 1.5
 _CLOCK_SKEW_NS: Final = 600 * 10**9  # that of a file server is not worth a warning
 _PAYS_BELOW: Final = 0.8  # of the plain size; less is not worth the worker's time
+_RULE: Final = re.compile(rb"(?m)^(?:\xef\xbb\xbf)?!/?\.git/?[ \r]*$")
 
 
 class _Reader(io.RawIOBase):
-    """A position of its own in a stream that other threads read too."""
+    """Keeps a position of its own in a stream that other threads read too."""
 
     def __init__(self, stream: IO[bytes], turn: threading.Lock) -> None:
         self._stream = stream
@@ -92,7 +93,7 @@ class _Reader(io.RawIOBase):
 
 
 class Bundle:
-    """A packed bundle. Owns its temporary file: close it, or use it in a `with` block."""
+    """Owns the temporary file of a packed bundle: close it, or use it in a `with` block."""
 
     def __init__(self, stream: IO[bytes], digest: Digest, size: int, names: frozenset[str]) -> None:
         self.digest = digest
@@ -108,7 +109,7 @@ class Bundle:
         self._turn = threading.Lock()
 
     def rewind(self) -> IO[bytes]:
-        """The archive's bytes from the beginning, whoever else reads them."""
+        """Return the archive's bytes from the beginning, whoever else reads them."""
         return cast("IO[bytes]", _Reader(self._stream, self._turn))
 
     def shared(self) -> Bundle:
@@ -303,8 +304,8 @@ def _warn(text: str, names: list[str], *, reported: set[str]) -> None:
 
 
 def _target(root: Path, link: Path) -> str:
-    """The link's own text if that stays inside `root`. Otherwise where it leads: relative to itself inside
-    of `root`, else the whole path."""
+    """Return the link's own text if that stays inside `root`. Otherwise where it leads: relative to itself
+    inside of `root`, else the whole path."""
     text = os.readlink(link)  # noqa: PTH115 - a `Path` would change the text
     folder, top = link.parent, root
     target = Path(os.path.normpath(folder / text))
@@ -476,3 +477,23 @@ def _measure(stream: IO[bytes]) -> tuple[Digest, int]:
         sha.update(piece)
         size += len(piece)
     return Digest(sha.hexdigest()), size
+
+
+# --- The user's own `.git`, uploaded only if `.titanignore` has the line `!.git` ------------------
+
+
+def is_sent(root: Path) -> bool:
+    """Return whether the project has a repository and asks for it."""
+    try:
+        return bool(_RULE.search((root / ".titanignore").read_bytes())) and (root / ".git").exists()
+    except OSError:
+        return False
+
+
+def repository_files(root: Path) -> dict[str, Path]:
+    """Return the files of `.git` by their names in the bundle. No ignore rule applies to them."""
+    if not is_sent(root):
+        return {}
+    found = [Path(top, name) for top, _, names in os.walk(root / ".git") for name in names]
+    files = (one for one in found or [root / ".git"] if one.is_file())  # a worktree has a file
+    return {one.relative_to(root).as_posix(): one for one in files}

@@ -1,4 +1,4 @@
-"""The Git repository that travels with a project whose version comes from Git.
+"""Builds the Git repository that travels with a project whose version comes from Git.
 
 Each build backend has its own rules for tags, versions and the files of a package, so none of them is
 imitated. The bundle gets a `.git` in which Git gives the same answers as in the user's: commits, tags, the
@@ -9,19 +9,22 @@ ones. It has no file contents, hooks, credentials or URLs of remotes. The user's
 from __future__ import annotations
 
 import functools
+import hashlib
 import os
 import re
+import struct
 import subprocess
 import tempfile
-from collections.abc import Collection, Iterable, Mapping, Sequence
+import zlib
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.common.user_log import warn
 from titan.files.fileset import GIT_MARKER
 from titan.limits import GIT_COMMITS_MAX, MIB
 from titan.project.bundle_entry import Entry
-from titan.project.git_history import objects_in, packed
 from titan.project.outer_rules import work_tree_of
 
 if TYPE_CHECKING:
@@ -55,10 +58,13 @@ the project its version. Send the whole repository with `titan run --in .git` or
 .titanignore, or clone it in the job.' \
 && false"
 """
+_KINDS: Final = {b"commit": 1, b"tree": 2, b"tag": 4}
+_DIGITS_MIN: Final = 7  # of an abbreviated id; each further one takes four times the objects
+_NAMES_MAX: Final = 64  # of the pack: Git searches each
 
 
 def version_settings(folder: Path) -> bytes:
-    """The text of the package's metadata files if its version comes from Git, else empty."""
+    """Return the text of the package's metadata files if its version comes from Git, else empty."""
     text = _read(folder / name for name in METADATA_FILES)
     if FROM_GIT.search(text):
         return text
@@ -78,14 +84,14 @@ def _read(paths: Iterable[Path]) -> bytes:
 
 
 def is_in_repository(name: str) -> bool:
-    """Whether this name in a bundle is part of a `.git`, and so no file of the project."""
+    """Return whether this name in a bundle is part of a `.git`, and so no file of the project."""
     return ".git/" in name and "/.git/" in f"/{name}"
 
 
 def repositories(
     root: Path, entries: Sequence[Entry], *, added: Collection[str], watch: ProjectWatch | None
 ) -> list[Entry]:
-    """The entries of a `.git` for each work tree with such a package. `added` are not the user's."""
+    """Return the entries of a `.git` for each work tree with such a package. `added` are not the user's."""
     settings: dict[Path, bytes] = {}
     folders = {(root / one.name).parent for one in entries if one.name.endswith(METADATA_FILES)}
     for folder in sorted(folders):
@@ -123,7 +129,8 @@ def repositories(
 def _repository(
     home: Path, files: Mapping[str, Entry], *, settings: bytes, watch: ProjectWatch | None
 ) -> dict[str, bytes | str]:
-    """The files and links of the `.git` for the folder `home`, which becomes the top of the work tree."""
+    """Return the files and links of the `.git` for the folder `home`, which becomes the top of the work
+    tree."""
     paths = (word for name in _STATE for word in ("--git-path", name))
     prefix, *state = _ask(home, "rev-parse", "--show-prefix", *paths).splitlines()
     if watch is not None:
@@ -159,7 +166,7 @@ def _repository(
 def _history(
     home: Path, head: str, prefix: str, listed: str, *, cut: str, with_old_trees: bool, digits: int
 ) -> Mapping[str, bytes | str]:
-    """The objects and the refs. The same commit and refs give the same bytes."""
+    """Return the objects and the refs. The same commit and refs give the same bytes."""
     walk = ("rev-list", "--parents", f"--max-count={GIT_COMMITS_MAX}", head)
     rows = _ask(home, *walk).splitlines()
     known = [*map(str.split, listed.splitlines())]
@@ -191,7 +198,8 @@ def _history(
 
 
 def _trees_at(home: Path, commits: Sequence[str], *, prefix: str) -> dict[str, str]:
-    """Of the folder in each commit. It must be in the first, and is empty where the others lack it."""
+    """Return the tree of the folder in each commit. It must be in the first, and is empty where the others
+    lack it."""
     found = {commits[0]: _ask(home, "rev-parse", f"{commits[0]}:{prefix}").strip()}
     for one in commits[1:]:
         try:
@@ -208,7 +216,7 @@ def _target(tag: Sequence[str]) -> str:
 def _index(
     home: Path, files: Mapping[str, Entry], *, head: str, prefix: str, settings: bytes
 ) -> bytes:
-    """An index by which the uploaded files are dirty exactly if the user's work tree is."""
+    """Return an index by which the uploaded files are dirty exactly if the user's work tree is."""
     counts_untracked = b"dynamic-versioning" in settings and b"ignore-untracked" not in settings
     untracked = f"--untracked-files={'all' if counts_untracked else 'no'}"
     status = _ask(home, "status", "--porcelain", "-z", "--no-renames", untracked).split("\0")[:-1]
@@ -264,7 +272,7 @@ def _ask(folder: Path, *arguments: str, stdin: bytes = b"") -> str:
 
 
 def _git(folder: Path, *arguments: str, stdin: bytes = b"", is_own: bool = False) -> bytes:
-    """In a repository that `is_own`, the user's settings must not change the formats."""
+    """Run Git. In a repository that `is_own`, the user's settings must not change the formats."""
     env = {
         name: value
         for name, value in os.environ.items()
@@ -277,3 +285,94 @@ def _git(folder: Path, *arguments: str, stdin: bytes = b"", is_own: bool = False
     return subprocess.run(
         command, input=stdin, capture_output=True, env=env, timeout=_TIMEOUT_S, check=True
     ).stdout
+
+
+# --- A pack of Git's commits, tags and trees under their real ids ---------------------------------
+# When a subfolder is uploaded, the last commit gets that folder's tree, but a version names its real id.
+# Git reads an object through `refs/replace/`, so the commit is replaced by a copy. Git ignores a ref
+# whose object is missing, so the pack's index lists that copy under the real id as well. Git abbreviates
+# ids by the number of packed objects, and counts a pack once for each of its names. Links to the pack
+# therefore stand in for the objects that are left out. See gitformat-pack(5) for the two files.
+
+
+class GitObject(NamedTuple):
+    kind: bytes
+    data: bytes
+
+    def with_tree(self, tree: str) -> GitObject:
+        """Return this commit with another tree, which its first line names."""
+        return self._replace(data=f"tree {tree}\n".encode() + self.data.partition(b"\n")[2])
+
+
+def objects_in(batch: bytes) -> Iterator[tuple[str, GitObject]]:
+    """Read the output of `git cat-file --batch`. Raises `OSError` if an object is missing."""
+    at = 0
+    while at < len(batch):
+        start = batch.index(b"\n", at) + 1
+        name, kind, *size = batch[at:start].split()
+        if not size:
+            raise OSError(f"the object {name.decode()} is missing")
+        at = start + int(size[0]) + 1
+        yield name.decode(), GitObject(kind, batch[start : at - 1])
+
+
+def packed(
+    objects: Mapping[str, GitObject], *, digits: int
+) -> tuple[dict[str, bytes | str], list[str]]:
+    """Return the files below `.git`, and the lines of `packed-refs`, that give each id its object.
+
+    Text is the target of a link. Git will abbreviate ids to `digits`.
+    """
+    algorithm = "sha256" if len(next(iter(objects))) == 64 else "sha1"
+    stored, refs = dict(objects), []
+    for name, one in objects.items():
+        if (own := _id_of(one, algorithm)) != name:
+            stored[own] = one
+            refs.append(f"{own} refs/replace/{name}")
+    count = 4 ** (digits - 1) if digits > _DIGITS_MIN else 1
+    for number in range(count // _NAMES_MAX - len(stored)):
+        filler = GitObject(b"tree", b"160000 %d\0%s" % (number, _hash(algorithm, b"")))
+        stored[_id_of(filler, algorithm)] = filler
+    entries = {bytes.fromhex(name): _entry(stored[name]) for name in sorted(stored)}
+    pack = b"".join((b"PACK", _numbers((2, len(entries))), *entries.values()))
+    checksum = _hash(algorithm, pack)
+    index = _pack_index(entries) + checksum
+    stem = f"pack-{checksum.hex()}"
+    files: dict[str, bytes | str] = {}
+    for suffix, data in (("pack", pack + checksum), ("idx", index + _hash(algorithm, index))):
+        files[f"objects/pack/{stem}.{suffix}"] = data
+        for number in range((count - 1) // len(entries)):
+            files[f"objects/pack/{stem}-{number}.{suffix}"] = f"{stem}.{suffix}"
+    return files, refs
+
+
+def _id_of(one: GitObject, algorithm: str) -> str:
+    return _hash(algorithm, b"%s %d\0%s" % (one.kind, len(one.data), one.data)).hex()
+
+
+def _entry(one: GitObject) -> bytes:
+    size = len(one.data)
+    header, size = bytearray([_KINDS[one.kind] << 4 | size & 0xF]), size >> 4
+    while size:
+        header[-1] |= 0x80
+        header.append(size & 0x7F)
+        size >>= 7
+    return bytes(header) + zlib.compress(one.data, 1)
+
+
+def _pack_index(entries: Mapping[bytes, bytes]) -> bytes:
+    """Version 2, without its checksums. The entries are sorted, and in the order of the pack."""
+    firsts, offsets = [name[0] for name in entries], [12]
+    for entry in entries.values():
+        offsets.append(offsets[-1] + len(entry))
+    fan_out = _numbers(bisect_right(firsts, byte) for byte in range(256))
+    checks = _numbers(map(zlib.crc32, entries.values()))
+    return b"".join((b"\377tOc", _numbers([2]), fan_out, *entries, checks, _numbers(offsets[:-1])))
+
+
+def _numbers(values: Iterable[int]) -> bytes:
+    return b"".join(struct.pack(">I", one) for one in values)
+
+
+def _hash(algorithm: str, data: bytes) -> bytes:
+    return hashlib.new(algorithm, data, usedforsecurity=False).digest()

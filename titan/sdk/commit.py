@@ -1,4 +1,4 @@
-"""Effects of a task that are committed together: collected here, sent as one when the block ends.
+"""Collects the effects of a task, and commits them together when the block ends.
 
 The same collector serves code with and without asyncio, since nothing happens before the end.
 """
@@ -39,7 +39,7 @@ class Answer:
 
     @property
     def value(self) -> Any:
-        """The result. Raises `UserError` before the commit."""
+        """Return the result. Raises `UserError` before the commit."""
         if not self._known:
             raise UserError("the result is available only after the commit block ends")
         return self._value
@@ -155,7 +155,7 @@ class Commit:
         return self.add(AckSignal(seq=signal.seq))
 
     async def command(self, client: RunsApi, *, if_lock: Fence | None) -> CommitEffects | None:
-        """All of it as one command, with everything it refers to in place; None when it is empty.
+        """Return all effects as one command, with everything it refers to in place; None when it is empty.
         Raises `LimitExceeded`."""
         if len(self._effects) > EFFECTS_PER_COMMIT_MAX:
             raise LimitExceeded(
@@ -175,11 +175,10 @@ class Commit:
         return command
 
     def settle(self, values: Iterable[Any]) -> None:
-        """The answers of the effects, in order."""
+        """Set the answers of the effects, in order."""
         for answer, value in zip(self._answers, values, strict=True):
             answer.settle(value)
 
 
 def as_list(jobs: TitanJob | Iterable[TitanJob]) -> list[TitanJob]:
-    """One job or several, as a list."""
     return list(jobs) if isinstance(jobs, Iterable) else [jobs]

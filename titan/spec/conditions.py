@@ -1,4 +1,4 @@
-"""`when` and `foreach` as people declare them: what is refused before a job travels, whom it asks about.
+"""Checks `when` and `foreach` as people declare them, and finds the jobs that they refer to.
 
 Pure functions of plain values, used by the YAML loader, the SDK and the state machine alike. The texts of
 `why_not` are the same on every master, whatever its Python.
@@ -6,6 +6,10 @@ Pure functions of plain values, used by the YAML loader, the SDK and the state m
 
 from __future__ import annotations
 
+import itertools
+import json
+import math
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -13,7 +17,7 @@ import msgspec
 
 from titan.ids import is_job_id
 from titan.limits import FOREACH_INSTANCES_MAX, JOB_SPEC_BYTES_MAX
-from titan.spec import globs, job_texts, matrix, sharing, templates, tolerance
+from titan.spec import globs, job_texts, sharing, templates, tolerance
 from titan.spec.expressions import (
     FAILURES,
     JOB_KEYS,
@@ -32,6 +36,7 @@ from titan.spec.model import Concurrency, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.portable import quoted
 from titan.spec.problems import did_you_mean, nearest
+from titan.spec.typed_values import typed_json
 from titan.spec.values import kind_of
 from titan.spec.version_gates import Since
 
@@ -49,12 +54,15 @@ ITEM_INDEX: Final = "TITAN_ITEM_INDEX"
 ITEM_TEXT: Final = (
     "TITAN_ITEM_TEXT"  # the element for shells: text without quotes, all else as JSON
 )
+_CHANGES: Final = ("include", "exclude")
+_EXPRESSION: Final = re.compile(r"\$\{\{.*?\}\}")
+_NO_PATTERN: Final = re.compile(rf"""[()'"]|^\[|(?<![\w./-])(?:{"|".join(OF_JOBS)})[.\[](?!\*)""")
 
 # --- one field ------------------------------------------------------------------------------------
 
 
 def when(value: object) -> str:
-    """A condition. Raises `ValueError` that says what is not allowed, and where."""
+    """Check a condition. Raises `ValueError` that says what is not allowed, and where."""
     if not isinstance(value, str):
         raise ValueError(f"must be an expression such as 'outputs.a.n > 3', not {kind_of(value)}")
     text = templates.bare(value)
@@ -63,16 +71,16 @@ def when(value: object) -> str:
 
 
 def foreach(value: object) -> dict[str, Any]:
-    """`foreach` for an expression that comes to a list, `foreach_items` for a list as it stands."""
+    """Return `foreach` for an expression that comes to a list, `foreach_items` for a list as it stands."""
     if isinstance(value, Mapping):
-        value = matrix.expanded(value)
+        value = expand_matrix(value)
     elif isinstance(value, range):
         value = list(value[: FOREACH_INSTANCES_MAX + 1])
     if isinstance(value, str):
         text = templates.bare(value)
         if _is_name(text):
             return {"foreach_of": text}
-        text = matrix.glob_expression(text) if matrix.is_pattern(text) else text
+        text = glob_expression(text) if is_pattern(text) else text
         if "item" in _checked(text, may_glob=True).names:
             raise ValueError("'item' is not available in the foreach expression")
         for pattern in fixed_patterns(text):
@@ -93,7 +101,7 @@ def foreach(value: object) -> dict[str, Any]:
 
 
 def _is_name(text: str) -> bool:
-    """Whether it is the name of a job: then it is no expression."""
+    """Return whether it is the name of a job: then it is no expression."""
     first, dot, _ = text.partition(".")
     released = [name for name in OF_JOBS if name != FAILURES]
     if text == FAILURES:  # a job could have this name before expressions did
@@ -107,7 +115,7 @@ def _is_name(text: str) -> bool:
 
 
 def fixed_patterns(foreach: str) -> tuple[str, ...]:
-    """The patterns in `JobSpec.foreach` that must match a file, whatever the parameters are."""
+    """Return the patterns in `JobSpec.foreach` that must match a file, whatever the parameters are."""
     return parse(foreach).patterns if GLOB in foreach else ()
 
 
@@ -120,7 +128,7 @@ def _checked(text: str, names: tuple[str, ...] = OF_JOBS, *, may_glob: bool = Fa
 
 
 def problem_of(expression: Expression, *, may_glob: bool = False) -> str:
-    """Why nobody can ask this of a run; "" when it can be asked."""
+    """Return why nobody can ask this of a run; "" when it can be asked."""
     if GLOB in expression.names and not may_glob:
         return "glob is only available in foreach"
     if not expression.is_closed:
@@ -142,7 +150,7 @@ def problem_of(expression: Expression, *, may_glob: bool = False) -> str:
 
 
 def item_text(item: str) -> str:
-    """The element of an instance for shells, from its JSON; "" when no variable can hold it."""
+    """Return the element of an instance for shells, from its JSON; "" when no variable can hold it."""
     try:
         value = decode_json(item.encode())
     except ValueError:
@@ -152,19 +160,20 @@ def item_text(item: str) -> str:
 
 
 def is_foreach(spec: JobSpec) -> bool:
-    """Whether the job is one instance per element, and itself where they join."""
+    """Return whether the job is one instance per element, and itself where they join."""
     return bool(spec.foreach or spec.foreach_items or (spec.foreach_of and not spec.instance_of))
 
 
 def asks_each(spec: JobSpec) -> bool:
-    """Whether the condition of a foreach job is about its elements, so that each instance asks it."""
+    """Return whether the condition of a foreach job is about its elements, so that each instance asks
+    it."""
     if spec.foreach_of:
         return bool(spec.when)
     return is_foreach(spec) and bool(spec.when) and "item" in parse(spec.when).names
 
 
 def asked_by(spec: JobSpec) -> tuple[str, ...]:
-    """The jobs that the declaration asks about, which must be above it."""
+    """Return the jobs that the declaration asks about, which must be above it."""
     named = [name for text in (spec.when, spec.foreach) if text for name in parse(text).jobs]
     if spec.type == "pipeline":
         for _, expression in templates.expressions_in(spec.parameters):
@@ -175,7 +184,7 @@ def asked_by(spec: JobSpec) -> tuple[str, ...]:
 
 
 def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
-    """What is wrong with the expressions of this job, taken by itself; "" when nothing is."""
+    """Return what is wrong with the expressions of this job, taken by itself; "" when nothing is."""
     names = OF_JOBS if spec.expressions else OF_FIRST
     for field, text in (("when", spec.when), ("foreach", spec.foreach)):
         if not text:
@@ -245,7 +254,7 @@ def _why_not_items(data: bytes) -> str:
 
 
 def why_not_parameters(expression: Expression, parameters: Mapping[str, object]) -> str:
-    """Why the expression cannot be about a run with just these parameters; "" when it can."""
+    """Return why the expression cannot be about a run with just these parameters; "" when it can."""
     for name in expression.parameters:
         if name not in parameters:
             hint = did_you_mean(name, parameters)
@@ -254,8 +263,8 @@ def why_not_parameters(expression: Expression, parameters: Mapping[str, object])
 
 
 def why_not_label(text: str, parameters: Mapping[str, object]) -> tuple[str, str]:
-    """The first expression in a label of a run that cannot be filled in when it begins, and why; "" twice
-    when all can."""
+    """Return the first expression in a label of a run that cannot be filled in when it begins, and why; ""
+    twice when all can."""
     try:
         found = [one for one in templates.split(text) if isinstance(one, templates.Source)]
     except ExpressionError as why:
@@ -271,8 +280,8 @@ def why_not_label(text: str, parameters: Mapping[str, object]) -> tuple[str, str
 
 
 def why_not_keys(declared: Sequence[Concurrency], parameters: Mapping[str, object] | None) -> str:
-    """What is wrong with the `concurrency` of a run; "" when nothing is. `parameters`: all that it has,
-    None when they are not known yet."""
+    """Return what is wrong with the `concurrency` of a run; "" when nothing is. `parameters`: all that it
+    has, None when they are not known yet."""
     if problem := sharing.why_not_concurrency(declared):
         return problem
     try:
@@ -285,3 +294,117 @@ def why_not_keys(declared: Sequence[Concurrency], parameters: Mapping[str, objec
     if parameters is None:
         return ""
     return next(filter(None, (why_not_parameters(one, parameters) for one in found)), "")
+
+
+# --- The short forms of `foreach`: a matrix as in GitHub Actions, and a glob pattern --------------
+# Each becomes a plain list or an expression, so the masters know neither. Functions raise `ValueError`.
+
+
+def is_pattern(text: str) -> bool:
+    """Return whether a text is a glob pattern, such as `data/*.csv`. No expression for a list looks so."""
+    plain = _EXPRESSION.sub("x", text)
+    return ("*" in plain or "?" in plain) and not _NO_PATTERN.search(plain)
+
+
+def glob_expression(pattern: str) -> str:
+    """Return the expression for a pattern, which may contain `${{ … }}`."""
+    parts = [
+        f"str({one})" if isinstance(one, templates.Source) else _literal(one)
+        for one in templates.split(pattern)
+    ]
+    return f"{GLOB}({' + '.join(parts)})"
+
+
+def expand_matrix(matrix: Mapping[Any, Any]) -> list[Any] | str:
+    """Return the items of a matrix; an expression for them if an axis is one."""
+    if list(matrix) == ["matrix"] and isinstance(matrix["matrix"], Mapping):
+        return expand_matrix(matrix["matrix"])
+    if list(matrix) == [GLOB] and isinstance(matrix[GLOB], str):
+        return glob_expression(matrix[GLOB])
+    axes = {str(name): _axis(name, one) for name, one in matrix.items() if name not in _CHANGES}
+    include, exclude = (_entries(name, matrix.get(name, [])) for name in _CHANGES)
+    if any(isinstance(one, str) for one in axes.values()):
+        if include or exclude:
+            raise ValueError("include and exclude need lists as axes; filter with `when` instead")
+        pairs = (
+            f"{_literal(name)}, {one if isinstance(one, str) else _literal(one)}"
+            for name, one in axes.items()
+        )
+        return f"product({', '.join(pairs)})"
+    items = _included(_combinations(axes, exclude), include, axes=axes)
+    if not items:
+        raise ValueError("the matrix has no combinations")
+    return items
+
+
+def _axis(name: object, value: object) -> list[Any] | str:
+    if isinstance(value, list | tuple | range) and value:
+        return _fixed(list(value[: FOREACH_INSTANCES_MAX + 1]))
+    if isinstance(value, str) and is_pattern(value):
+        return glob_expression(value)
+    if isinstance(value, str) and re.search(r"[(\[]|\w\.[A-Za-z_]", value):
+        return templates.bare(value)
+    if name == "range":
+        raise ValueError("for a range of numbers, write range(10) or range(1, 11)")
+    raise ValueError(f"the axis {name!r} must be a list of values, a glob pattern or an expression")
+
+
+def _entries(name: str, value: object) -> list[Mapping[str, Any]]:
+    if not isinstance(value, list | tuple) or not all(
+        isinstance(one, Mapping) and one for one in value
+    ):
+        raise ValueError(f"{name} must be a list of mappings")
+    return _fixed(list(value))
+
+
+def _fixed(values: list[Any]) -> list[Any]:
+    try:
+        data = msgspec.json.encode(values)
+    except (TypeError, ValueError, RecursionError) as why:
+        raise ValueError(f"has an element that is not valid JSON: {why}") from None
+    if templates.BEGIN.encode() in data:
+        raise ValueError("a value of a matrix cannot be an expression, but a whole axis can")
+    return values
+
+
+def _combinations(
+    axes: Mapping[str, Any], exclude: list[Mapping[str, Any]]
+) -> list[dict[str, Any]]:
+    for name in (name for one in exclude for name in one if name not in axes):
+        raise ValueError(f"exclude names {name!r}, which is not an axis of the matrix")
+    if (count := math.prod(map(len, axes.values()))) > FOREACH_INSTANCES_MAX:
+        raise ValueError(f"has {count} combinations; at most {FOREACH_INSTANCES_MAX}")
+    every = (dict(zip(axes, one, strict=True)) for one in itertools.product(*axes.values()))
+    return [one for one in every if one and not any(_fits(out, one) for out in exclude)]
+
+
+def _included(
+    items: list[dict[str, Any]], include: list[Mapping[str, Any]], *, axes: Mapping[str, Any]
+) -> list[Any]:
+    """An entry extends each combination whose axes it agrees with. If there is none, it is a new item."""
+    added = []
+    for entry in include:
+        on_axes = {name: one for name, one in entry.items() if name in axes}
+        fitting = [item for item in items if _fits(on_axes, item)]
+        for item in fitting:
+            item.update({name: one for name, one in entry.items() if name not in axes})
+        added += [] if fitting else [entry]
+    return [*items, *added]
+
+
+def _fits(wanted: Any, value: Any) -> bool:
+    """Values are compared as they are spelt, so 3.10 is "3.10" and not 3.1."""
+    if isinstance(wanted, Mapping) and isinstance(value, Mapping):
+        return all(name in value and _fits(one, value[name]) for name, one in wanted.items())
+    return msgspec.json.encode(wanted).strip(b'"') == msgspec.json.encode(value).strip(b'"')
+
+
+def _literal(value: Any) -> str:
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_literal, value))}]"
+    if isinstance(value, Mapping):
+        raise ValueError("beside an axis that is an expression, a value cannot be a mapping")
+    if isinstance(value, msgspec.Raw):  # an expression would read 3.10 as 3.1
+        spelt = str(typed_json(bytes(value)))
+        return spelt if repr(json.loads(spelt)) == spelt else _literal(spelt)
+    return json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)

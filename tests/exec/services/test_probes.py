@@ -7,9 +7,9 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from titan.exec.services import probes
+from titan.exec.services import monitor
+from titan.exec.services.monitor import ProbeFailed
 from titan.exec.services.ports import holder, is_free, wait_free
-from titan.exec.services.probes import ProbeFailed
 from titan.limits import PROBE_ANSWER_BYTES_MAX
 
 HOST = "127.0.0.1"
@@ -50,16 +50,16 @@ async def free_port() -> int:
 
 
 async def test_tcp_wants_a_connection(server: Server) -> None:
-    await probes.tcp(HOST, server.port)
+    await monitor.probe_tcp(HOST, server.port)
     port = await free_port()
     with pytest.raises(ProbeFailed, match=f"cannot connect to {HOST}:{port}: connection refused"):
-        await probes.tcp(HOST, port)
+        await monitor.probe_tcp(HOST, port)
 
 
 @pytest.mark.parametrize("status", [200, 204, 301, 399])
 async def test_http_is_well_below_400(server: Server, status: int) -> None:
     server.reply = f"HTTP/1.0 {status} whatever\r\n\r\n".encode()
-    await probes.http(HOST, server.port, "/up?x=1")
+    await monitor.probe_http(HOST, server.port, "/up?x=1")
     assert server.heard == b"GET /up?x=1 HTTP/1.1\r\n"
 
 
@@ -76,7 +76,7 @@ async def test_http_is_well_below_400(server: Server, status: int) -> None:
 async def test_http_that_is_not_well_says_why(server: Server, reply: bytes, told: str) -> None:
     server.reply = reply
     with pytest.raises(ProbeFailed, match=told):
-        await probes.http(HOST, server.port, "/")
+        await monitor.probe_http(HOST, server.port, "/")
 
 
 async def test_a_server_that_accepts_and_says_nothing_meets_the_callers_deadline(
@@ -85,7 +85,7 @@ async def test_a_server_that_accepts_and_says_nothing_meets_the_callers_deadline
     server.reply = None
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.1):
-            await probes.http(HOST, server.port, "/")
+            await monitor.probe_http(HOST, server.port, "/")
 
 
 async def test_a_port_somebody_listens_on_is_not_free_and_the_holder_is_named(

@@ -1,4 +1,4 @@
-"""From a job's declaration to the command that runs it.
+"""Turns a job's declaration into the command that runs it.
 
 Owns the choice of interpreter and the look-up of files inside the workspace. Starts nothing. Arguments
 are bytes and stay as they are: no shell ever sees them unless the job is a shell line.
@@ -15,6 +15,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,11 +25,12 @@ import titan
 from titan.common.system_calls import HAS_PROC
 from titan.exec.attempt_errors import CannotStart, NoProgram, NotPrepared
 from titan.exec.launch import old_bash
-from titan.exec.launch.main_process import with_exec
 from titan.exec.launch.shebang import SHELLS, Shebang, read_shebang, shebang_of
 from titan.spec import editions, fast_paths
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
+from titan.spec.quoting import shell_syntax
+from titan.spec.quoting.slots import CannotQuote, Word
 
 CALL_FILE_NAME: Final = (
     "call"  # in the attempt's private folder: what an isolated function is given
@@ -64,12 +66,21 @@ _BASH_IF_THERE: Final = (
 _PATIENT_TEE: Final = b"tee() (trap '' TERM; exec tee \"$@\"); "
 _INTO_TEE: Final = re.compile(rb"(?:(?<!\|)\|&?|>\()[\s\\]*tee(?![^\s;|)])")
 _SEARCHES_MAX: Final = 256  # found programs remembered
+_WORD_START: Final = re.compile(r"(?<![^\s;&|])[^\s;&|]")
+_NAME: Final = re.compile(r"[\w.:+-]+", re.ASCII)
+_OF_THE_SHELL: Final = ("time", "coproc", "[[", "[", "wait", "echo", "printf", "exit", "true", ":")
+_SUBSHELL: Final = re.compile(r"(?<![$<>(])\((?![()])[^()]*\bexec\b")
+_EXEC_OR_TRAP: Final = re.compile(r"(?:^|[;&])\s*(?:exec|trap)\s", re.MULTILINE)
+_SEPARATORS: Final = ("\n", ";", "&", "&&", "||")
+_TRIES_MAX: Final = 500  # each one parses the script
+_SHELL_STAYS: Final = (
+    "stop_scope: main would signal the shell, not your program; start that with `exec`, "
+    "outside of parentheses and pipes (`> >(tee log)` replaces `| tee log`)"
+)
 
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """How to start the job's process."""
-
     argv: list[bytes]
     env: Mapping[bytes, bytes]
     how: dict[str, Any]
@@ -78,7 +89,7 @@ class Launch:
 
 
 def command(spec: JobSpec, *, cwd: Path, env: Mapping[bytes, bytes], python: str) -> list[bytes]:
-    """The argument list of the job; its first item is the path of the program.
+    """Return the argument list of the job; its first item is the path of the program.
 
     `cwd` is the attempt's folder with the bundle's files in it; `env` is the job's environment, whose
     PATH finds programs. Raises `CannotStart`.
@@ -98,7 +109,8 @@ def command(spec: JobSpec, *, cwd: Path, env: Mapping[bytes, bytes], python: str
 def command_elsewhere(
     spec: JobSpec, *, cwd: Path, seen: Path, python: str, shell: bytes
 ) -> list[bytes]:
-    """The same for a job whose programs are not this machine's: only its own files can be checked.
+    """Return the argument list of a job whose programs are not this machine's: only its own files can be
+    checked.
 
     `seen`: where the job finds `cwd`.
     """
@@ -124,7 +136,7 @@ def command_elsewhere(
 
 
 def _script(spec: JobSpec) -> bytes:
-    """The job's command as a shell gets it."""
+    """Return the job's command as a shell gets it."""
     script = with_exec(spec.shell) if spec.stop_scope == "main" else spec.shell
     is_patient = _INTO_TEE.search(script) and b"kill" not in script  # it may stop its own `tee`
     is_strict = Rule.STRICT_SHELL.applies(spec.edition) and editions.has_substitution(script)
@@ -134,17 +146,17 @@ def _script(spec: JobSpec) -> bytes:
 
 
 def setup_step(spec: JobSpec, script: bytes) -> JobSpec:
-    """What runs the job's `setup`, which stops at a failure in every edition."""
+    """Return what runs the job's `setup`, which stops at a failure in every edition."""
     return JobSpec(id=spec.id, shell=script, strict=True, edition=spec.edition)
 
 
 def _pipefail_for(script: bytes) -> bytes:
-    """What a strict script begins with in a shell that may lack `pipefail`."""
+    """Return what a strict script begins with in a shell that may lack `pipefail`."""
     return _PIPEFAIL_OR_REFUSE if editions.has_pipe(script) else _PIPEFAIL_IF_KNOWN
 
 
 def _shell_elsewhere(asked: Shebang, *, shell: bytes) -> list[bytes]:
-    """What runs a script where nobody can look which shells there are."""
+    """Return what runs a script where nobody can look which shells there are."""
     if not asked.program or asked.program == _ENV:
         return [shell]
     return [shell, b"-c", _IF_THERE, shell, asked.program, *asked.options]
@@ -159,7 +171,7 @@ def _check_work(spec: JobSpec) -> None:
 
 
 def is_script(spec: JobSpec, argv: list[bytes], *, python: str) -> bool:
-    """Whether a warm interpreter can run the command: a Python with a script, and no options."""
+    """Return whether a warm interpreter can run the command: a Python with a script, and no options."""
     if not fast_paths.WARM_PYTHON.allows(spec):
         return False
     if spec.call is not None:
@@ -170,7 +182,7 @@ def is_script(spec: JobSpec, argv: list[bytes], *, python: str) -> bool:
 
 
 def _by_its_first_line(spec: JobSpec, *, python: str) -> list[bytes]:
-    """What runs a script that is written as the job's command, up to its arguments."""
+    """Return what runs a script that is written as the job's command, up to its arguments."""
     asked = shebang_of(spec.shell)
     options = _STOPS if spec.strict else ()
     if not asked.program or asked.program in SHELLS:
@@ -217,7 +229,7 @@ def _file_command(spec: JobSpec, *, cwd: Path, python: str) -> list[bytes]:
 
 
 def _interpreter(asked: Shebang, *, name: str) -> tuple[bytes, ...] | None:
-    """What to run a script by, None when the kernel finds it by itself. Raises `NotPrepared`."""
+    """Return what to run a script by, None when the kernel finds it by itself. Raises `NotPrepared`."""
     if not os.access(asked.words[0], os.X_OK):
         return tuple(_shell_for(asked, name=name))
     is_split = asked.program == b"env" and len(asked.words) > 2
@@ -225,7 +237,8 @@ def _interpreter(asked: Shebang, *, name: str) -> tuple[bytes, ...] | None:
 
 
 def _python_for(asked: Shebang, *, python: str) -> list[bytes]:
-    """The job's Python with the options that the script asks for, or what else it wants to be run by."""
+    """Return the job's Python with the options that the script asks for, or what else it wants to be run
+    by."""
     if asked.program and not asked.program.startswith(_PYTHONS):
         return list(asked.words)
     options = [word for word in asked.options if word != b"-u"]  # as every job is started
@@ -233,7 +246,7 @@ def _python_for(asked: Shebang, *, python: str) -> list[bytes]:
 
 
 def _shell_for(asked: Shebang, *, name: str) -> list[bytes]:
-    """What the script asks for. `sh` is bash, which understands more than the shell of that name."""
+    """Return what the script asks for. `sh` is bash, which understands more than the shell of that name."""
     if not asked.program:
         return [_bash()]
     if asked.program == b"sh" or (asked.program == b"bash" and not os.path.exists(asked.words[0])):  # noqa: PTH110
@@ -246,7 +259,7 @@ def _shell_for(asked: Shebang, *, name: str) -> list[bytes]:
 
 
 def _bash() -> bytes:
-    """The worker's bash, whatever PATH the job has given itself."""
+    """Return the worker's bash, whatever PATH the job has given itself."""
     found = shutil.which("bash")
     if found is None:
         raise CannotStart("bash not found on this worker")
@@ -254,7 +267,7 @@ def _bash() -> bytes:
 
 
 def inside(folder: Path, name: str) -> Path:
-    """The file `name` of `folder`; refuses whatever leads out of it."""
+    """Return the file `name` of `folder`; refuses whatever leads out of it."""
     parts = Path(name).parts
     if "\0" in name or name.startswith("/") or ".." in parts:
         raise CannotStart(f"{name!r} is not a path inside the bundle")
@@ -271,7 +284,7 @@ def inside(folder: Path, name: str) -> Path:
 
 
 def _is_plain_file(folder: Path, parts: tuple[str, ...]) -> bool:
-    """Whether it is a file and no link is on the way to it, so that it can lead nowhere else."""
+    """Return whether it is a file and no link is on the way to it, so that it can lead nowhere else."""
     at, mode = str(folder), 0
     try:
         for part in parts:
@@ -294,7 +307,7 @@ def _contents(folder: Path) -> str:
 
 
 def _program(name: bytes, *, cwd: Path, env: Mapping[bytes, bytes]) -> bytes:
-    """The path of program `name`, as a shell would find it in the job's folder and PATH."""
+    """Return the path of program `name`, as a shell would find it in the job's folder and PATH."""
     if b"\0" in name or not name:
         raise CannotStart(f"invalid program name {os.fsdecode(name)!r}")
     if b"/" in name:
@@ -316,7 +329,7 @@ def _program(name: bytes, *, cwd: Path, env: Mapping[bytes, bytes]) -> bytes:
 
 @lru_cache(maxsize=_SEARCHES_MAX)
 def _is_the_same_anywhere(folders: bytes) -> bool:
-    """Whether a PATH finds the same programs from every folder."""
+    """Return whether a PATH finds the same programs from every folder."""
     return all(folder.startswith(b"/") for folder in folders.split(b":"))
 
 
@@ -351,3 +364,63 @@ def _check_program(path: bytes, name: bytes) -> None:
         raise CannotStart(
             f"{shown!r} requires {wanted} in its #! line, which this worker does not have"
         )
+
+
+# --- The main process of a service, for `stop_scope: main` ----------------------------------------
+# A shell replaces itself only in some cases, and never for a program with a redirection. If it stays, the
+# stop signal ends it at once, and then reaches all the other processes.
+
+
+def with_exec(script: bytes) -> bytes:
+    """Return the script with `exec` before its last program, unless it uses `exec` or `trap` itself.
+
+    Raises `CannotStart` if the shell would stay.
+    """
+    text = os.fsdecode(script)
+    parsed = _parse(text)
+    if parsed is None:
+        if _EXEC_OR_TRAP.search(text):
+            return script
+        raise CannotStart(_SHELL_STAYS)
+    if not (before := _words(parsed)) or any(one[0] == "trap" for one in before):
+        return script
+    last = next(one for one in reversed(parsed.commands) if one.words)
+    tokens = [one for one in parsed.tokens if one not in ("\n", ";")]
+    name = last.words[0].text
+    is_function = re.search(
+        rf"(?<!\S){re.escape(name)}\s*\(\)|function\s+{re.escape(name)}\s", text
+    )
+    before_name = parsed.tokens[: _place_of(last.words[0], parsed.tokens)]
+    is_negated = "!" in takewhile(lambda one: one not in _SEPARATORS, reversed(before_name))
+    is_last = tokens[-1:] == [last.words[-1]] and last.piped_from is None and not is_negated
+    if is_last and name == "exec":
+        return script
+    if not is_last or is_function or name in _OF_THE_SHELL:
+        is_forked = last.piped_from is not None or _SUBSHELL.search(text)
+        if any(one[0] == "exec" and one[1:] for one in before) and not is_forked:
+            return script
+        raise CannotStart(_SHELL_STAYS)
+    # Only the shell knows whether a name is a function or a builtin, which `exec` cannot run.
+    is_name = _NAME.fullmatch(name)
+    prefix = f'$([ "$(command -v {name})" = {name} ] || echo exec)' if is_name else "exec"
+    wanted = [*before[:-1], ["exec", *before[-1]]]
+    for at in [found.start() for found in _WORD_START.finditer(text)][::-1][:_TRIES_MAX]:
+        tried = _parse(f"{text[:at]}exec {text[at:]}")
+        if tried is not None and _words(tried) == wanted:
+            return os.fsencode(f"{text[:at]}{prefix} {text[at:]}")
+    raise CannotStart(_SHELL_STAYS)
+
+
+def _place_of(word: Word, tokens: list[shell_syntax.Token]) -> int:
+    return next((at for at, one in enumerate(tokens) if one is word), len(tokens))
+
+
+def _parse(text: str) -> shell_syntax.Script | None:
+    try:
+        return shell_syntax.parse(Word(text))
+    except CannotQuote:
+        return None
+
+
+def _words(script: shell_syntax.Script) -> list[list[str]]:
+    return [[word.text for word in command.words] for command in script.commands if command.words]

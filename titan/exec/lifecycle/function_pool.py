@@ -1,4 +1,4 @@
-"""Function processes as a resource of calls: an idle one is taken, or a new one is started.
+"""Provides function processes for calls: an idle one is taken, or a new one is started.
 
 A process makes one call at a time, so no more are busy than there are slots and waiting tasks. It holds
 a workspace and an environment of its own, and is the warden's child like any job.
@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from titan.common.polling import Poll
-from titan.exec.files.call_folder import CallFolder
+from titan.exec.files.call_folder import CallFolder, is_code
 from titan.exec.functions.measuring import SHORT_US
 from titan.exec.functions.orders import is_warm, process_env
 from titan.exec.functions.protocol import (
@@ -33,16 +33,26 @@ from titan.exec.lifecycle.call_artifacts import CallArtifacts, has_artifacts
 from titan.exec.lifecycle.execution import Execution, Holder, Resource, Wait
 from titan.exec.lifecycle.function_process import FunctionProcess, process_of
 from titan.exec.lifecycle.idle_processes import IdleProcesses, key_of
-from titan.exec.lifecycle.project_updates import update_project
 from titan.exec.lifecycle.warm_forks import PRELOAD, may_fork
 from titan.exec.logs.store import LogStore
 from titan.exec.python.environments import takes_time
-from titan.exec.workspaces.mirror import Tree
+from titan.exec.workspaces.fingerprint import next_tick
+from titan.exec.workspaces.mirror import Tree, mirror
 from titan.exec.workspaces.pool import WorkspacePool
+from titan.exec.workspaces.projects import FOLDER, Project
+from titan.exec.workspaces.working_copy import Tenant
 from titan.files.inotify import FolderEvents
 from titan.ids import AttemptId
 from titan.limits import WAITING_KINDS_MAX
-from titan.spec.call_marks import GIVEN_VARIABLE, SECRET_COUNT_VARIABLE
+from titan.project import import_roots
+from titan.spec.call_marks import (
+    BUNDLE_VARIABLE,
+    EACH_RUN,
+    GIVEN_VARIABLE,
+    LOADED_VARIABLE,
+    SECRET_COUNT_VARIABLE,
+)
+from titan.spec.file_names import readable
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
@@ -62,7 +72,7 @@ _OUT_OF_MEMORY: Final = "it ran out of memory"
 
 
 class FunctionPool(Resource[Execution]):
-    """All function processes of a worker. `folder` has their output files and large results."""
+    """Owns all function processes of a worker. `folder` has their output files and large results."""
 
     def __init__(
         self,
@@ -349,7 +359,8 @@ class FunctionPool(Resource[Execution]):
             self._sweep_later()
 
     def warm_counts(self) -> tuple[int, int]:
-        """How many processes of calls with `setup` or `keep_warm` there are, and how many are idle."""
+        """Return how many processes of calls with `setup` or `keep_warm` there are, and how many are
+        idle."""
         alive = [one for one in self.processes.values() if one.is_warm and not one.is_closed]
         return len(alive), sum(one.execution is None for one in alive)
 
@@ -384,7 +395,7 @@ def _kind_of(order: RunAttempt) -> int:
 
 
 def _why_retired(process: FunctionProcess, execution: Execution) -> str:
-    """Why the process must not make another call after this one; "" if it may."""
+    """Return why the process must not make another call after this one; "" if it may."""
     end = process.end
     if process.has_call_files and not process.has_exited:
         return process.last_because or "the artifacts of a call could not be removed"
@@ -400,3 +411,94 @@ def _why_retired(process: FunctionProcess, execution: Execution) -> str:
     if end.duration_us >= SHORT_US and process.python.has_installs():
         return "a call installed or removed a package"
     return end.last_because and secret_env.masked(execution.order, end.last_because)
+
+
+# --- Updating an idle process's project, if it never opened what has changed ----------------------
+# The kernel reports opened files and listed folders. It does not report which names a process has tested,
+# and Python itself lists the folders on `sys.path`. Files may therefore come and go only between the
+# calls of one program, which would not repeat its imports locally either, and only in an edition whose
+# contract says so.
+
+
+async def update_project(
+    process: FunctionProcess, order: RunAttempt, workspaces: WorkspacePool
+) -> str:
+    """Give the process the order's project, or change nothing and return why that cannot be done.
+
+    After an exception, the process must make no further call.
+    """
+    folder, old = process.folder, process.project
+    if folder is None or old is None or order.spec.setup:
+        return "the project has changed"
+    if path := folder.first_change():
+        return f"the project has changed, and a call has changed {readable(path)}"
+    version = order.bundle, order.bundle_times, Tenant(order.tenant)
+    private = workspaces.take(*version)
+    try:
+        await workspaces.fill(private, *version)
+        new, source = private.project, Tree(private.cwd)
+        assert new is not None
+        with process.editing_folder():
+            changed = await undisturbed(_differences, old, new, process, source)
+        is_same_program = order.run == process.run or (
+            order.spec.program == process.program and process.program not in ("", EACH_RUN)
+        )
+        if not folder.changes.knows_uses:
+            return "the project has changed, and the kernel has not reported all opened files"
+        roots = import_roots.folders(str(private.cwd))
+        listed = folder.changes.listed - {os.path.relpath(root, private.cwd) for root in roots}
+        for name in changed:
+            if _matters(name, old, new, process, listed=listed, is_same_program=is_same_program):
+                return f"{readable(name)} has changed"
+        if not await process.python.suits(order, cwd=private.cwd):
+            return "the project has changed, and the environment depends on it"
+        with process.editing_folder():
+            await undisturbed(mirror, changed, source, process.tree)
+            process.tell_project(new)
+    finally:
+        workspaces.give_back(private)
+    process.earlier_projects.append((old.bundle, old.times))
+    loaded_ns = await next_tick()  # Nested calls take later changes for the task's own.
+    process.call_env |= {BUNDLE_VARIABLE: new.bundle, LOADED_VARIABLE: str(loaded_ns)}
+    return ""
+
+
+def _differences(old: Project, new: Project, process: FunctionProcess, source: Tree) -> list[str]:
+    """Return the paths that differ. The item of an equal file differs if its neighbor has changed."""
+
+    def differs(name: str) -> bool:
+        before, now = old.items.get(name), new.items.get(name)
+        if name not in old.mtimes or name not in new.mtimes or not (before and now):
+            return before != now
+        if name not in new.undated and old.mtimes[name] != new.mtimes[name]:
+            return True
+        if before == now or (before.kind, before.size) != (now.kind, now.size):
+            return before != now
+        return _is_made(name, process) or process.tree.digest(name) != source.digest(name)
+
+    return sorted(filter(differs, old.items.keys() | new.items.keys()))
+
+
+def _is_made(name: str, process: FunctionProcess) -> bool:
+    return process.folder is not None and name in process.folder.made_by_load
+
+
+def _matters(
+    name: str,
+    old: Project,
+    new: Project,
+    process: FunctionProcess,
+    *,
+    listed: set[str],
+    is_same_program: bool,
+) -> bool:
+    """Tell whether the process may depend on the old state of a path."""
+    assert process.folder is not None
+    before, now = old.items.get(name), new.items.get(name)
+    if now == FOLDER and process.tree.is_folder(name):
+        return False  # an import has created it
+    is_link = any(item and item.target for item in (before, now))
+    is_rewritten = name in old.mtimes and name in new.mtimes
+    is_used = name in process.folder.changes.used or is_code(name) or name.startswith(".titan/")
+    is_listed = name in listed or name.rpartition("/")[0] in listed
+    return is_used or is_listed or is_link or not (is_rewritten or is_same_program)

@@ -1,4 +1,4 @@
-"""The executor of attempts that have a process of their own: commands, scripts, containers, services."""
+"""Executes the attempts that have a process of their own: commands, scripts, containers, services."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from titan.exec.attempt_errors import about
+from titan.exec.core import STOP_SPREAD_MS
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
 from titan.exec.files.attempts import AttemptFiles, left_behind
@@ -43,7 +44,6 @@ from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
-from titan.exec.lifecycle.outside_stops import doubt_ms
 from titan.exec.lifecycle.warm_forks import PRELOAD, may_fork
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.sessions.manager import Sessions
@@ -72,11 +72,13 @@ _NAMES_SHOWN: Final = 3
 _OF_THE_MACHINE: Final = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOSPC)
 _TIMER_SLACK_MS: Final = 100  # the core and the warden each note when a process started
 _UNCAUGHT: Final = 1  # Python's exit code after an uncaught exception
+_TERMINATED: Final = 128 + 15
+_BEFORE_TIMEOUT_MS: Final = 200  # the wait must not turn an end into a timeout
 
 
 @dataclass(kw_only=True, slots=True)
 class ProcessExecutor:
-    """An `Executor`, and the `ProcessOwner` of the warden's keys that are attempts."""
+    """Implements `Executor`, and is the `ProcessOwner` of the warden's keys that are attempts."""
 
     resources: Sequence[Resource[Execution]]
     executions: Executions
@@ -150,7 +152,7 @@ class ProcessExecutor:
         )
 
     def record(self, execution: Execution) -> ProcessRecord | None:
-        """None for an interactive job, whose standard streams end with this worker process."""
+        """Return None for an interactive job, whose standard streams end with this worker process."""
         if execution.order.spec.interactive:
             return None
         return ProcessRecord(
@@ -166,7 +168,6 @@ class ProcessExecutor:
     # --- the warden's reports -----------------------------------------------------------------
 
     def on_started(self, key: AttemptId, pid: int) -> None:
-        """The process runs."""
         log.debug("attempt %d is process %d", key, pid, extra=about(key))
         execution = self.executions.by_id[key]
         execution.pid = pid
@@ -175,7 +176,6 @@ class ProcessExecutor:
             self.monitor.began(execution)
 
     def on_start_failed(self, key: AttemptId, error: OSError) -> None:
-        """The process could not be made."""
         execution, cause = self.executions.by_id[key], "start_failed"
         has_folders = execution.workspace.cwd.is_dir() and execution.log.parent.is_dir()
         if error.errno in _OF_THE_MACHINE or (error.errno and not has_folders):
@@ -305,7 +305,7 @@ def _remark_on_borrowing(execution: Execution) -> str:
 
 
 def _explained(execution: Execution, end: ProcessEnded) -> ProcessEnded:
-    """The end with the first explanation that applies, unless it has one."""
+    """Return the end with the first explanation that applies, unless it has one."""
     spec, workspace, detail = execution.order.spec, execution.workspace, end.detail
     has_call_ended_well = spec.call is not None and execution.has_succeeded(end)
     if has_call_ended_well and (workspace.root / UNFINISHED_FILE_NAME).exists():
@@ -415,10 +415,43 @@ def append_to_log(execution: Execution, text: str) -> bytes:
 
 
 def _add_to_log(execution: Execution, text: str) -> None:
-    """The same for a job whose end already describes its log."""
+    """Append to the log of a job whose end already describes its log."""
     end = execution.end
     assert end is not None
     if line := append_to_log(execution, text):
         end = replace(end, log_bytes=end.log_bytes + len(line), log=end.log + line)
         is_small = end.log_bytes <= LOG_INLINE_BYTES_MAX
         execution.end = end if is_small else replace(end, log=b"", log_times=b"")
+
+
+# --- Signals that somebody sends to all processes of the worker -----------------------------------
+# Such signals arrive one by one, and a job may exit, even with 0, before its warden has got one. Nothing
+# tells a parent which signals its child has handled, so after a sign of a stop an end waits for the rest.
+
+
+def doubt_ms(
+    spec: JobSpec, exited: Exit, *, checkpoint: Path, is_announced: bool, is_terminated: bool
+) -> int:
+    """Return how long an end waits.
+
+    `is_announced`: the warden has just got CONT, which Slurm sends first. `is_terminated`: the worker has
+    just got TERM, which systemd sends to it first. A job with a checkpoint may have answered TERM with 0.
+    """
+    exit_code, duration_ms = exited[0], exited[1] // 1000
+    if spec.interactive:
+        return 0
+    if is_announced:
+        return STOP_SPREAD_MS
+    if not (is_terminated or exit_code == _TERMINATED or (not exit_code and _has_any(checkpoint))):
+        return 0
+    if spec.timeout_ms > 0:
+        return max(0, min(STOP_SPREAD_MS, spec.timeout_ms - duration_ms - _BEFORE_TIMEOUT_MS))
+    return STOP_SPREAD_MS
+
+
+def _has_any(folder: Path) -> bool:
+    try:
+        with os.scandir(folder) as entries:
+            return next(entries, None) is not None
+    except OSError:
+        return False

@@ -1,4 +1,4 @@
-"""Running a job's `setup`, or restoring its files from a snapshot.
+"""Runs a job's `setup`, or restores its files from a snapshot.
 
 A snapshot counts for as long as what the command used elsewhere is unchanged (`setup_traces.py`), and a
 running job keeps other setups from changing that (`tool_claims.py`).
@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import json
 import os
 import re
 import weakref
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -21,10 +22,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from titan.common.system_calls import HAS_PROC
+from titan.errors import InvalidSpec
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.site import loader_variables
 from titan.exec.host.trees import below, copy_paths, remove_tree
-from titan.exec.python import node_installs, setup_reads, setup_traces, snapshots, tool_claims
+from titan.exec.python import setup_reads, setup_traces, snapshots, tool_claims
 from titan.exec.python.builds import Builder, BuildFailed
 from titan.exec.python.provisioning import (
     TMP,
@@ -43,6 +45,8 @@ from titan.exec.python.virtualenvs import Virtualenv, Virtualenvs, short_id
 from titan.exec.warden.helpers import HelperFailed
 from titan.exec.workspaces.workspace import Workspace, refuse_link
 from titan.limits import SETUPS_UNTRACEABLE_MAX
+from titan.project.environment import ProjectFiles
+from titan.project.toml_files import table
 from titan.spec import globs
 from titan.spec.edition_rules import Rule
 from titan.spec.environments import SetupSpec
@@ -54,6 +58,17 @@ _REPORT: Final = ".titan-setup-trace"
 _SUDO: Final = re.compile(r"\bsudo\s")  # known in advance, so that the command need not start twice
 
 Command = tuple[Sequence[bytes], Mapping[bytes, bytes], Mapping[str, Any]]  # argv, env, how
+_PACKAGE: Final = "package.json"
+_PNPM_WORKSPACE: Final = "pnpm-workspace.yaml"
+_MANAGER: Final = re.compile(r"\b(?:npm|pnpm|yarn|bun)\b")
+_SETTINGS: Final = (".npmrc", ".yarnrc", ".yarnrc.yml", "npm-shrinkwrap.json", _PNPM_WORKSPACE)
+_LOCKS: Final = ("package-lock.json", "pnpm-lock.yaml", "yarn.lock", "bun.lock")
+_INSTALL_SCRIPT: Final = re.compile(
+    r"(?:pre|post)?(?:install|prepare|dependencies)|prepublish|pnpm:devPreinstall"
+)
+_LOCAL_CODE: Final = re.compile(
+    rb'"(?:file|link|portal|patch):|patchedDependencies|"injected"|injectWorkspacePackages'
+)
 
 
 @dataclass(frozen=True, slots=True, weakref_slot=True)
@@ -65,11 +80,11 @@ class SetupUse:
 
     @property
     def remark(self) -> str:
-        """What the user must know of the job's result."""
+        """Return what the user must know of the job's result."""
         return f"its setup is incomplete: {_killed(self.trace)}" if self.trace.left else ""
 
     def is_in_the_way(self) -> bool:
-        """Whether another setup is waiting to replace one of those files."""
+        """Return whether another setup is waiting to replace one of those files."""
         return self.claim is not None and self.claim.is_wanted()
 
     def end(self) -> None:
@@ -79,7 +94,7 @@ class SetupUse:
 
 
 class SetupContext(NamedTuple):
-    """What the result of a setup depends on besides its command and its files."""
+    """Holds what the result of a setup depends on besides its command and its files."""
 
     place: tuple[object, ...]
     environment: str | None  # its digest
@@ -88,7 +103,7 @@ class SetupContext(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _Saved:
-    """The snapshot of a setup that is not known to be outdated."""
+    """Holds the snapshot of a setup that is not known to be outdated."""
 
     found: Virtualenv
     use: SetupUse
@@ -98,7 +113,7 @@ class _Saved:
         return self.use.trace
 
     def serves(self, order: RunAttempt) -> bool:
-        """Whether restoring its files can stand in for the command."""
+        """Return whether restoring its files can stand in for the command."""
         is_wanted = not order.renews_setup or self.trace.run == order.run
         return is_wanted and bool(self.found.contents.paths) and not self.trace.unknown
 
@@ -167,7 +182,8 @@ class Setups:
     def _of_earlier_release(
         self, order: RunAttempt, context: SetupContext, keys: Mapping[str, str]
     ) -> Virtualenv | None:
-        """Its snapshot of this setup. Environments had other digests there, and keys fewer files."""
+        """Return an earlier release's snapshot of this setup. Environments had other digests there, and
+        keys fewer files."""
         assert order.spec.setup is not None
         patterns = order.spec.setup.key
         if patterns and not keys:
@@ -467,7 +483,7 @@ def _setup_digest(order: RunAttempt, context: SetupContext, keys: Mapping[str, s
 
 
 def _places(target: Target) -> tuple[str, ...]:
-    """The paths that differ between attempts."""
+    """Return the paths that differ between attempts."""
     layer = () if target.layer is None else (str(target.layer.root),)
     return (str(target.workspace.root), *layer)
 
@@ -497,7 +513,7 @@ def _undo(workspace: Workspace, before: snapshots.Listing, replaced: Sequence[st
 
 
 def _key_files(cwd: Path, setup: SetupSpec) -> dict[str, str]:
-    """The digest of each file that the setup depends on; empty if that is the whole project.
+    """Return the digest of each file that the setup depends on; empty if that is the whole project.
 
     Raises `CannotStart` for a pattern without a match.
     """
@@ -511,7 +527,7 @@ def _key_files(cwd: Path, setup: SetupSpec) -> dict[str, str]:
         if not matches or not all(names[one].resolve().is_relative_to(real) for one in matches):
             raise CannotStart(f"setup: the key {pattern!r} matches no file of the project")
         keyed += matches
-    further = node_installs.files_read(cwd, setup.run, key=keyed)
+    further = node_install_inputs(cwd, setup.run, key=keyed)
     if further is None or not all((cwd / one).resolve().is_relative_to(real) for one in further):
         return {}
     found = {}
@@ -519,3 +535,52 @@ def _key_files(cwd: Path, setup: SetupSpec) -> dict[str, str]:
         with (cwd / name).open("rb") as file:
             found[name] = hashlib.file_digest(file, "sha256").hexdigest()
     return found
+
+
+# --- What `npm ci` and its relatives read besides the lock file -----------------------------------
+# A key of `package.json` and the lock file is right until the project gets a `prepare` script, a
+# workspace or a local dependency. That may happen long after the pipeline was written, so the worker
+# looks each time. Everything here blocks.
+
+
+def node_install_inputs(cwd: Path, command: str, *, key: Iterable[str]) -> list[str] | None:
+    """Return the files that the command reads along with those of its key; None if it may read any."""
+    if not _MANAGER.search(command):
+        return []
+    files = ProjectFiles(cwd)
+    found: list[str] = []
+    folders = {Path(name).parent for name in key if Path(name).name in (_PACKAGE, *_LOCKS)}
+    try:
+        for folder in sorted(folders):
+            names = [str(folder / name) for name in (_PACKAGE, *_LOCKS, *_SETTINGS)]
+            found += filter(files.has, names)
+            if files.has(names[-1]) or (
+                files.has(names[0]) and b'"workspaces"' in files.read(names[0])
+            ):
+                paths = (one.path for one in below(cwd / folder) if one.name == _PACKAGE)
+                found += (os.path.relpath(one, cwd) for one in paths if "/node_modules/" not in one)
+        if any(_reads_sources(files, name, command=command) for name in found):
+            return None
+    except (InvalidSpec, OSError, ValueError):  # what cannot be judged may read anything
+        return None
+    return found
+
+
+def _reads_sources(files: ProjectFiles, name: str, *, command: str) -> bool:
+    path = Path(name)
+    if path.name == _PNPM_WORKSPACE:
+        return _LOCAL_CODE.search(files.read(name)) is not None
+    if path.name != _PACKAGE:
+        return False
+    data = files.read(name)
+    package = json.loads(data)
+    if not isinstance(package, dict) or _LOCAL_CODE.search(data):
+        return True
+    for kind in ("dependencies", "devDependencies", "optionalDependencies"):
+        if any(str(one).startswith(("./", "../")) for one in table(package, kind).values()):
+            return True
+    if files.has(str(path.with_name(".pnpmfile.cjs"))):
+        return True
+    has_script = any(map(_INSTALL_SCRIPT.fullmatch, table(package, "scripts")))
+    has_addon = files.has(str(path.with_name("binding.gyp")))  # npm compiles it without a script
+    return (has_script or has_addon) and "--ignore-scripts" not in command

@@ -1,4 +1,4 @@
-"""Health checks: one task for each running service reports changes, and services that stay unhealthy.
+"""Checks health: one task for each running service reports changes, and services that stay unhealthy.
 
 The last report is repeated after each registration, since a leader may have died with it. A check by
 command is a process of the warden, so it cannot outlive the worker.
@@ -7,24 +7,26 @@ command is a process of the warden, so it cannot outlive the worker.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import ipaddress
 import logging
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
+from titan.config import LOOPBACK, join_address
 from titan.errors import TitanError
 from titan.exec.core_events import Event, UnhealthyTooLong
 from titan.exec.isolation.context import JobVariables, ProcessContext
 from titan.exec.isolation.launcher import IsolationLauncher
-from titan.exec.services import probes
-from titan.exec.services.listening import Hosts, observed
-from titan.exec.services.probes import ProbeFailed
 from titan.exec.services.thresholds import STARTING, HealthThresholds
 from titan.exec.volumes import mounts
+from titan.exec.warden import procfs
 from titan.exec.warden.custody import now_ms
 from titan.exec.warden.helpers import HelperFailed, HelperPrograms
 from titan.ids import AttemptId
+from titan.limits import PROBE_ANSWER_BYTES_MAX
 from titan.spec.durations import in_words
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
@@ -66,7 +68,7 @@ class ServiceMonitor:
 
     @property
     def health(self) -> tuple[ServiceHealth, ...]:
-        """What was last reported of each running service."""
+        """Return what was last reported of each running service."""
         return tuple(self._told.values())
 
     def began(self, context: ProcessContext, *, health: ServiceHealth | None = None) -> None:
@@ -78,7 +80,6 @@ class ServiceMonitor:
         task.add_done_callback(self._over)
 
     def ended(self, attempt: AttemptId) -> None:
-        """A service's attempt is over."""
         self._told.pop(attempt, None)
         self._hosts.pop(attempt, None)
         if (task := self._tasks.pop(attempt, None)) is not None:
@@ -158,7 +159,7 @@ class ServiceMonitor:
         self._on_health(told)
 
     async def _ask(self, context: ProcessContext, health: HealthSpec) -> str:
-        """One question; what is wrong, "" when nothing is."""
+        """Probe once, and return what is wrong, or "" when nothing is."""
         if health.kind == "tcp" and not context.order.spec.listens:
             return ""
         try:
@@ -173,10 +174,10 @@ class ServiceMonitor:
     def _question(self, context: ProcessContext, health: HealthSpec) -> Awaitable[None]:
         host = self._hosts.get(context.order.attempt, Hosts(self._host)).local
         if health.kind == "http":
-            return probes.http(host, context.order.port, health.path)
+            return probe_http(host, context.order.port, health.path)
         if health.kind == "command":
             return self._run_command(context, health)
-        return probes.tcp(host, context.order.port)
+        return probe_tcp(host, context.order.port)
 
     async def _run_command(self, context: ProcessContext, health: HealthSpec) -> None:
         """Run a probe's command beside the service, as the service is run. Raises `ProbeFailed`.
@@ -209,3 +210,95 @@ class ServiceMonitor:
             raise ProbeFailed(str(error)) from None
         if code != 0:
             raise ProbeFailed(f"the health command ended with exit code {code}")
+
+
+# --- Probes, whose caller sets the deadline -------------------------------------------------------
+# No shell and no library between: `probe_tcp` connects, `probe_http` sends one request and reads the
+# status line.
+
+
+class ProbeFailed(Exception):
+    """It is not well, in a few words for people."""
+
+
+async def probe_tcp(host: str, port: int) -> None:
+    """Connect. Raises `ProbeFailed`."""
+    _reader, writer = await _connect(host, port)
+    writer.close()
+    with contextlib.suppress(OSError):
+        await writer.wait_closed()
+
+
+async def probe_http(host: str, port: int, path: str) -> None:
+    """GET `path`; anything below 400 is well. Raises `ProbeFailed`."""
+    reader, writer = await _connect(host, port)
+    try:
+        request = f"GET {path} HTTP/1.1\r\nHost: {join_address(host, port)}\r\nUser-Agent: titan-health\r\n"
+        writer.write(f"{request}Accept: */*\r\nConnection: close\r\n\r\n".encode("ascii"))
+        await writer.drain()
+        line = await _first_line(reader)
+    except OSError as error:
+        raise ProbeFailed(f"GET {path}: {error.strerror or 'the connection broke'}") from None
+    finally:
+        writer.close()
+    status = _status_of(line)
+    if status is None:
+        raise ProbeFailed(f"GET {path}: the response is not HTTP")
+    if not 200 <= status < 400:
+        raise ProbeFailed(f"GET {path}: status {status}")
+
+
+async def _connect(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    try:
+        return await asyncio.open_connection(host, port, limit=PROBE_ANSWER_BYTES_MAX)
+    except OSError as error:
+        raise ProbeFailed(
+            f"cannot connect to {join_address(host, port)}: {_words(error)}"
+        ) from None
+
+
+def _words(error: OSError) -> str:
+    text = str(error).lower()
+    return (
+        "connection refused" if "refused" in text or "connect call failed" in text else str(error)
+    )
+
+
+async def _first_line(reader: asyncio.StreamReader) -> bytes:
+    try:
+        return await reader.readline()
+    except ValueError:  # longer than the limit
+        return b""
+
+
+def _status_of(line: bytes) -> int | None:
+    words = line.split(None, 2)
+    if len(words) < 2 or not words[0].startswith(b"HTTP/") or not words[1].isdigit():
+        return None
+    return int(words[1])
+
+
+# --- Where a service is reached on a worker that found its own address ----------------------------
+# Such a worker exposes nothing: other machines get only what the service itself has bound. Its own
+# machine keeps using loopback, which many servers trust more than other addresses.
+
+
+class Hosts(NamedTuple):
+    local: str  # for its own machine
+    remote: str = ""  # for other machines; "" if it is `local`, or there is none
+
+
+def observed(port: int, *, found_host: str) -> Hosts:
+    """Find the service's hosts from the sockets that listen on the port. Blocks."""
+    bound = procfs.listening_addresses(port)
+
+    def covers(host: str) -> bool:
+        address = ipaddress.ip_address(host)
+        return any(
+            one == address or (one.is_unspecified and one.version >= address.version)
+            for one in bound
+        )
+
+    if not covers(found_host):
+        return Hosts(LOOPBACK)
+    return Hosts(LOOPBACK if covers(LOOPBACK) else found_host, found_host)

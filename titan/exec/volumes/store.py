@@ -1,4 +1,4 @@
-"""The volumes of one worker.
+"""Keeps the volumes of one worker.
 
 The state machine gives a volume to one live attempt, but a revoked attempt's process may still be exiting.
 So a folder also has one holder here, until its processes are gone. The next holder also waits for any
@@ -15,7 +15,9 @@ import functools
 import logging
 import os
 import re
+import secrets
 import threading
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
@@ -27,8 +29,8 @@ from titan.exec.blobs.download import download
 from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import remove_tree
+from titan.exec.lru import Lru
 from titan.exec.volumes import archive, mounts, outside
-from titan.exec.volumes.caches import CacheVolumes
 from titan.exec.volumes.mounts import Mount
 from titan.exec.warden import procfs
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, WorkerId
@@ -55,6 +57,7 @@ _FOLDER: Final = re.compile(r"[a-z0-9_-]+\.[a-z0-9_-]+\.[0-9-]+")
 _NO_ATTEMPT: Final = AttemptId(0)
 _FIRST_LOOK_S: Final = 0.05
 _LOOK_S_MAX: Final = 2.0
+_EVICTED: Final = ".evicted"
 
 
 class VolumeStore:
@@ -128,7 +131,7 @@ class VolumeStore:
         self._mount(order, user=user)
 
     def mounts_of(self, attempt: AttemptId) -> Sequence[Mount]:
-        """The attempt's volumes; none before `attach`."""
+        """Return the attempt's volumes; none before `attach`."""
         return self._mounts.get(attempt, ())
 
     def detach(self, attempt: AttemptId, *, was_killed: bool = False) -> None:
@@ -248,7 +251,8 @@ class VolumeStore:
     # --- the leader's tasks -------------------------------------------------------------------
 
     def folders(self) -> tuple[str, ...] | None:
-        """Those on disk, except any that are being removed; None if the disk cannot be read."""
+        """Return the folders on disk, except any that are being removed; None if the disk cannot be
+        read."""
         try:
             names = sorted(path.name for path in self._root.iterdir())
         except FileNotFoundError:
@@ -260,7 +264,8 @@ class VolumeStore:
         return tuple(found[:VOLUME_FOLDERS_REPORTED_MAX])
 
     def replaced(self, folders: Iterable[str]) -> dict[str, int]:
-        """When each of these was last replaced, if it ever was; negative if a job has used it since."""
+        """Return when each of these was last replaced, if it ever was; negative if a job has used it
+        since."""
         found = {}
         for folder in folders:
             with contextlib.suppress(OSError, ValueError):
@@ -364,7 +369,7 @@ class VolumeStore:
 
 
 def _volume_of(folder: str) -> str:
-    """What the names of a volume's folders begin with."""
+    """Return what the names of a volume's folders begin with."""
     return folder.rpartition(".")[0]
 
 
@@ -393,3 +398,50 @@ async def _in_thread(work: Callable[..., T]) -> T:
         with contextlib.suppress(OSError, ValueError):
             await uninterrupted(running)
         raise
+
+
+# --- Cache volumes: one folder per namespace, name and user ---------------------------------------
+
+
+class CacheVolumes:
+    """A job may enter any of its user's, so the inner folder has a name that nobody can guess."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._users: Counter[Path] = Counter()
+
+    def take(self, key: str, *, former: str = "") -> Path:
+        """Reserve and return the folder, which stays until `give_back`. Raises `OSError`.
+
+        `former`: the key of a folder that becomes this one, unless a job is using it.
+        """
+        outer = self._root / key
+        if former and not outer.exists() and all(one.parent.name != former for one in self._users):
+            with contextlib.suppress(FileNotFoundError):
+                (self._root / former).rename(outer)
+        for folder in (self._root, outer):
+            folder.mkdir(exist_ok=True)
+            folder.chmod(0o711)
+        os.utime(outer)
+        inner = next(outer.iterdir(), None)
+        if inner is None:
+            inner = outer / secrets.token_hex(8)
+            inner.mkdir(mode=0o700)
+        self._users[inner] += 1
+        return inner
+
+    def give_back(self, inner: Path) -> None:
+        self._users -= Counter([inner])
+
+    async def evict(self) -> bool:
+        """Delete the idle cache that was taken least recently. Returns whether there was one."""
+        busy = {inner.parent for inner in self._users}
+        found = sorted(
+            self._root.glob("*"), key=lambda one: (one.suffix != _EVICTED, one.stat().st_mtime)
+        )
+        if (oldest := Lru(found).pop_idle(keeps=busy.__contains__)) is None:
+            return False
+        if oldest.suffix != _EVICTED:  # no job may find half of it
+            oldest = oldest.rename(self._root / f"{secrets.token_hex(8)}{_EVICTED}")
+        await asyncio.to_thread(remove_tree, oldest)
+        return not oldest.exists()

@@ -1,4 +1,4 @@
-"""Every workspace of a worker: which is taken, filled, kept for the next attempt, or removed.
+"""Decides which workspace of a worker is taken, filled, kept for the next attempt, or removed.
 
 Owns `work/`, which it empties first: what is there was left by a kill. A workspace that its attempt left as
 it was serves again: on ext4 removing three folders costs more than running a small job. Of any other, only
@@ -10,7 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
+import os
+import re
+import tempfile
 from collections.abc import Collection, Coroutine
 from pathlib import Path
 from typing import Any, Final
@@ -22,7 +26,6 @@ from titan.exec.host.trees import remove_leftovers
 from titan.exec.lru import Lru
 from titan.exec.workspaces.bundles import BundleCache
 from titan.exec.workspaces.fingerprint import MappingProbe
-from titan.exec.workspaces.plain_paths import PlainPaths
 from titan.exec.workspaces.projects import Project, Projects
 from titan.exec.workspaces.strays import Strays
 from titan.exec.workspaces.working_copy import Tenant, WorkingCopy
@@ -45,6 +48,10 @@ _EMPTY: Final = Digest("")
 _ANYONE: Final = Tenant()
 _PROBE: Final = "probe"
 LIKENESS_MIN: Final = 0.5  # below it, a copy is worth more to the jobs of its own project
+_SPLIT_OR_EXPANDED: Final = re.compile(r"[\s*?\[\\]")  # by a shell, in a variable without quotes
+_LINK: Final = "data"
+_TMPDIR_BYTES_MAX: Final = 75  # a socket's path has at most 107, and `multiprocessing` appends 32
+_BELOW_LINK_BYTES: Final = 20  # the link's name, a workspace's number and `tmp`
 
 
 class WorkspacePool:
@@ -75,7 +82,7 @@ class WorkspacePool:
         return int(name) <= self._made if is_number else name in (".git", git_stop.FOLDER, _PROBE)
 
     def remove_strays(self, running: Collection[str]) -> None:
-        """Those of other runs than these. They are out of sight at once."""
+        """Remove what belongs to runs other than these. They are out of sight at once."""
         for path in self.strays.take_abandoned(running):
             with contextlib.suppress(OSError):
                 holder = self.take()
@@ -85,14 +92,14 @@ class WorkspacePool:
                     self._remove(holder)
 
     def is_ready(self, bundle: Digest, times: Digest = _EMPTY, tenant: Tenant = _ANYONE) -> bool:
-        """Whether `take` would give one that has the bundle's files in it."""
+        """Return whether `take` would give one that has the bundle's files in it."""
         if not bundle:
             return True
         copies = (one.copy for one in reversed(self._free) if _holds(one, bundle, times, tenant))
         return (copy := next(copies, None)) is not None and not copy.has_changed_idle()
 
     def is_small(self, bundle: Digest, times: Digest = _EMPTY) -> bool:
-        """Whether the project is known to be cheap enough to copy for attempts that only wait."""
+        """Return whether the project is known to be cheap enough to copy for attempts that only wait."""
         if not bundle:
             return True
         project = self.projects.find(bundle, times)
@@ -105,7 +112,8 @@ class WorkspacePool:
     def take(
         self, bundle: Digest = _EMPTY, times: Digest = _EMPTY, tenant: Tenant = _ANYONE
     ) -> Workspace:
-        """A workspace that is nobody else's, with the bundle's files if there is such a one, else empty."""
+        """Take a workspace that is nobody else's, with the bundle's files if there is such a one, else
+        empty."""
         filled = (one for one in reversed(self._free) if _holds(one, bundle, times, tenant))
         empty = (one for one in reversed(self._free) if one.copy is None)
         if workspace := (next(filled, None) if bundle else None) or next(empty, None):
@@ -118,7 +126,7 @@ class WorkspacePool:
         return workspace
 
     def adopt(self, name: str, *, names: Collection[bytes] = ()) -> Workspace:
-        """The workspace of an attempt that an earlier worker process started."""
+        """Take over the workspace of an attempt that an earlier worker process started."""
         workspace = Workspace(self._root / name)
         workspace.resume(names)
         return workspace
@@ -262,3 +270,59 @@ def _holds(workspace: Workspace, bundle: Digest, times: Digest, tenant: Tenant) 
     if copy is None or copy.project is None or not copy.is_complete:
         return False
     return (copy.project.bundle, copy.project.times, copy.tenant) == (bundle, times, tenant)
+
+
+# --- Paths that jobs can write without quotes -----------------------------------------------------
+# `echo 1 > $TITAN_OUTPUT` is how everybody writes it, and a shell splits a path at its blanks. So jobs
+# are given the way over a link whose own path has none. The same link keeps TMPDIR short enough for
+# sockets.
+
+
+class PlainPaths:
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        name = hashlib.sha256(os.fsencode(root)).hexdigest()[:16]
+        self.folder = Path(tempfile.gettempdir()) / f"titan-{name}"
+        if len(bytes(self.folder)) + _BELOW_LINK_BYTES > _TMPDIR_BYTES_MAX:
+            self.folder = Path("/tmp", self.folder.name)  # noqa: S108 - `_link` checks its owner
+        self._needs_link = _needs_quotes(root) and not _needs_quotes(self.folder)
+
+    def of(self, path: Path) -> Path:
+        """Return another way to the same place when the path itself needs quotes; else the path."""
+        return self._linked(path) if self._needs_link else path
+
+    def short(self, path: Path) -> Path:
+        """Return another way to a path that needs quotes or is too long to hold sockets."""
+        is_long = len(bytes(path)) > _TMPDIR_BYTES_MAX and not _needs_quotes(self.folder)
+        return self._linked(path) if is_long or self._needs_link else path
+
+    def _linked(self, path: Path) -> Path:
+        link = self._link()
+        return path if link is None else link / path.relative_to(self._root)
+
+    def close(self) -> None:
+        """Remove the link. One that a kill has left serves the next life of the worker."""
+        with contextlib.suppress(OSError):
+            if not self.folder.is_symlink():
+                (self.folder / _LINK).unlink()
+                self.folder.rmdir()
+
+    def _link(self) -> Path | None:
+        """Return the link, made when it is missing: whoever tidies up temporary files may have taken it."""
+        folder = self.folder
+        link = folder / _LINK
+        try:
+            with contextlib.suppress(FileExistsError):
+                folder.mkdir(0o700)
+                folder.chmod(0o711)  # jobs may be another user's
+            if folder.lstat().st_uid != os.getuid() or folder.is_symlink():
+                return None  # somebody else's: it could lead anywhere
+            with contextlib.suppress(FileExistsError):
+                link.symlink_to(self._root)
+            return link if link.readlink() == self._root else None
+        except OSError:
+            return None
+
+
+def _needs_quotes(path: Path) -> bool:
+    return _SPLIT_OR_EXPANDED.search(str(path)) is not None

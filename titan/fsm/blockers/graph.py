@@ -1,4 +1,4 @@
-"""The wait-for graph: which jobs and runs cannot end until others do. Pure, and never used by apply.
+"""Builds the wait-for graph: which jobs and runs cannot end until others do. Pure, and never used by apply.
 
 A job, key, lock, quota or room on a worker can make progress as soon as *any* of its successors can. A run,
 and so a service with `lifetime: run`, ends only when *all* of its jobs do. Whatever is unknown or beyond
@@ -15,17 +15,22 @@ from titan import limits
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.states import JobState
 from titan.fsm.blockers.find import awaited_locks, first_blocker, key_blocker, unfinished_parents
-from titan.fsm.blockers.room import holders_of_room, is_permanent
 from titan.fsm.replicas.capacity import ends_with_run
+from titan.fsm.replicas.counts import name_of, wanted
+from titan.fsm.replicas.deployments import key_of
 from titan.fsm.rules.ranks import total_demand
-from titan.fsm.rules.worker_policies import traits_of
+from titan.fsm.rules.shared_slots import counted_once
+from titan.fsm.rules.worker_policies import accepts, traits_of
 from titan.fsm.sharing import quotas
 from titan.fsm.state.features import Feature
-from titan.fsm.state.model import Job, Run, State, is_ready
+from titan.fsm.state.model import Attempt, Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.sharing import WHOLE_RUN
 from titan.fsm.tasks.awaited import has_happened, waits_of
 from titan.fsm.tasks.loans import QUOTA, why_not_back
 from titan.ids import JobId, RunId
+from titan.limits import DEADLOCK_ABSENCE_MS
+from titan.spec.gpu_shares import taken
+from titan.spec.model import DEFAULT_CAPABILITY
 from titan.spec.namespaces import qualified
 from titan.spec.sharing import counted
 
@@ -43,7 +48,8 @@ _JOBS_PER_STEP: Final = (
 
 
 class Node(NamedTuple):
-    """A job or run, whose `scope` is the run; or a key, lock or quota, whose `scope` is the namespace."""
+    """Names a job or run, whose `scope` is the run; or a key, lock or quota, whose `scope` is the
+    namespace."""
 
     type: str
     scope: str
@@ -54,12 +60,12 @@ _ANYBODY: Final = Node("anybody", "")  # a signal, a value or time: it can alway
 
 
 def node_of(run: RunId, job: JobId) -> Node:
-    """The node of a job, or of the run for `WHOLE_RUN`."""
+    """Return the node of a job, or of the run for `WHOLE_RUN`."""
     return Node(JOB if job else RUN, run, job)
 
 
 class WaitGraph:
-    """The part of the graph that was explored from some nodes."""
+    """Holds the part of the graph that was explored from some nodes."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -86,7 +92,7 @@ class WaitGraph:
             todo += self.edges[node]
 
     def stuck(self) -> dict[Node, list[Node]]:
-        """The nodes that cannot make progress, with their edges among each other."""
+        """Return the nodes that cannot make progress, with their edges among each other."""
         waiters: dict[Node, list[Node]] = {}
         for node, successors in self.edges.items():
             for other in successors:
@@ -159,12 +165,13 @@ class WaitGraph:
 
 
 def _serves(run: Run, job: Job) -> bool:
-    """Whether it is a service that runs until its run's jobs have ended. They wait for it no longer."""
+    """Return whether it is a service that runs until its run's jobs have ended. They wait for it no
+    longer."""
     return bool(job.live) and ends_with_run(run, job.id) and run.services[job.id].released
 
 
 def _is_awaited(run: Run, service: Job) -> bool:
-    """Whether a job of the run cannot start before this service has."""
+    """Return whether a job of the run cannot start before this service has."""
     if service.live or run.services[service.id].released:
         return False
     children = (run.jobs[name] for name in service.children[: limits.DEADLOCK_JOBS_PER_RUN_MAX])
@@ -253,7 +260,8 @@ def _lock_holders(state: State, name: str) -> Iterator[Node]:
 
 
 def _key_holders(state: State, node: Node) -> Iterator[Node]:
-    """With the descendants that use a holder's place: they pass it on to their siblings."""
+    """Return the key's holders, with the descendants that use a holder's place: they pass it on to their
+    siblings."""
     for holder in state.concurrency_keys[node.scope, node.name].holders:
         number = holder
         while number:
@@ -270,3 +278,81 @@ def _quota_holders(state: State, node: Node) -> Iterator[Node]:
         holds = counts and run.namespace == node.scope and node.name in counted(demand.resources)
         if holds and not is_permanent(state, attempt):
             yield Node(JOB, run.id, attempt.job)
+
+
+# --- Who holds the capacity that a ready job lacks ------------------------------------------------
+# Never used by apply. A pool or an absent worker that could bring room counts as room, so that no
+# deadlock is invented.
+
+
+def is_permanent(state: State, attempt: Attempt) -> bool:
+    """Return whether it is a service that only a person would stop."""
+    run = state.runs[attempt.run]
+    service, name = run.services.get(attempt.job), name_of(run, attempt.job)
+    if service is None or service.out_ms or service.leaving_ms or ends_with_run(run, name):
+        return False
+    known, declared = state.services.get(key_of(run, name)), run.services.get(name)
+    if declared is None or (known is not None and known.candidate):
+        return False
+    return declared.scale is None or (
+        wanted(declared) == declared.scale.min
+        and sum(bool(run.jobs[job].live) for job in run.services if name_of(run, job) == name)
+        <= declared.scale.min
+    )
+
+
+def holders_of_room(state: State, run: Run, job: Job) -> list[Attempt] | None:
+    """Return the attempts of which one must end before enough workers can take the job; None if none
+    must."""
+    tags = job.demand.requirement
+    if any(
+        not pool.is_removed and _offers(pool.capabilities, tags) for pool in state.pools.values()
+    ):
+        return None
+    found: list[Attempt] = []
+    nodes = job.nodes
+    for worker in state.workers.values():
+        is_absent = worker.is_gone and state.now_ms - worker.expired_ms >= DEADLOCK_ABSENCE_MS
+        if is_absent or not _offers(worker.capabilities, tags) or not accepts(worker, run, job):
+            continue
+        if not _fits(worker, job.demand, beside=()):
+            continue
+        holders = _holders_on(state, worker, run, job)
+        if holders is None:
+            nodes -= 1
+            if not nodes:
+                return None
+        else:
+            found += holders
+    return found
+
+
+def _holders_on(state: State, worker: Worker, run: Run, job: Job) -> list[Attempt] | None:
+    """Return the worker's holders, or None if the job fits once those have ended that wait for nothing."""
+    services: list[Attempt] = []
+    waiting: list[Attempt] = []
+    for attempt in map(state.attempts.get, worker.live):
+        if attempt is None:  # of another namespace
+            continue
+        if attempt.job in state.runs[attempt.run].services:
+            services.append(attempt)
+        elif job.id in run.services if attempt.lent is not None else attempt.claims:
+            waiting.append(attempt)  # for a lock, or with a loan that a service cannot use
+    for holders in (services, services + waiting):
+        demands = (state.runs[one.run].jobs[one.job].demand for one in counted_once(holders))
+        if not _fits(worker, job.demand, beside=demands):
+            return [one for one in holders if not is_permanent(state, one)]
+    return None
+
+
+def _offers(capabilities: tuple[str, ...], tags: tuple[str, ...]) -> bool:
+    return all(tag in capabilities or tag == DEFAULT_CAPABILITY for tag in tags)
+
+
+def _fits(worker: Worker, demand: Demand, *, beside: Iterable[Demand]) -> bool:
+    free = {**worker.resources, "slots": worker.slots}
+    for other in beside:
+        for name, amount in taken(other.resources, worker.resources):
+            free[name] = free.get(name, 0) - amount
+    asked = taken(demand.resources, worker.resources)
+    return all(amount <= free.get(name, 0) for name, amount in asked if amount)

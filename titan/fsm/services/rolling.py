@@ -1,4 +1,4 @@
-"""The next steps of a rollout, forward or back. Changes nothing; see `steps.py`.
+"""Decides the next steps of a rollout, forward or back. Changes nothing; see `steps.py`.
 
 A new replica starts out of rotation. Once it has been healthy for `min_healthy`, it takes the place of an
 old one, which is drained and stopped. The old declared job keeps running until every service of the run is
@@ -7,7 +7,7 @@ version needs is stopped first, and not before all new environments are built. A
 worker is offline keeps serving, because no other worker can run its successor.
 
 From version 8, the file's jobs are part of the rollout (`deploy_jobs.py`): it succeeds when they have
-completed and the unchanged services are up (`kept.py`). A failure is final only when none is left to run
+completed and the unchanged services are up. A failure is final only when none is left to run
 and the old version is back.
 """
 
@@ -22,7 +22,7 @@ from titan.fsm.replicas import ports, unconfirmed
 from titan.fsm.replicas.counts import Replica, all_replicas, live_replicas, rolling_names, wanted
 from titan.fsm.replicas.deployments import current_run, failed_job, is_held, is_open, key_of
 from titan.fsm.rules.retry_policy import decode_spec
-from titan.fsm.services import deploy_jobs, kept, scaling
+from titan.fsm.services import deploy_jobs, scaling
 from titan.fsm.services.steps import (
     Action,
     Facts,
@@ -51,7 +51,7 @@ from titan.spec.volumes import persistent
 
 
 class _Pair(NamedTuple):
-    """The live replicas of both versions of a service."""
+    """Holds the live replicas of both versions of a service."""
 
     declared: Replica  # of the new version
     new: list[Replica]
@@ -59,7 +59,7 @@ class _Pair(NamedTuple):
 
 
 def rolling_steps(facts: Facts, run: Run) -> list[Step]:
-    """The steps of the run's rollout; none if it has none, or has to wait."""
+    """Return the steps of the run's rollout; none if it has none, or has to wait."""
     rollout, state = run.rollout, facts.state
     if rollout is None:
         return []
@@ -76,7 +76,7 @@ def rolling_steps(facts: Facts, run: Run) -> list[Step]:
         back[:0] = *deploy_jobs.abandoned(facts, run, rollout), *scaling.back_steps(run, rollout)
         is_over = not back and not pairs and _is_restored(facts, run, rollout)
         return [Step(Action.CLOSE, run, next(iter(run.jobs)))] if is_over else back
-    failure = _failure(state, run, rollout, pairs) or kept.ended(state, run, rollout)
+    failure = _failure(state, run, rollout, pairs) or _ended_kept(state, run, rollout)
     if failure is not None:
         return [failure]
     if not all(job.state.is_over for job in _prepares(run, rollout)):
@@ -90,7 +90,7 @@ def rolling_steps(facts: Facts, run: Run) -> list[Step]:
             spare = old if scaling.lacks_room(facts, run, rollout) else []
             stops = [_stop(one, by=run) for one in spare if one.job.live]
             return stops or scaling.next_steps(facts, run, rollout)
-        if (waiting := kept.awaited(facts, run, rollout)) is not None:
+        if (waiting := _awaited_kept(facts, run, rollout)) is not None:
             return waiting
         return [
             Step(Action.COMMIT, run, pairs[0].declared.job.id if pairs else next(iter(run.jobs)))
@@ -122,7 +122,7 @@ def _spare_cut_off(facts: Facts, run: Run, rollout: Rollout, steps: list[Step]) 
 
 
 def _removed(state: State, run: Run, rollout: Rollout) -> list[Replica]:
-    """The replicas of the services that the file no longer has."""
+    """Return the replicas of the services that the file no longer has."""
     runs = {name: current_run(state, run.namespace, name) for name in rollout.removed}
     return [
         one
@@ -133,7 +133,8 @@ def _removed(state: State, run: Run, rollout: Rollout) -> list[Replica]:
 
 
 def _is_restored(facts: Facts, run: Run, rollout: Rollout) -> bool:
-    """Whether a failed deploy has left nothing, and the old versions serve or have had their time."""
+    """Return whether a failed deploy has left nothing, and the old versions serve or have had their
+    time."""
     if not all(job.state.is_over for job in run.jobs.values()):
         return False
     if facts.now_ms >= deploy_jobs.progress_ms(run, rollout) + rollout.wait_ms:
@@ -155,7 +156,7 @@ def _is_restored(facts: Facts, run: Run, rollout: Rollout) -> bool:
 
 
 def _deployed(state: State, run: Run, rollout: Rollout) -> dict[JobId, list[Replica]]:
-    """The current replicas of the services that the rollout replaces or removes."""
+    """Return the current replicas of the services that the rollout replaces or removes."""
     runs = {
         name: current_run(state, run.namespace, name)
         for name in (*rollout.revisions, *rollout.removed)
@@ -164,7 +165,7 @@ def _deployed(state: State, run: Run, rollout: Rollout) -> dict[JobId, list[Repl
 
 
 def unserved(state: State, run: Run, rollout: Rollout) -> tuple[JobId, ...]:
-    """The deployed services that the rollout is about, and that have no replica that stays ready."""
+    """Return the deployed services that the rollout is about, and that have no replica that stays ready."""
     return tuple(
         name
         for name, replicas in _deployed(state, run, rollout).items()
@@ -283,7 +284,7 @@ def _timeout(facts: Facts, run: Run, rollout: Rollout, pairs: list[_Pair]) -> li
 
 
 def _awaits_turn(run: Run, rollout: Rollout, replica: Replica) -> bool:
-    """Whether it waits for something that has a deadline of its own."""
+    """Return whether it waits for something that has a deadline of its own."""
     if replica.job.id in rollout.parked:
         return True
     parents = [run.jobs[name] for name in replica.job.parents] if replica.job.waiting_for else []
@@ -383,7 +384,8 @@ def _make_room(
 
 
 def _holders(state: State, waiting: Replica, others: list[Replica]) -> list[Replica]:
-    """Those of the other replicas that keep this one from starting, in the order of their removal."""
+    """Return those of the other replicas that keep this one from starting, in the order of their
+    removal."""
     run, job, service = waiting
     if not is_ready(job):
         return []
@@ -438,6 +440,42 @@ def _end_failed(rollout: Rollout, replica: Replica) -> Step:
 
 
 def rolled_back(run: Run) -> str:
-    """The reason of a replica that ends because another job failed."""
+    """Return the reason of a replica that ends because another job failed."""
     assert run.rollout is not None
     return f"rolled back because '{run.rollout.failed_job}' failed"
+
+
+# --- Unchanged services, which share the verdict of their file ------------------------------------
+# They belong to other runs, and count by name: a restart or a snapshot meanwhile only delays the verdict.
+
+
+def _replicas(state: State, run: Run, name: JobId) -> list[Replica]:
+    known = state.services.get(key_of(run, name))
+    versions = () if known is None else filter(None, (known.current, known.candidate))
+    return [one for version in versions for one in live_replicas(state.runs[version], name)]
+
+
+def _ended_kept(state: State, run: Run, rollout: Rollout) -> Step | None:
+    """Fail if one was stopped, or has failed for good."""
+    for name in rollout.kept:
+        if name not in rollout.scalings and not _replicas(state, run, name):
+            return Step(Action.FAIL, run, name, "it was stopped or has ended during the deploy")
+    return None
+
+
+def _awaited_kept(facts: Facts, run: Run, rollout: Rollout) -> list[Step] | None:
+    """Return None if all are up. Otherwise the deploy waits, and fails after the time for one step."""
+    state, due_ms = facts.state, deploy_jobs.progress_ms(run, rollout) + rollout.wait_ms
+    found: list[Step] | None = None
+    for name in rollout.kept:
+        replicas = _replicas(state, run, name)
+        up = [one for one in replicas if one.is_serving and not why_unheard(state, one)]
+        if not replicas or any(is_steady(one, now_ms=facts.now_ms) for one in up):
+            continue
+        if facts.now_ms >= due_ms and not any(one.service.health_ms < due_ms for one in up):
+            first = replicas[0]
+            detail = Reasons(state).of(first.run, first.job) if not up else "it keeps exiting"
+            why = why_unheard(state, first) or f"it is not healthy: {detail}"
+            return [Step(Action.FAIL, run, name, why)]
+        found = []
+    return found

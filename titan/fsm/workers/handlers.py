@@ -1,10 +1,11 @@
-"""Workers: joining, leaving, and whether they take work.
+"""Records that workers join and leave, and whether they take work.
 
 Heartbeats are not here: they never enter the log, only what they change does.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final
 
 from titan.api.workers import (
@@ -19,11 +20,18 @@ from titan.api.workers import (
     SetWorkerMode,
 )
 from titan.config import PORT_MAX
+from titan.fsm.backups.restore_counters import MARGIN
 from titan.fsm.jobs import attempts
 from titan.fsm.jobs.service_restarts import restart_proofs
 from titan.fsm.jobs.worker_resources import count_anew
 from titan.fsm.kernel import timers
-from titan.fsm.kernel.events import ProgressReported, WorkerChanged, WorkerExpired, WorkerJoined
+from titan.fsm.kernel.events import (
+    ProgressReported,
+    VolumeChanged,
+    WorkerChanged,
+    WorkerExpired,
+    WorkerJoined,
+)
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.kernel.slices import Sliced, parts_of
@@ -31,9 +39,13 @@ from titan.fsm.replicas import routes, unconfirmed
 from titan.fsm.replicas.deployments import is_own_job
 from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.services import handlers as services
-from titan.fsm.state.model import State, Worker
+from titan.fsm.state.features import Feature
+from titan.fsm.state.model import Attempt, State, Worker
 from titan.fsm.volumes import claims as volume_claims
-from titan.fsm.workers import adoption, lost_after, pools, volume_inventory
+from titan.fsm.volumes import folders
+from titan.fsm.volumes.placement import STOPPED, home_of, keys_of, writer_of
+from titan.fsm.workers import adoption, lost_after, pools
+from titan.fsm.workers.volumes import untie
 from titan.ids import AttemptId, WorkerId
 from titan.limits import (
     BUILD_TEXT_CHARS_MAX,
@@ -45,6 +57,7 @@ from titan.limits import (
     WORKERS_MAX,
 )
 from titan.spec.messages import msg
+from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 
 MODES: Final = ("open", "cordoned", "draining")
@@ -68,7 +81,7 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
             return refusal
     if worker is not None and (refusal := adoption.why_not_yet(state, worker)):
         return refusal
-    if refusal := volume_inventory.why_not_yet(state, cmd):
+    if refusal := _why_volumes_wait(state, cmd):
         return refusal
     turn = Turn(state, at)
     if worker is None:
@@ -101,7 +114,7 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
     worker.lost_after_ms = cmd.lost_after_ms
     worker.ends_ms = cmd.ends_ms
     worker.expired_ms = worker.disconnected_ms = worker.restart_ms = 0
-    volume_inventory.worker_joined(turn, worker, cmd)
+    _reconcile_volumes(turn, worker, cmd)
     if cmd.port_uses:
         _learn_ports(turn, worker, cmd)
     if worker.adoptable:
@@ -145,7 +158,7 @@ def _why_not(state: State, cmd: JoinWorker) -> Rejected | None:
 
 
 def _keeps(state: State, cmd: JoinWorker, number: AttemptId) -> bool:
-    """Whether a restarted worker still runs the attempt, and its new policy allows that."""
+    """Return whether a restarted worker still runs the attempt, and its new policy allows that."""
     if number not in cmd.holds:
         return False
     attempt = state.attempts[number]
@@ -215,7 +228,7 @@ def expire_worker(state: State, cmd: ExpireWorker, at: Stamp) -> Outcome:
 
 
 def _departing(state: State, cmd: DisconnectWorker | ExpireWorker) -> Worker | Outcome:
-    """The worker that the command applies to, or the outcome if it has no effect."""
+    """Return the worker that the command applies to, or the outcome if it has no effect."""
     worker = state.workers.get(cmd.worker)
     if worker is None:
         return Rejected("unknown_worker", msg("worker {} not found", cmd.worker))
@@ -249,7 +262,7 @@ def _expire(turn: Turn, worker: Worker, *, has_left: bool) -> None:
 
 @handles(ConfirmWorkerOff)
 def confirm_worker_off(state: State, cmd: ConfirmWorkerOff, at: Stamp) -> Sliced[Outcome]:
-    """Also for a worker that is no longer listed. Answers its ID."""
+    """Record that a worker is off, even if it is no longer listed. Answers its ID."""
     names = {one: holder.name for one, holder in state.route_holders.items()}
     for workers in parts_of(state.workers.values()):
         names |= {row.id: row.name for row in workers}
@@ -275,7 +288,7 @@ def confirm_worker_off(state: State, cmd: ConfirmWorkerOff, at: Stamp) -> Sliced
             attempts.release(turn, attempt, cause="lost")
         unconfirmed.worker_stopped(worker)
         turn.events.append(WorkerChanged(worker.id))
-    volume_inventory.worker_is_off(turn, away[0])
+    _confirm_volumes_off(turn, away[0])
     routes.release(turn, away[0])
     return turn.done(away[0])
 
@@ -395,3 +408,89 @@ def describe_worker(state: State, cmd: DescribeWorker, at: Stamp) -> Outcome:
     worker.host, worker.machine, worker.ports, worker.reads, worker.found_host = described
     turn.events.append(WorkerChanged(worker.id))
     return turn.done()
+
+
+# --- The volumes of a joining worker: no job may continue in a superseded folder ------------------
+# A restored cluster has the volumes of its backup. Only the workers know what has happened to them since.
+
+
+def _why_volumes_wait(state: State, cmd: JoinWorker) -> Rejected | None:
+    """Return why the join must wait: a writer that it may stop is in a run that is being changed."""
+    writers = filter(None, (writer_of(state, state.volumes[key]) for key in _keys(state, cmd)))
+    return attempts.why_not_lost(state, (*_ended(state, cmd), *(one.id for one in writers)))
+
+
+def _reconcile_volumes(turn: Turn, worker: Worker, cmd: JoinWorker) -> None:
+    """Record its folders, and stop the writers that a user must decide about first."""
+    state = turn.state
+    for number in list(_ended(state, cmd)):
+        # Sent again, it would skip the wait for the workers that may have a newer folder.
+        if number in state.attempts:
+            attempts.release(turn, state.attempts[number], cause=STOPPED)
+    for attempt in _of_backup(state, worker):
+        # It has run ever since, so only a user who allowed two writers can have started another.
+        run = state.runs[attempt.run]
+        for key in keys_of(run, run.jobs[attempt.job]):
+            folders.clear(state, key)
+    worker.is_awaited = False
+    if cmd.folders is None or worker.ephemeral:
+        return
+    folders.take_inventory(turn, worker, cmd.folders)
+    for key in _keys(state, cmd):
+        volume = state.volumes[key]
+        own = volume.folder if home_of(volume) == worker.id else None
+        replaced_ms = cmd.replaced.get(own.name, 0) if own else 0
+        is_replaced = replaced_ms > volume.used_ms  # adopting it again counts as a use
+        is_stale = _note_used_again(turn, key, cmd) or is_replaced or folders.has_newer(state, key)
+        if is_stale and (writer := writer_of(state, volume)):
+            attempts.release(turn, writer, cause=STOPPED)
+        if is_replaced:
+            untie(turn, key)
+            folders.kept_of(state, key)[-1].needs_decision = True
+            turn.events.append(VolumeChanged(key))
+
+
+def _confirm_volumes_off(turn: Turn, worker: WorkerId) -> None:
+    """Stop volumes from waiting for the report of a worker that a user has confirmed to be off."""
+    state = turn.state
+    if any(one.id == worker for one in folders.awaited_workers(state)):
+        turn.events.extend(WorkerChanged(one.id) for one in state.workers.values() if one.online)
+    if worker in state.workers:
+        state.workers[worker].is_awaited = False
+
+
+def _note_used_again(turn: Turn, key: str, cmd: JoinWorker) -> bool:
+    """Flag replaced folders that were adopted later (the worker negates their time); True if any."""
+    found = [
+        one
+        for one in folders.listed(turn.state, key)
+        if one.folder.worker == cmd.worker
+        and -cmd.replaced.get(one.folder.name, 0) >= one.since_ms > 0
+    ]
+    for one in found:
+        one.needs_decision, one.is_idle, one.allows_two_writers = True, False, False
+        turn.events.append(VolumeChanged(key))
+    return bool(found)
+
+
+def _keys(state: State, cmd: JoinWorker) -> list[str]:
+    """Return the volumes of which the worker has a folder."""
+    origins = filter(None, map(folders.origin_of, cmd.folders or ()))
+    keys = dict.fromkeys(qualified(one.namespace, one.volume) for one in origins)
+    return [key for key in keys if key in state.volumes]
+
+
+def _ended(state: State, cmd: JoinWorker) -> Iterator[AttemptId]:
+    """Return the writers that the backup shows on the worker, and that it no longer has."""
+    worker = state.workers.get(cmd.worker)
+    writers = () if worker is None else _of_backup(state, worker)
+    return (one.id for one in writers if one.id not in cmd.holds)
+
+
+def _of_backup(state: State, worker: Worker) -> Iterator[Attempt]:
+    """Return the worker's live writers from before the cluster was restored."""
+    for number in worker.live if state.version >= Since.KEPT_FOLDERS else ():
+        attempt = state.attempts[number]
+        job = state.runs[attempt.run].jobs[attempt.job]
+        if job.features & Feature.VOLUME and state.next_attempt - number >= MARGIN:
+            yield attempt

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 import time
 from collections import deque
@@ -44,8 +43,6 @@ from titan.master.blobs.store import (
     uncache,
 )
 from titan.wire.in_threads import BatchWriter, undisturbed, uninterrupted
-
-log = logging.getLogger(__name__)
 
 OFFSET_MISMATCH: Final = "offset_mismatch"
 DIGEST_MISMATCH: Final = "digest_mismatch"

@@ -8,24 +8,26 @@ sent twice, under the same ids. The queue has a bound: beyond it the oldest are 
 from __future__ import annotations
 
 import asyncio
+import gzip
 import logging
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from titan import __version__
 from titan.api.cluster import NoteSpansSent
 from titan.common.backoff import Backoff
+from titan.common.extras import install_hint
 from titan.errors import UserError
 from titan.fsm.kernel.events import AnyEvent, SpansSent, StateReplaced
 from titan.fsm.state.model import Attempt
 from titan.limits import SPANS_SENT_AT_ONCE, SPANS_WAITING_MAX
 from titan.master.leader.leadership import Leadership
 from titan.master.leader.services import LeaderService
-from titan.master.process.outbound import DeliveryError
+from titan.master.process.outbound import DeliveryError, post
 from titan.master.state.replica import Replica
-from titan.master.traces import otlp, settings
+from titan.master.traces import settings
 from titan.master.traces.settings import Settings
 from titan.master.traces.spans import Span, context_of_attempt, ended
 
@@ -35,6 +37,9 @@ PERIOD_S: Final = 1.0
 REQUESTS_PER_NOTE: Final = 8  # each note is an entry of the log
 PAUSE_LAST_S: Final = 60.0
 OLD_MS: Final = 600_000  # what a master makes up for after a longer rest was sent by others
+_TRY_AGAIN: Final = (429, 502, 503, 504)
+_SAMPLED: Final = 1
+_FAILED: Final = 2  # `Status.StatusCode`
 
 
 class Traces:
@@ -51,12 +56,12 @@ class Traces:
         self.problem = ""  # why spans do not arrive, "" when they do
 
     def set_up(self, environment: Mapping[str, str]) -> bool:
-        """Whether there is anything to do. What is wrong is told and holds up nothing."""
+        """Return whether there is anything to do. What is wrong is told and holds up nothing."""
         try:
             self._settings = settings.read(environment)
             if self._settings is None:
                 return False
-            otlp.needed()
+            require_otlp()
         except UserError as error:
             self._settings = None
             self.problem = f"{error}; {error.hint}" if error.hint else str(error)
@@ -66,7 +71,7 @@ class Traces:
         return True
 
     def header_of(self, attempt: Attempt) -> str:
-        """The `TRACEPARENT` of a job; "" when there is no trace."""
+        """Return the `TRACEPARENT` of a job; "" when there is no trace."""
         state = self._replica.state
         if self._settings is None:  # a trace that others have begun passes by
             return state.runs[attempt.run].trace
@@ -75,7 +80,6 @@ class Traces:
         return str(context_of_attempt(state, attempt, sampler=self._settings.samples))
 
     def on_applied(self, index: int, events: Sequence[AnyEvent]) -> None:
-        """An entry was applied on this master."""
         state, waiting = self._replica.state, self._waiting
         assert self._settings is not None
         if not events or state.version < NoteSpansSent.since:
@@ -130,10 +134,10 @@ class Traces:
         assert self._settings is not None
         cluster = {"titan.cluster.id": self._replica.state.cluster_id}
         body = await asyncio.to_thread(
-            otlp.encoded, spans, self._settings.resource | cluster, version=__version__
+            encode_spans, spans, self._settings.resource | cluster, version=__version__
         )
         try:
-            refused = await otlp.send(self._settings, body)
+            refused = await send_spans(self._settings, body)
         except DeliveryError as error:
             if not error.is_final:
                 raise
@@ -154,3 +158,73 @@ class TraceExporter(LeaderService):
     async def tick(self) -> None:
         """Export, and back off while the receiver fails."""
         self.period_s = await self.traces.export(self.term, pause_s=self.period_s)
+
+
+# --- OTLP over HTTP, in protobuf ------------------------------------------------------------------
+# What may be repeated is told apart from what the receiver will never take (OTLP 1.x, "OTLP/HTTP
+# Response").
+
+
+def require_otlp() -> Any:
+    """Return the messages of the protocol. Raises `UserError` when the library is not installed."""
+    try:
+        from opentelemetry.proto.collector.trace.v1 import trace_service_pb2
+    except ImportError:
+        raise UserError(
+            "traces need the library opentelemetry-proto",
+            hint=f"on every master, run: {install_hint('otel')}",
+        ) from None
+    return trace_service_pb2
+
+
+def encode_spans(spans: Sequence[Span], resource: Mapping[str, str], *, version: str) -> bytes:
+    """Return an `ExportTraceServiceRequest`."""
+    request = require_otlp().ExportTraceServiceRequest()
+    group = request.resource_spans.add()
+    for name, text in resource.items():
+        group.resource.attributes.add(key=name).value.string_value = text
+    scope = group.scope_spans.add()
+    scope.scope.name, scope.scope.version = "titan", version
+    add = scope.spans.add
+    for one in spans:
+        span = add(
+            trace_id=bytes.fromhex(one.context.trace),
+            span_id=bytes.fromhex(one.context.span),
+            parent_span_id=bytes.fromhex(one.parent),
+            flags=_SAMPLED,
+            name=one.name,
+            kind=one.kind,
+            start_time_unix_nano=one.start_ms * 1_000_000,
+            end_time_unix_nano=one.end_ms * 1_000_000,
+        )
+        for name, value in one.attributes:
+            if isinstance(value, int):
+                span.attributes.add(key=name).value.int_value = value
+            else:
+                span.attributes.add(key=name).value.string_value = value
+        if one.error is not None:
+            span.status.code, span.status.message = _FAILED, one.error
+    data: bytes = request.SerializeToString()
+    return data
+
+
+async def send_spans(settings: Settings, body: bytes) -> int:
+    """Try once; how many of the spans were refused. Raises `DeliveryError`."""
+    headers = {**settings.headers, "Content-Type": "application/x-protobuf"}
+    if settings.is_compressed:
+        body, headers["Content-Encoding"] = await asyncio.to_thread(gzip.compress, body), "gzip"
+    _, said = await post(
+        settings.url, body, headers=headers, retryable=_TRY_AGAIN, tls=settings.tls
+    )
+    return _refused(said)
+
+
+def _refused(said: bytes) -> int:
+    from google.protobuf.message import DecodeError
+
+    answer = require_otlp().ExportTraceServiceResponse()
+    try:
+        answer.ParseFromString(said)
+    except DecodeError:
+        return 0  # it has taken them, and says so in a way of its own
+    return int(answer.partial_success.rejected_spans)

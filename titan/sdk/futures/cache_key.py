@@ -1,4 +1,5 @@
-"""`Call.key` of a cached call from `submit`: its function and arguments by content.
+"""Computes `Call.key` of a cached call from `submit`, which stands for its function and arguments by
+content.
 
 The bytes of a pickle differ between processes, and between a value and the future of that value. A key
 may tell equal calls apart, which costs a cache hit, but must never be equal for calls that differ.
@@ -6,13 +7,17 @@ may tell equal calls apart, which costs a cache hit, but must never be equal for
 
 from __future__ import annotations
 
+import contextlib
 import copy
+import functools
 import hashlib
 import inspect
 import sys
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final, ForwardRef
+from weakref import WeakKeyDictionary
 
 from titan.calls import maps, markers
 from titan.calls.class_ids import id_of
@@ -24,13 +29,12 @@ from titan.common.lazy_annotations import CLASS_ATTRIBUTES, read_annotations
 from titan.limits import CALL_KEY_ARGUMENTS_MAX
 from titan.project.edition import follows_contract
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, parts_of
-from titan.sdk.futures.libraries import libraries_of
 from titan.sdk.graph.node import Node, placing
 from titan.sdk.graph.task import Task
 from titan.sdk.graph.values import ValueRef
 from titan.sdk.open_runs.edges import CallFuture
-from titan.sdk.user_code.loaded_code import SCRIPTS
-from titan.sdk.user_code.projects import home_of
+from titan.sdk.user_code.loaded_code import SCRIPTS, functions_of, own_file, plain
+from titan.sdk.user_code.projects import home_of, is_users_module
 from titan.spec.call_values import Ref
 
 _SCALARS: Final = frozenset((type(None), bool, int, float, str, bytes))
@@ -47,6 +51,7 @@ _NOT_OF_A_CLASS: Final = (
     *CLASS_ATTRIBUTES,
 )
 _HEAP_TYPE: Final = 1 << 9
+_known: Final[WeakKeyDictionary[FunctionType, tuple[int, dict[str, bytes]]]] = WeakKeyDictionary()
 
 
 def key_of(
@@ -59,7 +64,8 @@ def key_of(
     is_by_name: bool = False,
     variables: Mapping[str, bytes] = {},
 ) -> tuple[bytes, ...]:
-    """Empty if a part cannot be told by content. `place` gives the `Ref` of a future or a node."""
+    """Return the call's key, which is empty if a part cannot be told by content. `place` gives the `Ref` of
+    a future or a node."""
     import cloudpickle
 
     if cloudpickle.list_registry_pickle_by_value():
@@ -99,7 +105,8 @@ def _text(part: bytes | Ref) -> bytes:
 
 
 def _as_result(value: object) -> bytes:
-    """Of the output of a call that returns the value, if that is the same in every process."""
+    """Return the digest of the output of a call that returns the value, if that is the same in every
+    process."""
     encoded = None if value is None else plain_form(value, is_small=True)
     return b"" if encoded is None else hashlib.sha256(bytes(encoded.data)).digest()
 
@@ -112,7 +119,7 @@ def as_one_call(
     *,
     known: Container[str] | None = None,
 ) -> tuple[Sequence[Any], Mapping[str, Any]]:
-    """The same arguments for `f(2)` and `f(x=2)`. `known`: the only defaults to fill in.
+    """Return the same arguments for `f(2)` and `f(x=2)`. `known`: the only defaults to fill in.
 
     Defaults must be as good as their copies: a global may be a marker that is compared by identity.
     """
@@ -132,7 +139,7 @@ def as_one_call(
 
 
 class _SentWalk(Walk):
-    """Also goes into what cloudpickle sends by value, and tells one object from two equal ones.
+    """Walks also into what cloudpickle sends by value, and tells one object from two equal ones.
 
     `is_entangled`: an argument cannot be told by itself, since it shares an object or holds a future.
     """
@@ -152,7 +159,7 @@ class _SentWalk(Walk):
         return ref
 
     def code(self, function: Any, *, is_by_name: bool) -> bytes:
-        """The same for a function that is imported as for one that is sent, if they are the same."""
+        """Describe a function in the same way whether it is imported or sent."""
         if function is None or not (
             is_by_name or (is_importable(function) and self._has(function))
         ):
@@ -240,12 +247,90 @@ def _is_as_imported(function: Any) -> bool:
 
 
 def _is_imported(module: str) -> bool:
-    """Whether a worker has its own, which the digest of the project or the environment stands for."""
+    """Return whether a worker has its own, which the digest of the project or the environment stands
+    for."""
     found = sys.modules.get(module)
     return module != "__main__" and getattr(found, "__spec__", None) is not None
 
 
 def _variables(function: FunctionType) -> Iterator[tuple[str, Any]]:
-    """Without the globals that only share the name of an attribute, which do not travel."""
+    """Return the function's variables, without the globals that only share the name of an attribute, which
+    do not travel."""
     names = globals_named_by(function.__code__).union(function.__code__.co_freevars)
     return (one for one in variables_of(function).items() if one[0] in names)
+
+
+# --- The code outside the project that a cached call uses -----------------------------------------
+
+
+def libraries_of(function: Any) -> dict[str, bytes]:
+    """Map each module to the content of the user's own, such as an editable install, or a library's
+    version."""
+    if type(function := plain(function)) is not FunctionType:
+        return {}
+    if (known := _known.get(function)) is None or known[0] != len(sys.modules):
+        found = dict(sorted(_used_by(function).items()))
+        known = _known[function] = len(sys.modules), found
+    return known[1]
+
+
+def _used_by(function: FunctionType) -> dict[str, bytes]:
+    modules: Iterable[str]
+    if follows_contract():
+        modules, values = filter(is_users_module, sys.modules.copy()), _referred_to(function)
+    else:
+        from titan.compat.calls import entry
+
+        modules, values = entry.reached_code(function)
+    found, roots = {}, _project_folders(function)
+    for name in modules:
+        file = own_file(sys.modules[name])
+        if file is not None and not any(map(file.resolve().is_relative_to, roots)):
+            found[name] = _content(file)
+    for package in {_module_of(value).partition(".")[0] for value in values}:
+        is_other = package in ("titan", *sys.stdlib_module_names) or is_users_module(package)
+        scope = {} if is_other else getattr(sys.modules.get(package), "__dict__", {})
+        if type(version := scope.get("__version__")) is str:
+            found[package] = version.encode(errors="replace")
+    return found
+
+
+def _referred_to(function: FunctionType) -> list[object]:
+    """Return what a script's function names, and all globals of the user's modules behind that."""
+    values: list[object] = [function]
+    seen: set[object] = set()
+    for value in values:
+        functions = functions_of(value) if id(value) not in seen else []
+        seen.add(id(value))
+        for code in (value, *functions):
+            name = _module_of(code)
+            if name in SCRIPTS and type(code) is FunctionType and code not in seen:
+                seen.add(code)
+                values += variables_of(code).values()
+            elif name not in (*SCRIPTS, "") and name not in seen:
+                seen.add(name)
+                values += vars(sys.modules[name]).copy().values() if is_users_module(name) else ()
+    return values
+
+
+def _module_of(value: Any) -> str:
+    if type(value) is ModuleType:
+        return value.__name__
+    return str(value.__module__) if issubclass(type(value), FunctionType | type) else ""
+
+
+def _project_folders(function: FunctionType) -> list[Path]:
+    """Return the folders that are uploaded, and so count anyway."""
+    files = (own_file(sys.modules.get(one)) for one in ("__main__", function.__module__))
+    folders = [Path.cwd(), *(one.resolve().parent for one in files if one is not None)]
+    above = (it for one in folders for it in one.parents if (it / "pyproject.toml").is_file())
+    return [*folders, *above]
+
+
+@functools.lru_cache(maxsize=4096)
+def _content(file: Path) -> bytes:
+    """Return the content as first seen: the processes of this program's calls keep what they have
+    imported."""
+    with contextlib.suppress(OSError):
+        return hashlib.sha256(file.read_bytes()).digest()
+    return b""

@@ -1,4 +1,4 @@
-"""`OpenRun`: calls that are submitted one by one, share a run, and return standard futures."""
+"""`OpenRun` takes calls that are submitted one by one, share a run, and return standard futures."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, Self, TypeVar
+from weakref import WeakKeyDictionary, WeakSet
 
 import titan
 from titan.calls import maps
@@ -23,24 +24,29 @@ from titan.common.singletons import for_thread
 from titan.common.user_log import warn
 from titan.errors import TitanError, UserError
 from titan.files.quick_calls import working_directory
+from titan.ids import Digest
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
+from titan.project.bundle import Bundle
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
+from titan.sdk.graph.live_project import live_project
 from titan.sdk.graph.pipeline import Revise, numbered_call
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs.edges import CallFuture, Edges, NestedFuture
-from titan.sdk.open_runs.projects import CallProjects
-from titan.sdk.open_runs.sender import Queued, Sender
+from titan.sdk.open_runs.files import Sent
+from titan.sdk.open_runs.sender import Queued, Sender, Uploaded
 from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
+from titan.sdk.task.folder import changed_project
 from titan.sdk.user_code import main_guard
-from titan.sdk.user_code.projects import FunctionHome, home_in_module, is_installed
+from titan.sdk.user_code.projects import FunctionHome, bundle_here, home_in_module, is_installed
 from titan.spec.isolation import needs_provisioning
 
 if TYPE_CHECKING:
+    from titan.sdk.async_client import AsyncClient
     from titan.sdk.sync_client import TitanClient
 
 P = ParamSpec("P")
@@ -103,7 +109,7 @@ class OpenRun:
 
     @property
     def run_ids(self) -> list[str]:
-        """The runs so far. A new one begins after every 50,000 calls."""
+        """Return the runs so far. A new one begins after every 50,000 calls."""
         return list(self._sender.run_ids)
 
     def submit(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
@@ -131,7 +137,7 @@ class OpenRun:
         return maps.sharing((function,), iterables=iterables)
 
     def _unsent(self, name: str, error: Exception) -> Future[Any]:
-        """The future of a call that could not be serialized. Nobody may ever look at it."""
+        """Return the future of a call that could not be serialized. Nobody may ever look at it."""
         if attempt_id(os.environ):  # its process may outlive the task
             warn("unsent_request", f"a call of {name} was not sent: {error}")
             self._failures.is_read = True
@@ -370,7 +376,8 @@ class CallerProject:
         self._layouts: dict[tuple[tuple[FunctionHome, ...], bool], ProjectLayout | None] = {}
 
     def homes_of(self, arguments: Iterable[Any]) -> tuple[FunctionHome, ...]:
-        """Where the callable ones among the arguments are defined; nowhere if the project is given."""
+        """Return where the callable ones among the arguments are defined; nowhere if the project is
+        given."""
         if self._project is not None:
             return ()
         homes = []
@@ -381,7 +388,7 @@ class CallerProject:
         return tuple(homes)
 
     def layout(self, homes: tuple[FunctionHome, ...], *, is_needed: bool) -> ProjectLayout | None:
-        """What to upload. The caller's folder is left out if it is not in the functions' project."""
+        """Return what to upload. The caller's folder is left out if it is not in the functions' project."""
         # A notebook's folder counts once it is imported from.
         if self._modules != len(sys.modules) or self._path != sys.path:
             self._modules, self._path = len(sys.modules), sys.path.copy()
@@ -407,7 +414,7 @@ class CallerProject:
 
 
 def _calling_module() -> str:
-    """The innermost module on the stack that is neither installed nor Titan; else the main one."""
+    """Return the innermost module on the stack that is neither installed nor Titan; else the main one."""
     frame = inspect.currentframe()
     while frame is not None:
         file = frame.f_globals.get("__file__")
@@ -421,3 +428,48 @@ def _calling_module() -> str:
                 return str(frame.f_globals.get("__name__"))
         frame = frame.f_back
     return "__main__"
+
+
+# --- The project of a queued call, as it was at `submit` ------------------------------------------
+
+
+class CallProjects:
+    """A small project waits in memory. A large one is uploaded at once, because its files are read only
+    when the cluster turns out to lack them, and by then they could have changed."""
+
+    def __init__(self, connect: Callable[[], AsyncClient]) -> None:
+        self._connect = connect
+        self._uploaded: WeakKeyDictionary[Bundle, Uploaded] = WeakKeyDictionary()
+        self._postponed: WeakSet[Bundle] = WeakSet()
+
+    def now(self, layout: ProjectLayout | None) -> tuple[Bundle | Uploaded, Sent]:
+        """Raises as `bundle_project`, and what the cluster refuses an upload with."""
+        if layout is None:
+            return Uploaded(), Sent()
+        if here := bundle_here(layout.root):
+            own = changed_project()
+            return own or Uploaded(Digest(here)), Sent(own.digest if own else here)
+        bundle = live_project(layout, split=True).now()
+        return self._ready(bundle, layout), Sent(bundle.digest, bundle.times, bundle.statuses)
+
+    def _ready(self, bundle: Bundle, layout: ProjectLayout) -> Bundle | Uploaded:
+        if bundle.parts is None or bundle in self._postponed:
+            return bundle
+        if bundle not in self._uploaded:
+            # Not in the sender's loop, where a callback may wait for a lock that the caller holds.
+            thread = ThreadPoolExecutor(1, "titan-upload")
+            try:
+                upload = thread.submit(for_thread(asyncio.run), self._upload(layout))
+                self._uploaded[bundle] = upload.result()
+            except TitanError as error:
+                if not error.retryable:
+                    raise
+                self._postponed.add(bundle)  # each further call must not wait out the outage
+                return bundle
+            finally:
+                thread.shutdown(wait=False)
+        return self._uploaded[bundle]
+
+    async def _upload(self, layout: ProjectLayout) -> Uploaded:
+        async with self._connect() as client:
+            return Uploaded(*await client._bundle_of(layout))

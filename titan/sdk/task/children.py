@@ -1,5 +1,5 @@
-"""What the calls of a task are called in its run. A later attempt that makes a call again gives it the same
-name, and so finds what the first one left.
+"""Names the calls of a task in its run. A later attempt that makes a call again gives it the same name, and
+so finds what the first one left.
 
 A call is known by its parent, its function and options, its arguments, the files that the attempt has
 changed, and how many equal calls the attempt has made before: the attempt may go another way in between.
@@ -34,7 +34,7 @@ _encoder = msgspec.msgpack.Encoder(order="sorted")
 def child_id(
     spec: JobSpec, name: str, *, attempt: int, pickled: object = None, files: bytes = b""
 ) -> str:
-    """The id of a call that the attempt of this process makes; `spec` has none yet.
+    """Return the id of a call that the attempt of this process makes; `spec` has none yet.
 
     `pickled`: the values of a call that travel as a pickle, whose bytes differ from process to process.
     `files`: stands for the changes to the project that the call gets.
@@ -46,7 +46,7 @@ def child_id(
 
 
 def id_below(parent: str, *, spec: JobSpec, name: str, pickled: object, files: bytes) -> str:
-    """That of the first of equal calls."""
+    """Return the id of the first of equal calls."""
     if pickled is not None and spec.call is not None:
         call = spec.call.without_arguments(instead=_CallWalk().content(pickled))
         spec = msgspec.structs.replace(spec, call=call)
@@ -71,12 +71,12 @@ class _CallWalk(Walk):
 
 
 def is_call(job: str) -> bool:
-    """Whether the id is from `child_id`."""
+    """Return whether the id is from `child_id`."""
     return re.search(rf"\.[0-9a-f]{{{_KEY_CHARS}}}(-\d+)?$", job) is not None
 
 
 def variant_of(job: str, *salt: object) -> str:
-    """Another id for a call from `child_id`, of the same form."""
+    """Return another id for a call from `child_id`, of the same form."""
     name, _, rest = job.rpartition(".")
     key = hashlib.sha256(repr((job, salt)).encode()).hexdigest()[:_KEY_CHARS]
     return f"{name}.{key}{rest[_KEY_CHARS:]}"
@@ -88,7 +88,7 @@ def _made_by(attempt: int) -> dict[str, Iterator[int]]:  # noqa: ARG001 - each c
 
 
 def renamed(spec: JobSpec, names: Mapping[str, str]) -> JobSpec:
-    """The job when it and its parents are called otherwise."""
+    """Return the job with new names for itself and its parents."""
 
     def new(names_before: tuple[JobId, ...]) -> tuple[JobId, ...]:
         return tuple([JobId(names.get(name, name)) for name in names_before])

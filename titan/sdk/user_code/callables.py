@@ -1,4 +1,4 @@
-"""What a task needs of a callable that is no plain function: a name and a signature."""
+"""Gives a name and a signature to a callable that is no plain function, as a task needs them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class Nameless:
 
 
 def with_name(given: Callable[..., Any]) -> Callable[..., Any]:
-    """The callable itself if it has a name and a module. Raises `TypeError` if it is no callable."""
+    """Return the callable itself if it has a name and a module. Raises `TypeError` if it is no callable."""
     if not callable(given):
         raise TypeError(f"a task needs a callable, not {type(given).__name__}")
     has_name = hasattr(given, "__qualname__") and getattr(given, "__module__", None)

@@ -15,7 +15,7 @@ from titan.sdk.user_code.loaded_code import functions_of
 
 
 def differs_from_import(module: ModuleType, path: str, source: bytes) -> bool:
-    """Whether the module has a function that this source defines differently."""
+    """Return whether the module has a function that this source defines differently."""
     scope = vars(module)
     if type(scope.get("__loader__")) is not SourceFileLoader:  # others may rewrite the code
         return False
@@ -39,7 +39,7 @@ def _is_from(function: FunctionType, path: str, names: set[str]) -> bool:
 
 @functools.cache
 def started_s() -> float:
-    """When this process started; 0 if unknown."""
+    """Return when this process started; 0 if unknown."""
     if sys.platform == "linux":
         with contextlib.suppress(OSError):
             ticks = int(Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()[19])

@@ -23,7 +23,7 @@ DEFAULTS: Final = ("__defaults__", "__kwdefaults__")
 
 
 class Loaded:
-    """The source of a module as this process runs it. Raises `OSError`."""
+    """Holds the source of a module as this process runs it. Raises `OSError`."""
 
     def __init__(self, path: str) -> None:
         with open(path, "rb") as file:
@@ -36,7 +36,7 @@ class Loaded:
             self._state = _state_of(module)
 
     def is_untouched(self, module: ModuleType) -> bool:
-        """Whether no global, and no function's code, has been replaced since `settle`."""
+        """Return whether no global, and no function's code, has been replaced since `settle`."""
         return self._state == _state_of(module)
 
 
@@ -47,7 +47,7 @@ def _state_of(module: ModuleType) -> object:
 
 
 def places_in(module: ModuleType) -> Iterator[tuple[Place, object]]:
-    """Its globals, and the attributes and mutable defaults of its classes and functions."""
+    """Yield its globals, and the attributes and mutable defaults of its classes and functions."""
     for name, value in vars(module).copy().items():
         if name.startswith("__") or type(value) is ModuleType:
             continue
@@ -73,7 +73,7 @@ def _attributes(place: Place, owner: object) -> Iterator[tuple[Place, object]]:
 
 
 def is_plain_class(value: object) -> bool:
-    """Whether it is a class whose attributes a worker can assign, unlike an enum's or an ORM's."""
+    """Return whether it is a class whose attributes a worker can assign, unlike an enum's or an ORM's."""
     kind: Any = type(value)
     return issubclass(kind, type) and kind.__setattr__ is type.__setattr__
 
@@ -85,18 +85,17 @@ def _of_function(place: Place, function: Any, module: ModuleType) -> Iterator[tu
 
 
 def own_file(module: object) -> Path | None:
-    """The source of a module of the user's."""
     file = vars(module).get("__file__") if type(module) is ModuleType else None
     return Path(str(file)) if is_users_file(file) else None
 
 
 def is_task(value: object) -> bool:
-    """Whether `@task` has made it."""
+    """Return whether `@task` has made it."""
     return type(value).__module__ == "titan.sdk.graph.task"
 
 
 def plain(function: Any) -> Any:
-    """The function of a partial, a method, a task or a callable object."""
+    """Return the function of a partial, a method, a task or a callable object."""
     for _ in range(5):
         if isinstance(function, FunctionType):
             break
@@ -109,7 +108,8 @@ def plain(function: Any) -> Any:
 
 
 def functions_of(value: object) -> list[FunctionType]:
-    """A function, what a decorator such as `@task` has wrapped, or the methods of a class or object."""
+    """Return a function, what a decorator such as `@task` has wrapped, or the methods of a class or
+    object."""
     kind: Any = value if issubclass(type(value), type) else type(value)
     parts = [
         value,

@@ -1,4 +1,4 @@
-"""Where a function lives: which folder travels, and by which name a worker imports it.
+"""Finds where a function lives: which folder travels, and by which name a worker imports it.
 
 The folder of a script or module, or the one that holds its top package, travels as a pipeline's project
 does, its ignore files respected. `graph/live_project.py` keeps it current. What is installed beside
@@ -30,7 +30,7 @@ _BUNDLE: Final = "TITAN_CALL_BUNDLE"  # in a function's process: the digest of w
 
 
 class FunctionHome(NamedTuple):
-    """Where a function is found. `root` is None when it is installed and nothing travels."""
+    """Says where a function is found. `root` is None when it is installed and nothing travels."""
 
     module: str
     name: str
@@ -41,7 +41,7 @@ class FunctionHome(NamedTuple):
 
 @functools.lru_cache(maxsize=4096)
 def home_of(function: Callable[..., Any]) -> FunctionHome:
-    """Where it lives. Raises `UserError` for functions that nobody can import."""
+    """Return where the function lives. Raises `UserError` for functions that nobody can import."""
     name, module = function.__qualname__, function.__module__
     if isinstance(function, Nameless):
         raise UserError(f"workers cannot import a partial or an object of {name}", hint=_SEND_CODE)
@@ -54,8 +54,8 @@ def home_of(function: Callable[..., Any]) -> FunctionHome:
 
 
 def home_by_name(function: Callable[..., Any]) -> FunctionHome:
-    """Of a function that workers import. Also raises `UserError` if its name leads to other code, as that
-    of `decorator(f)` leads to `f`, and it has no other."""
+    """Return the home of a function that workers import. Also raises `UserError` if its name leads to other
+    code, as that of `decorator(f)` leads to `f`, and it has no other."""
     home = home_of(function)
     found: Any = sys.modules.get(function.__module__)
     for part in function.__qualname__.split("."):
@@ -74,14 +74,14 @@ def home_by_name(function: Callable[..., Any]) -> FunctionHome:
 
 
 def _without_task(function: Any) -> Any:
-    """As a worker does, and then the task that it calls."""
+    """Unwrap the task as a worker does, and then the task that it calls."""
     while hasattr(function, "task_options") and hasattr(function, "__wrapped__"):
         function = function.__wrapped__
     return function
 
 
 def _is_same(found: Any, function: Any) -> bool:
-    """Also if its module was reloaded since, or it is a copy of the function."""
+    """Return whether `found` is the function, its reloaded version or a copy."""
     if found is function or found == function:
         return True
     new, old = inspect.unwrap(found), inspect.unwrap(function)
@@ -91,19 +91,19 @@ def _is_same(found: Any, function: Any) -> bool:
 
 
 def _layers(function: Any) -> list[str]:
-    """The names of its decorators' code, and of its own."""
+    """Return the names of its decorators' code, and of its own."""
     code = getattr(function, "__code__", None)
     own = [type(function).__name__, code.co_name if code else ""]
     return own + _layers(function.__wrapped__) if hasattr(function, "__wrapped__") else own
 
 
 def home_by_value(function: Callable[..., Any]) -> FunctionHome:
-    """Of a function that travels pickled: the folder of the modules that it may need."""
+    """Return the home of a function that travels pickled: the folder of the modules that it may need."""
     return home_in_module(function.__module__, function.__qualname__)
 
 
 def home_in_module(module: str, name: str) -> FunctionHome:
-    """The same for anything that is defined in this module."""
+    """Do what `home_by_value` does for anything that is defined in this module."""
     if module != SCRIPT_MODULE and os.environ.get(_BUNDLE):
         return FunctionHome(BY_VALUE, name, "", Path(os.environ["TITAN_CALL_FOLDER"]).resolve())
     try:
@@ -114,7 +114,7 @@ def home_in_module(module: str, name: str) -> FunctionHome:
 
 
 def _notebook_folder() -> Path | None:
-    """The working directory, once a module has been imported from it. Then calls cannot do without
+    """Return the working directory, once a module has been imported from it. Then calls cannot do without
     it. Otherwise `session_layout` decides."""
     here = Path.cwd()
     for entry in here.iterdir():
@@ -151,13 +151,13 @@ def _home_in(module: str, name: str) -> FunctionHome:
 
 
 def main_name() -> str:
-    """What the module is called that `python -m` runs out of a package; "" for other scripts."""
+    """Return what the module is called that `python -m` runs out of a package; "" for other scripts."""
     name = getattr(getattr(sys.modules.get("__main__"), "__spec__", None), "name", "")
     return name if "." in name else ""
 
 
 def script_of(home: FunctionHome) -> Path | None:
-    """The file of a function that is in the script that runs."""
+    """Return the file of a function that is in the script that runs."""
     if home.root is None:
         return None
     if home.module == SCRIPT_MODULE:
@@ -167,14 +167,14 @@ def script_of(home: FunctionHome) -> Path | None:
 
 
 def modules_here() -> dict[str, str]:
-    """What the script that runs is called here, by its names on workers."""
+    """Return what the script that runs is called here, by its names on workers."""
     if SCRIPT_MODULE in sys.modules:
         return {}  # in a function's process
     return dict.fromkeys((SCRIPT_MODULE, main_name()), "__main__")
 
 
 def is_installed(path: Path) -> bool:
-    """Whether a file lies in the library folders of this Python."""
+    """Return whether a file lies in the library folders of this Python."""
     places = {sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")}
     if "TITAN_BASE_PYTHON" in os.environ:  # a job also imports from below its layer
         places.update(one for one in sys.path if one.endswith(("/site-packages", "/dist-packages")))
@@ -189,13 +189,13 @@ def _is_users_folder(folder: str) -> bool:
 
 
 def is_users_file(file: object) -> bool:
-    """Whether it is the name of a source file that is not installed."""
+    """Return whether it is the name of a source file that is not installed."""
     is_source = type(file) is str and file.endswith(".py")
     return is_source and _is_users_folder(str(file).rpartition("/")[0])
 
 
 def is_users_module(name: object) -> bool:
-    """Whether it names the script, the notebook, or a loaded module or package of the user's."""
+    """Return whether it names the script, the notebook, or a loaded module or package of the user's."""
     if type(name) is not str or name.partition(".")[0] in ("titan", "titan_sdk"):
         return False
     scope = vars(module) if type(module := sys.modules.get(name)) is ModuleType else {}
@@ -205,7 +205,7 @@ def is_users_module(name: object) -> bool:
 
 
 def bundle_here(root: Path) -> str:
-    """The digest of the bundle whose unpacked copy `root` is; "" outside of a function's process."""
+    """Return the digest of the bundle whose unpacked copy `root` is; "" outside of a function's process."""
     digest = os.environ.get(_BUNDLE, "")
     at = os.environ.get("TITAN_CALL_FOLDER", "")
     return digest if digest and at and Path(at).resolve() == root else ""
