@@ -19,7 +19,7 @@ from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChange
 from titan.api.pipelines import SavePipeline
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.schedules import FireSchedule, SetSchedule
-from titan.api.security import HandOver, RemoveUser, SetUser
+from titan.api.security import AddAccessToken, HandOver, RemoveUser, RevokeAccessToken, SetUser
 from titan.api.triggers import DeleteTrigger, SetTriggers
 from titan.api.workers import ConfirmWorkerOff, ExpireWorker, JoinWorker
 from titan.fsm.kernel.handlers import HANDLERS
@@ -72,6 +72,8 @@ def cases(driver: MachineDriver, size: int) -> list[Proposal]:
         DeleteTrigger(name="p3.t"),
         *(AddJobs(run=run_id_of(n), jobs=(job(f"web{n}", type="service"),)) for n in (9, 2)),
         SetUser(name="eve", may=()),
+        AddAccessToken(id="t", digest=bytes(32), owner="ann", valid_ms=1000),
+        RevokeAccessToken(id="t"),
         HandOver(name="ann", successor="bob", pause=True),
         RemoveUser(name="bob", successor="ann"),
         ExpireWorker(worker="w1", incarnation=1),
@@ -113,6 +115,7 @@ async def longest_steps(size: int) -> dict[tuple[int, str], int]:
 async def test_no_step_of_an_entry_grows_with_the_site(monkeypatch):
     monkeypatch.setattr(limits, "ROWS_PER_SLICE", 5)
     monkeypatch.setattr(limits, "SLICES_AT_ONCE", 1)
+    monkeypatch.setattr("titan.fsm.security.former.FORMER_SCOPES_KEPT", 0)
     await longest_steps(SMALL)  # fills caches
     small, large = await longest_steps(SMALL), await longest_steps(LARGE)
     growth = {case: large[case] - small[case] for case in large}

@@ -38,7 +38,7 @@ from titan.limits import (
     TROUBLES_MAX,
 )
 from titan.spec.manifest import why_not_manifest
-from titan.spec.namespaces import plain, qualified
+from titan.spec.namespaces import namespace_of, plain, qualified
 from titan.spec.triggers import FAILED, FILES, STARTED, WEBHOOK
 from titan.spec.version_gates import Since
 
@@ -394,7 +394,7 @@ def validate_triggers(state: State) -> None:
         assert len(trigger.seen) <= most, f"{name} remembers too much"
         assert len(trigger.waiting) <= TRIGGER_WAITING_MAX, f"{name} has too much waiting"
         assert trigger.spec.on in INSIDE or not trigger.waiting, f"{name} waits for nothing"
-        is_heard = name in state.listening.get(trigger.spec.on, ())
+        is_heard = name in state.listening.get((namespace_of(name), trigger.spec.on), ())
         assert is_heard is (trigger.spec.on in INSIDE), f"{name} hears of nothing"
         assert len(trigger.events) <= TRIGGER_EVENTS_KEPT, f"{name} shows too much"
         assert len(trigger.rejected) <= TRIGGER_REJECTIONS_KEPT, f"{name} has too many rejections"

@@ -190,6 +190,7 @@ class RecordLogin(ClientCommand, frozen=True, kw_only=True, tag="security.login"
 class AddAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.access"):
     """Keep the digest of a token for a program or a browser."""
 
+    is_long = True
     rules = Rules(
         Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}", "for {cmd.owner}"), caller="issuer"
     )
@@ -209,6 +210,7 @@ class RevokeAccessToken(ClientCommand, frozen=True, kw_only=True, tag="security.
     """It opens nothing any more."""
 
     growth = Growth.NONE
+    is_long = True
     rules = Rules(Can.MANAGE_ACCESS, CLUSTER, Audit("token", "{cmd.id}"))
     since: ClassVar[int] = 3
     id: str

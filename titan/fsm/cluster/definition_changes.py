@@ -6,6 +6,7 @@ Owns `State.pipeline_batches`. An abandoned batch is dropped by the first change
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -16,10 +17,10 @@ from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChange
 from titan.api.pipelines import SavePipeline
 from titan.api.schedules import SetSchedule
 from titan.api.triggers import SetTriggers
-from titan.fsm.cluster.definition_plan import DryRun, revision_of, why_not_declared
+from titan.fsm.cluster.definition_plan import DryRun, revision_of, slices_of, why_not_declared
 from titan.fsm.kernel.handlers import HANDLERS, Stamp, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
-from titan.fsm.kernel.slices import Sliced, each
+from titan.fsm.kernel.slices import Sliced, count_as, each
 from titan.fsm.namespaces import generations
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.rules.namespace_capacity import limit_in, pipelines_counted_with
@@ -39,6 +40,7 @@ from titan.spec.messages import msg
 from titan.spec.namespaces import plain
 
 _PART_BYTES: Final = 4096  # charged per part, so that the byte limit also bounds their number
+_BYTES_PER_SLICE: Final = 8192  # of a part that is decoded
 _decoder = msgspec.msgpack.Decoder(tuple[Step, ...])
 _revisions_decoder = msgspec.msgpack.Decoder(dict[str, str])
 
@@ -86,13 +88,18 @@ def apply_changes(state: State, cmd: ApplyPipelineChanges, at: Stamp) -> Sliced[
     if at.namespace != DEFAULT_NAMESPACE:  # readers hide its rows from others only once it exists
         generations.begin(state, at.namespace, now_ms=at.now_ms)
     values, audited, changed = [], [], []
-    for step in cmd.steps:
+    steps = deque(cmd.steps)
+    del cmd  # Freeing the jobs of all steps at the end would stall the master.
+    while steps:
+        step = steps.popleft()
         done = _apply(state, step, at)
         values.append(done.value)
-        audited.append((step, done))
+        bare = msgspec.structs.replace(step, jobs=()) if isinstance(step, SavePipeline) else step
+        audited.append((bare, done))
         if isinstance(step, SavePipeline | SetSchedule):
             changed.append(step.name)
         yield done.events
+        yield from count_as(slices_of(step) - 1)
     yield from pipelines.after_saving(state, changed, at)
     return Applied(values, steps=tuple(audited))
 
@@ -107,6 +114,7 @@ def _joined(staged: PipelineBatch, cmd: ApplyPipelineChanges) -> Sliced[ApplyPip
     steps: list[Step] = []
     for part in staged.parts:
         steps += yield from each(_decoder.decode(part), signed)
+        yield from count_as(len(part) // _BYTES_PER_SLICE)
     steps += yield from each(cmd.steps, signed)
     revisions: dict[str, str] = {}
     for part in staged.revisions:
@@ -136,7 +144,7 @@ def _check(steps: Sequence[Step], check: Callable[[Step], object]) -> Sliced[Rej
     for step in steps:
         if isinstance(found := check(step), Rejected):
             return Rejected(found.code, f"{plain(name_of(step))[:200]}: {found.why}")
-        yield ()
+        yield from count_as(slices_of(step))
     return None
 
 

@@ -18,7 +18,7 @@ from titan.api.schedules import DeleteSchedule, SetSchedule
 from titan.api.triggers import SetTriggers
 from titan.fsm.kernel.handlers import Stamp
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.kernel.slices import Sliced, at_once
+from titan.fsm.kernel.slices import Sliced, at_once, count_as
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines.starters import why_not_startable
@@ -32,6 +32,7 @@ from titan.fsm.triggers import handlers as triggers
 from titan.limits import PIPELINE_VERSIONS_MAX
 from titan.spec.version_gates import Since
 
+_JOBS_PER_SLICE: Final = 20
 _STARTERS: Final = ("schedules", "triggers", "pipeline_schedules", "pipeline_triggers")
 
 
@@ -70,13 +71,18 @@ def _plan(state: State, steps: tuple[Step, ...]) -> Sliced[dict[str, PipelinePla
             one.code, one.problem = outcome.code, outcome.why
         else:
             one.changes += outcome
-        yield ()
+        yield from count_as(slices_of(step))
     for step in steps:
         one = plans[name_of(step)]
         if not one.code and (refusal := dry_run.why_not_finally(step)):
             one.code, one.problem = refusal.code, refusal.why
         yield ()
     return plans
+
+
+def slices_of(step: Step) -> int:
+    """Estimate the work of checking or applying a step."""
+    return 1 + (len(step.jobs) // _JOBS_PER_SLICE if isinstance(step, SavePipeline) else 0)
 
 
 def revision_of(state: State, name: str) -> str:

@@ -35,6 +35,12 @@ def each(rows: Iterable[T], visit: Callable[[T], R]) -> Sliced[list[R]]:
     return results
 
 
+def count_as(slices: int) -> Sliced[None]:
+    """End work that could not be divided, and took as long as so many slices."""
+    for _ in range(slices):
+        yield ()
+
+
 def at_once(work: Sliced[T]) -> T:
     """Run all slices of work that has no events."""
     try:

@@ -37,7 +37,7 @@ def followers(state: State, run: Run) -> Iterator[Trigger]:
 
 def key_changed(turn: Turn, key: str) -> None:
     """Queue an event for the triggers on a key that was written, deleted or has expired."""
-    if turn.state.listening.get(KEY):
+    if turn.state.listening:
         for trigger in _for(turn.state, KEY, plain(key), namespace=namespace_of(key)):
             _keep(turn, trigger, plain(key), hops=_hops_of_writer(turn))
 
@@ -49,10 +49,9 @@ def _hops_of_writer(turn: Turn) -> int:
 
 
 def _for(state: State, kind: str, name: str, *, namespace: str) -> Iterator[Trigger]:
-    for each in state.listening.get(kind, ()):
+    for each in state.listening.get((namespace, kind), ()):
         trigger = state.triggers[each]
-        is_listening = not trigger.is_paused and namespace_of(each) == namespace
-        if is_listening and fnmatchcase(name, trigger.spec.what):
+        if not trigger.is_paused and fnmatchcase(name, trigger.spec.what):
             yield trigger
 
 
@@ -75,12 +74,14 @@ def listen(state: State) -> None:
 def start_listening(state: State, trigger: Trigger) -> None:
     """Index a trigger that has been put at the end of its table. A known one keeps its place."""
     if trigger.spec.on in INSIDE:
-        state.listening.setdefault(trigger.spec.on, {})[trigger.name] = None
+        key = namespace_of(trigger.name), trigger.spec.on
+        state.listening.setdefault(key, {})[trigger.name] = None
 
 
 def stop_listening(state: State, trigger: Trigger) -> None:
     """Remove a trigger from the index."""
     if trigger.spec.on in INSIDE:
-        del state.listening[trigger.spec.on][trigger.name]
-        if not state.listening[trigger.spec.on]:
-            del state.listening[trigger.spec.on]
+        key = namespace_of(trigger.name), trigger.spec.on
+        del state.listening[key][trigger.name]
+        if not state.listening[key]:
+            del state.listening[key]

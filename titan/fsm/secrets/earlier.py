@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from titan.fsm.secrets.uses import names_of
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import OPEN
 from titan.fsm.state.secrets import EarlierValue, Secret
@@ -26,7 +27,7 @@ def after_change(state: State, key: str, old: Secret) -> tuple[EarlierValue, ...
         return ()
     is_live = {
         run.id: found
-        for run in read_only(state.runs).values()
+        for run in lookups.runs_with_services(state, namespace_of(key))
         if (found := _use(run, key)) is not None
     }
     served = {run for one in old.earlier for run in one.runs}

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import chain
 
+from titan.fsm.kernel.slices import Sliced, parts_of
 from titan.fsm.rules import authors
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Author
@@ -36,11 +38,14 @@ def delete_token(state: State, name: str) -> None:
     _keep(state, _keys(Author("", name))[1], state.trust.access.pop(name).may)
 
 
-def forget_unused(state: State) -> None:
+def forget_unused(state: State) -> Sliced[None]:
     """Call it before deletions: a request that was admitted just before one may still be in flight."""
     trust = state.trust
     if len(trust.former) >= FORMER_SCOPES_KEPT + 2 * trust.former_used:
-        used = {key for one in dict.fromkeys(_all_authors(state)) for key in _keys(one)}
+        used: set[str] = set()
+        for part in parts_of(_all_authors(state)):
+            used.update(key for author in dict.fromkeys(chain(*part)) for key in _keys(author))
+            yield ()
         trust.former = {key: may for key, may in trust.former.items() if key in used}
         trust.former_used = len(trust.former)
 
@@ -54,18 +59,19 @@ def _keep(state: State, key: str, may: tuple[Scope, ...]) -> None:
         state.trust.former[key] = may
 
 
-def _all_authors(state: State) -> Iterator[Author]:
-    """Of everything that can still start a job. A finished run can be reopened."""
+def _all_authors(state: State) -> Iterator[Iterable[Author]]:
+    """Yield the authors of each row that can still start a job. A finished run can be reopened."""
     for run in (*read_only(state.runs).values(), *(one.run for one in state.stages.values())):
-        yield from authors.in_run(run)
+        yield authors.in_run(run)
     for attempt in (*state.attempts.values(), *(a.attempt for a in state.lost_attempts.values())):
-        yield from attempt.authors
-    yield from map(authors.owner_of, state.schedules.values())
-    yield from map(authors.owner_of, state.triggers.values())
+        yield attempt.authors
+    yield from ([authors.owner_of(row)] for row in state.schedules.values())
+    yield from ([authors.owner_of(row)] for row in state.triggers.values())
     for saved in state.pipelines.values():
         for version in saved.versions.values():
-            yield from version.authors
+            yield version.authors
     for ledger in read_only(state.ledgers).values():
+        yield ()  # an empty ledger also counts toward a slice
         for record in ledger.dates.values():
             for dated in record.runs:
-                yield from dated.authors
+                yield dated.authors

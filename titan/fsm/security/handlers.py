@@ -457,7 +457,7 @@ def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Sliced[Outcome]:
         else _changed(state, at)
     )
     if isinstance(outcome, Applied):
-        former.forget_unused(state)
+        yield from former.forget_unused(state)
         former.delete_user(state, cmd.name)
         state.certificates.pop(f"client/{cmd.name}", None)
         ownership.revoke_tokens(state, cmd)
@@ -465,7 +465,7 @@ def remove_user(state: State, cmd: RemoveUser, at: Stamp) -> Sliced[Outcome]:
 
 
 @handles(AddAccessToken)
-def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
+def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Sliced[Outcome]:
     """Keep a token until it expires."""
     access = state.trust.access
     if cmd.owner not in state.trust.users:
@@ -476,7 +476,7 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
         return Rejected("invalid", problem)
     if refusal := _why_too_long(cmd.id, cmd.about, cmd.issuer):
         return refusal
-    former.forget_unused(state)
+    yield from former.forget_unused(state)
     for name in [name for name, one in access.items() if at.now_ms >= one.expires_ms]:
         former.delete_token(state, name)
     if len(access) >= ACCESS_TOKENS_MAX:
@@ -497,11 +497,11 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Outcome:
 
 
 @handles(RevokeAccessToken)
-def revoke_access_token(state: State, cmd: RevokeAccessToken, at: Stamp) -> Outcome:
+def revoke_access_token(state: State, cmd: RevokeAccessToken, at: Stamp) -> Sliced[Outcome]:
     """It opens nothing any more."""
     if cmd.id not in state.trust.access:
         return Rejected("not_found", msg("token {} not found", cmd.id))
-    former.forget_unused(state)
+    yield from former.forget_unused(state)
     former.delete_token(state, cmd.id)
     return _changed(state, at)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from itertools import islice, repeat
 from typing import Final
 
 import msgspec
@@ -30,6 +30,7 @@ from titan.spec.scopes import KEYS
 from titan.spec.version_gates import Since
 
 _COPY_ID_CHARS: Final = 12
+_JOBS_PER_ROW: Final = 20  # take as long to read as one run
 
 
 def learn_issuers(state: State) -> None:
@@ -70,12 +71,20 @@ def _work(state: State, user: str, runs: Iterable[Run]) -> Iterator[OwnedView | 
             detail += "" if row.owner == user else f", set by {row.owner}"
             detail += _whose(state, user, found)
             yield OwnedView(kind=kind, name=plain(key), namespace=namespace_of(key), detail=detail)
-    for run in runs:
-        if not is_live_run_of(user, run):
+    for run in _by_size(runs):
+        if run is None or not is_live_run_of(user, run):
             yield None
             continue
         detail = run.name + _whose(state, user, authors.in_run(run))
         yield OwnedView(kind="run", name=run.id, namespace=run.namespace, detail=detail)
+
+
+def _by_size(runs: Iterable[Run]) -> Iterator[Run | None]:
+    """Yield the runs, with padding after a large one, so that fewer share its slice."""
+    for run in runs:
+        yield run
+        if len(run.jobs) > _JOBS_PER_ROW:
+            yield from repeat(None, len(run.jobs) // _JOBS_PER_ROW)
 
 
 def _first_work(state: State, user: str, where: Callable[[str], bool]) -> Sliced[OwnedView | None]:
@@ -202,8 +211,8 @@ def _hand_over_jobs(state: State, cmd: HandOver) -> Sliced[None]:
     def succeeded(before: Authors) -> Authors:
         return tuple(_successor(state, one, cmd) if one.name == cmd.name else one for one in before)
 
-    def change_run(seen: Run) -> None:
-        if not is_live_run_of(cmd.name, seen):
+    def change_run(seen: Run | None) -> None:
+        if seen is None or not is_live_run_of(cmd.name, seen):
             return
         run = state.runs[seen.id]  # through the table, for copy-on-write snapshots
         if run.owner == cmd.name:
@@ -218,7 +227,7 @@ def _hand_over_jobs(state: State, cmd: HandOver) -> Sliced[None]:
         if attempt.authors:
             attempt.authors = succeeded(attempt.authors)
 
-    yield from each(read_only(state.runs).values(), change_run)
+    yield from each(_by_size(read_only(state.runs).values()), change_run)
     yield from each(state.attempts.values(), change_attempt)
     yield from each((lost.attempt for lost in state.lost_attempts.values()), change_attempt)
     for saved in state.pipelines.values():

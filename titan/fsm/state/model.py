@@ -562,8 +562,8 @@ class State(msgspec.Struct, kw_only=True):
     claimants: Annotated[dict[tuple[RunId, JobId], KeyClaim], Table(DERIVED, BY_ROW)] = {}
     # by namespace and key
     concurrency_keys: Annotated[dict[tuple[str, str], ConcurrencyKey], Table(DERIVED, BY_ROW)] = {}
-    # kind of event inside the cluster → triggers that wait for such
-    listening: Annotated[dict[str, dict[str, None]], Table(DERIVED, HIDDEN)] = {}
+    # namespace and kind of event inside the cluster → triggers that wait for such
+    listening: Annotated[dict[tuple[str, str], dict[str, None]], Table(DERIVED, HIDDEN)] = {}
     next_notice: int = 1
     next_order: int = 1
     history_bytes: int = 0  # the sizes of all histories
