@@ -134,13 +134,17 @@ def test_heads_in_order_agree_with_sorting_the_lanes_after_cancellations(teams: 
         )
         for _ in range(150)
     ]
+    assert not world.plan()  # parks all lanes
     queue = world.planner.queue
-    for run in rng.sample(runs, 70):
-        queue.discard(world.job(run, "a").seq)
-    lanes, found = list(queue.lanes.values())[::2], []
-    while rest := [lane for lane in lanes if lane not in found]:
-        found += map(queue.lane_of, queue.heads_in_order(rest))
-    assert found == sorted(lanes, key=queue.standing)
+    rng.shuffle(runs)
+    for part, step in enumerate((1, 2, 1, 20)):
+        for run in runs[part::5]:
+            queue.discard(world.job(run, "a").seq)
+        lanes, found = list(queue.lanes.values())[::step], []
+        for _ in range(3):  # once for each priority
+            rest = [lane for lane in lanes if lane not in found]
+            found += map(queue.lane_of, queue.heads_in_order(rest))
+        assert found == sorted(lanes, key=queue.standing)
 
 
 def test_full_workers_are_not_searched_again_until_a_job_could_use_them() -> None:

@@ -118,12 +118,9 @@ class Offers:
         if self._taken is not None and len(self._offered) <= limits.LANES_WOKEN_AT_ONCE_MAX:
             self._withdraw(self._taken)
         self._taken, queue, work = None, self._queue, self._fleet.work
-        parked = [lane for lane in self.pending if lane.parked_in is not None]
-        if len(parked) < len(self.pending):
-            self.pending = dict.fromkeys(parked)
-        ordering = len(parked) * (1 + queue.standing_work) // COMPARISONS_PER_UNIT
+        ordering = len(self.pending) * (1 + queue.standing_work) // COMPARISONS_PER_UNIT
         work.done += ordering
-        for head in queue.heads_in_order(parked):
+        for head in queue.heads_in_order(self.pending):
             lane = queue.lane_of(head)
             del self.pending[lane]
             work.done += 2 + len(self._offered) // COMPARISONS_PER_UNIT
@@ -137,7 +134,8 @@ class Offers:
                 return True
             # The next plan orders the lanes again, so that work must not use up this one.
             if self._fleet.freed or work.done - ordering >= work_max:
-                break
+                return False
+        self.pending = {lane: None for lane in self.pending if lane.parked_in is not None}
         return False
 
     def _withdraw(self, load: WorkerLoad) -> None:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
 from operator import attrgetter, le
 from typing import Final
 
+from titan import limits
 from titan.fsm.rules.shared_slots import Overlap
 from titan.fsm.state.model import Demand
 from titan.fsm.state.sharing import WindowId
@@ -157,3 +159,27 @@ class Room(dict[int, Lane]):
             if all(map(le, amounts, free)):
                 found += lanes[: bisect_right(lanes, free[-1] if free else 0, key=_LAST_AMOUNT)]
         return found
+
+
+class LaneOrder:
+    """All lanes sorted by their heads. Those that have changed move only when the order is needed."""
+
+    def __init__(self) -> None:
+        self.lanes: list[Lane] = []
+        self.changed: dict[Lane, None] = {}
+        self._heads: dict[Lane, ReadyJob] = {}  # by which they are sorted
+
+    def update(self, head_of: Callable[[Lane], ReadyJob]) -> bool:
+        """Move some of the lanes that have changed, and return whether all are in order now."""
+        for lane in list(islice(self.changed, limits.INTAKE_PER_PLAN_MAX)):
+            self.remove(lane)
+            self._heads[lane] = head_of(lane)
+            insort(self.lanes, lane, key=self._heads.__getitem__)
+        return not self.changed
+
+    def remove(self, lane: Lane) -> None:
+        """Forget a lane that has changed."""
+        del self.changed[lane]
+        if (head := self._heads.get(lane)) is not None:
+            start = bisect_left(self.lanes, head, key=self._heads.__getitem__)
+            del self.lanes[self.lanes.index(lane, start)], self._heads[lane]

@@ -9,7 +9,7 @@ jobs under a quota or a rate stand apart, in throttled lanes (`placing/throttle.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 from typing import cast
 
@@ -23,10 +23,10 @@ from titan.limits import TURNS_RERANKED_MAX
 from titan.sched.demand import Borrows, Shape, need_of
 from titan.sched.hold import JobKey
 from titan.sched.ready.fair_line import FairLine
-from titan.sched.ready.lane import NO_SERVICE, Lane, LaneKey, Limit, Standing
+from titan.sched.ready.lane import NO_SERVICE, Lane, LaneKey, LaneOrder, Limit, Standing
 from titan.sched.ready.priority_line import PriorityLine, ReadyJob
 from titan.sched.ready.turns import Flow, Turns
-from titan.sched.work import DECISION
+from titan.sched.work import COMPARISONS_PER_UNIT, DECISION
 from titan.spec.worker_policy import JobTraits
 
 
@@ -39,6 +39,7 @@ class ReadyQueue:
         self._race: list[tuple[ReadyJob, int, Lane]] = []  # heads of lanes that are not parked
         self._shapes: dict[Shape, int] = {}  # how many lanes have each
         self._lane_count = 0
+        self._order = LaneOrder()
         self.flow: Flow = ("", "", "")  # of all jobs, while there are no `turns`
         self.turns: Turns | None = None  # all below is empty without them
         self.fair_race = FairRace()
@@ -84,6 +85,7 @@ class ReadyQueue:
         is_first = lane.line.add(entry)
         lane.size += 1
         lane.known_head, lane.has_changed = None, True
+        self._order.changed[lane] = None
         self._where[entry.seq] = (entry, lane)
         if self.turns is not None:
             self.turns.team_of(entry.run).ready += 1
@@ -102,6 +104,7 @@ class ReadyQueue:
             self._has_left(entry, lane)
         lane.size -= 1
         lane.known_head, lane.has_changed = None, True
+        self._order.changed[lane] = None
         if lane.behind:
             self._let_go_on(lane)  # the job may have been the one to which they left a place
         if lane.size == 0:
@@ -151,15 +154,21 @@ class ReadyQueue:
         """Return the key by which the lane compares with others. The lowest goes first."""
         return ((), self.head(lane)) if self.turns is None else lane.standing()
 
-    def heads_in_order(self, lanes: list[Lane]) -> Iterator[ReadyJob]:
-        """Yield the heads by their standing, during which no job may come or go.
+    def heads_in_order(self, lanes: Collection[Lane]) -> Iterator[ReadyJob]:
+        """Yield the heads of those lanes that are parked, by standing. No job may come or go meanwhile.
 
         Under fair share it ends after the highest priority, whose entries may all have been stale.
         """
-        if self.turns is not None and lanes:
-            yield from FairLine.in_order(cast("list[FairLine]", [lane.line for lane in lanes]))
+        is_many = len(lanes) * COMPARISONS_PER_UNIT > len(self.lanes)
+        if self.turns is None and is_many and self._order.update(self.head):
+            wanted = filter(lanes.__contains__, self._order.lanes)
+            yield from (self.head(lane) for lane in wanted if lane.parked_in is not None)
             return
-        heads = [lane.known_head or self.head(lane) for lane in lanes]
+        parked = [lane for lane in lanes if lane.parked_in is not None]
+        if self.turns is not None and parked:
+            yield from FairLine.in_order(cast("list[FairLine]", [lane.line for lane in parked]))
+            return
+        heads = list(map(self.head, parked))
         heapq.heapify(heads)
         while heads:
             yield heapq.heappop(heads)
@@ -338,6 +347,7 @@ class ReadyQueue:
         return lane
 
     def _close(self, lane: Lane) -> None:
+        self._order.remove(lane)
         if self.turns is not None:
             lane.line.keep(lambda _: False)  # its accounts stop waiting
             lane.line = PriorityLine()  # the other refers back to the lane
