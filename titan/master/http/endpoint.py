@@ -140,10 +140,15 @@ def _check_text(request: web.Request) -> None:
         raise UserError("the percent-encoded URL is not valid UTF-8") from None
 
 
+@functools.cache
+def _repeatable(query: type[msgspec.Struct]) -> frozenset[str]:
+    fields = msgspec.structs.fields(query)  # evaluates all annotations again at each call
+    return frozenset(field.name for field in fields if isinstance(field.default, tuple))
+
+
 def _given(request: web.Request, query: type[msgspec.Struct]) -> dict[str, Any]:
     """The query string; what may be there several times, as a list."""
-    several = {one.name for one in msgspec.structs.fields(query) if isinstance(one.default, tuple)}
-    asked = request.query
+    several, asked = _repeatable(query), request.query
     for name in asked:
         if name not in several and len(asked.getall(name)) > 1:
             raise UserError(f"query string: duplicate parameter {name[:100]!r}")

@@ -253,7 +253,7 @@ def _with_gap(api: Api, response: _Response) -> _Response:
 
 def _labelled(api: Api, request: web.Request, response: web.Response) -> web.Response:
     """Say how far this master is, and spare the body when the caller has it already."""
-    response.headers["X-Titan-Index"] = str(api.state.index)
+    response.headers["X-Titan-Index"] = str(api.gateway.replica.state.index)
     response.headers["X-Titan-Age-Ms"] = str(api.gateway.forwarding.age_ms)
     if request.method != "GET":
         return response

@@ -24,7 +24,7 @@ Query parameters:
   kind: Filter by object type.
   label: Filter by `key` or `key=value`. Repeat to require several.
   length: Return only this many bytes from the start.
-  limit: Maximum number of items.
+  limit: Maximum number of items. A list treats a value below 1 as 1, and not as unlimited.
   allow_two_writers: Accept that the volume's last writer may still be running on an offline worker.
   listen: Address at which Caddy listens.
   marks: Keep the marks that distinguish stderr from stdout.
