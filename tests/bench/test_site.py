@@ -1,32 +1,40 @@
 """No step of a query, a leader service or a leader's start grows with the number of runs.
 
-Queries and services are found automatically, so a new pass over all runs fails this test.
+Queries and services are found automatically, so a new pass over all runs, pipelines or workers fails
+these tests. They count lines of Python, so they do not see a table that is copied or sorted in C.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
+import re
 import sys
 import types
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 from msgspec.msgpack import encode
 
+import titan.master
 from bench.titan.site import Site, open_site
 from tests.sched.world import World, job
 from titan import limits
 from titan.api.activity import SearchJobs, SearchRuns
 from titan.api.attention import GetAttention
-from titan.api.jobs import GetJob
+from titan.api.blockers import ListDeadlocks
+from titan.api.jobs import GetJob, ListJobs
 from titan.api.names import MatchName
 from titan.api.pipelines import ListPipelines
+from titan.api.queries import KINDS
 from titan.api.repairs import PlanRepair, Repair
-from titan.api.runs import CancelRun, ListRuns
+from titan.api.runs import CancelRun, ListRuns, SubmitRun
 from titan.api.schedules import ListSchedules
+from titan.api.services import DeployServices, GetService
 from titan.api.triggers import ListTriggers, SetTriggers
 from titan.api.usage import GetUsage
 from titan.errors import NotFound, UserError
@@ -45,15 +53,51 @@ from titan.master.leader.fleet_status import FleetWatch
 from titan.master.leader.services import LeaderService, running
 from titan.sched.planner import Planner
 from titan.security.permissions import EVERYBODY
+from titan.spec.budgets import BudgetSpec
+from titan.spec.model import Call, JobSpec
 from titan.wire.messages import AskFleet, Read
 
 ARGUMENTS = {"run": run_id_of(1), "job": "a", "name": "task0", "limit": 5, "step_ms": 2**50}
+AGENT, DEPLOY, CALL, UNSERVED = (run_id_of(10**6 + number) for number in range(4))
+OWN_ARGUMENTS = {
+    **{kind: {"name": "p0"} for kind in ("GetPipeline", "GetSchedule", "GetScheduledRuns")},
+    **{kind: {"name": "web"} for kind in ("GetService", "GetServiceStatus")},
+    "GetAgentRun": {"agent_run_id": "agent"},
+    "GetBudget": {"budget": "agent"},
+    "GetCall": {"run": CALL},
+    "GetDeploy": {"run": DEPLOY},
+    "GetGate": {"gate": "ask"},
+    "GetTrigger": {"name": "p0.input"},
+    "TryTrigger": {"name": "p0.input", "event": b"{}"},
+    "PlanRepair": {"repair": Repair(dates="2020-01-01")},
+}
+# These need a cluster with its own authority or a join secret, and read only its trust settings.
+ABSENT_SERVICES = {"CaRotation", "JoinSecretPublisher"}
+# The remaining passes over a table in one step, with the most lines that they take for each row.
+PER_PIPELINE = {
+    # They filter or count the names.
+    **dict.fromkeys(("ListPipelines", "ListSchedules", "ListTriggers", "FileTriggers"), 6),
+    **dict.fromkeys(("ListPipelineSummaries", "ListNamespaces", "/metrics"), 12),
+    "ListOwned": 40,
+    "PlanRepair": 40,  # it joins the findings of its slices, or suggests a similar name
+}
+PER_WORKER = {
+    # They group the workers once, if a job fits none of the first.
+    **dict.fromkeys(
+        ("ListJobs", "SearchRuns", "GetActivity", "ListServices", "GetServiceStatus"), 25
+    ),
+    **dict.fromkeys(("GetAttention", "/metrics"), 40),
+    **dict.fromkeys(("ListExits", "GetDeploy", "ReplicaController"), 12),
+    "/fleet": 25,
+    "a leader's start": 20,
+}
 # These take other paths than the generated examples, which find what they want at once.
 SEARCHES = (
     ListRuns(name="none"), GetJob(job="none"), SearchJobs(word="a"), MatchName(text="a"),
     SearchRuns(words=("task1",), offset=3, limit=5), ListRuns(before=run_id_of(5), limit=5),
     PlanRepair(repair=Repair(pipeline="task0")), PlanRepair(repair=Repair(pipeline="none")),
-    PlanRepair(repair=Repair(runs=(run_id_of(1),), action="cancel")),
+    PlanRepair(repair=Repair(runs=(run_id_of(1),), action="cancel")), ListJobs(run=UNSERVED),
+    PlanRepair(repair=Repair(pipeline="p0", dates="2020-01-01")), GetService(name="none"),
 )  # fmt: skip
 
 
@@ -69,6 +113,27 @@ async def site(tmp_path, monkeypatch):
         yield opened
 
 
+@pytest.fixture
+async def varied_site(site, monkeypatch):
+    """A site in which the examples find what they ask for."""
+    monkeypatch.setattr(limits, "CALENDARS_PER_TURN", 2)
+    monkeypatch.setattr("titan.fsm.jobs.reasons._LARGE_FLEET", 2)
+    monkeypatch.setattr("titan.fsm.queries.overview.OVERVIEW_WORKERS_MAX", 2)
+    gate = JobSpec(id="ask", type="gate")
+    service = job("web", type="service", requirement=("NONE",))
+    large = tuple(job(f"j{n}", resources={"memory_mb": 10**6 + n}) for n in range(20))
+    commands = (
+        SubmitRun(
+            run=AGENT, name="agent", jobs=(gate,), agent_run_id="agent", budget=BudgetSpec(jobs=9)
+        ),
+        DeployServices(run=DEPLOY, name="web", jobs=(service,), wait_ms=3_600_000, action="deploy"),
+        SubmitRun(run=CALL, name="call", jobs=(JobSpec(id="f", call=Call("m", "f")),)),
+        SubmitRun(run=UNSERVED, name="large", jobs=large),
+    )
+    await site.commit((0, command) for command in commands)
+    return site
+
+
 @types.coroutine
 def longest_step(work):
     """Await the coroutine, and return the most lines that it executed between two waits."""
@@ -81,11 +146,15 @@ def longest_step(work):
     with contextlib.suppress(StopIteration, NotFound, UserError):
         while True:
             steps.append(0)
+            collects = gc.isenabled()
+            gc.disable()  # finalizers would be counted
             sys.settrace(count)
             try:
                 awaited = work.send(None)
             finally:
                 sys.settrace(before)
+                if collects:
+                    gc.enable()
             yield awaited
     return max(steps)
 
@@ -99,7 +168,7 @@ def example(kind):
         elif field.required:
             empty = getattr(field.type, "__supertype__", field.type)
             fields[field.name] = example(empty) if hasattr(empty, "__struct_fields__") else empty()
-    return kind(**fields)
+    return kind(**fields | OWN_ARGUMENTS.get(kind.__name__, {}))
 
 
 async def longest_steps(site: Site) -> dict[str, int]:
@@ -122,13 +191,71 @@ async def longest_steps(site: Site) -> dict[str, int]:
     return {name: await longest_step(work()) for name, work in works.items()}
 
 
-async def test_no_step_grows_with_the_runs(site):
+async def check_growth(site: Site, grow, *, rows: int, allowed: dict[str, int]) -> None:
+    """Fail if a step takes too many lines for each of the rows that `grow` adds."""
     await longest_steps(site)  # fills caches
     small = await longest_steps(site)
-    await site.add_runs(range(100, 900), sizes=1)
+    await grow()
     large = await longest_steps(site)
-    growth = {name: large[name] - small[name] for name in large}
-    assert not {name: lines for name, lines in growth.items() if lines >= 800}
+    growth = [(name.partition("(")[0], large[name] - small[name]) for name in large]
+    too_long = [
+        (name, lines) for name, lines in growth if lines >= 800 + rows * allowed.get(name, 0)
+    ]
+    assert not too_long, str(too_long)
+
+
+async def test_every_query_and_leader_service_is_measured(varied_site):
+    assert set(KINDS) == {*views._READERS, GetUsage}
+    refused = set(views._READERS)  # a refusal could hide a loop
+    for query in map(example, views._READERS):
+        with contextlib.suppress(NotFound, UserError):
+            views.read(seen_from(varied_site.term.state, ""), query)
+            refused.remove(type(query))
+    assert refused == {GetService}  # no replica runs
+    source = "".join(path.read_text() for path in Path(titan.master.__file__).parent.rglob("*.py"))
+    services = varied_site.master._leader_services(varied_site.term)
+    measured = {type(service).__name__ for service in services}
+    assert set(re.findall(r"class (\w+)\(LeaderService\)", source)) - measured == ABSENT_SERVICES
+
+
+async def test_no_step_grows_with_the_runs(varied_site):
+    grow = partial(varied_site.add_runs, range(100, 900), sizes=1)
+    await check_growth(varied_site, grow, rows=800, allowed={})
+
+
+async def test_only_the_listed_steps_grow_with_the_pipelines(varied_site):
+    await varied_site.add_pipelines(range(2, 60))
+    grow = partial(varied_site.add_pipelines, range(60, 310))
+    await check_growth(varied_site, grow, rows=250, allowed=PER_PIPELINE)
+
+
+async def test_only_the_listed_steps_grow_with_the_workers(varied_site):
+    await varied_site.add_workers(60)  # they take all jobs, so that only the fleet grows
+    grow = partial(varied_site.add_workers, 310)
+    await check_growth(varied_site, grow, rows=250, allowed=PER_WORKER)
+
+
+async def test_a_search_for_deadlocks_reads_the_attempts_in_slices(site):
+    await site.add_runs(range(100, 400), sizes=1)
+    search = partial(Reading(site.master.history, "").answer, ListDeadlocks())
+    lines = await longest_step(search())
+    await site.add_workers(45)
+    assert len(site.term.state.attempts) == 400
+    assert await longest_step(search()) < lines + 400
+
+
+def test_a_large_fleet_gives_the_reasons_that_a_search_of_all_workers_gives(monkeypatch):
+    world = World()
+    for number in range(103):
+        world.join(f"w{number}", mem=10 if number < 101 else 20)
+    world.set_mode(world.join("closed", mem=30, tags=("GENERAL", "RARE")), "cordoned")
+    sized = (job(f"j{mem}", resources={"mem": mem}) for mem in (10, 20, 30))
+    query = ListJobs(
+        run=world.submit(*sized, job("rare", requirement=("RARE",)), job("n", nodes=2))
+    )
+    sampled = views.read(world.state, query)
+    monkeypatch.setattr("titan.fsm.jobs.reasons._LARGE_FLEET", 1000)
+    assert sampled == views.read(world.state, query)
 
 
 async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(site, monkeypatch):
@@ -196,7 +323,9 @@ async def test_a_search_of_a_list_is_paged_within_its_namespace(site, kind):
 
 
 @pytest.mark.parametrize("namespace", ["default", "team1"])
-async def test_answers_in_slices_equal_those_of_one_step(site, namespace):
+async def test_answers_in_slices_equal_those_of_one_step(varied_site, namespace):
+    site = varied_site
+    await site.add_pipelines(range(2, 12))
     await site.add_workers(2)
     await site.end_jobs(3)
     await site.commit((number, CancelRun(run=run_id_of(number + 1))) for number in range(90, 95))

@@ -26,7 +26,7 @@ from titan.fsm.blockers.graph import (
 )
 from titan.fsm.budgets import debits
 from titan.fsm.rules.retry_policy import decode_spec
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import State
 from titan.ids import JobId, RunId
 from titan.spec.model import DEFAULT_TIMEOUT_MS
 from titan.spec.namespaces import plain
@@ -45,17 +45,18 @@ class Deadlock(NamedTuple):
 
 def list_deadlocks(state: State, _: ListDeadlocks) -> list[DeadlockView]:
     """Answers `ListDeadlocks`."""
-    return list(chain.from_iterable(find_deadlocks(lambda: state, among=state.runs.values())))
+    starts = suspects(state, among=state.runs.values(), attempts=state.attempts.values())
+    return list(chain.from_iterable(find_deadlocks(lambda: state, starts=deque(starts))))
 
 
 def find_deadlocks(
-    current: Callable[[], State], *, among: Iterable[Run]
+    current: Callable[[], State], *, starts: deque[Node]
 ) -> Iterator[list[DeadlockView]]:
     """Yield the deadlocks of one part of the search at a time. Entries may be applied in between.
 
-    `among` includes all runs with suspended tasks.
+    It uses up `starts`, which are the `suspects`.
     """
-    starts, steps_left = deque(suspects(current(), among=among)), limits.CIRCLE_STEPS_MAX
+    steps_left = limits.CIRCLE_STEPS_MAX
     known: set[tuple[RunId, JobId]] = set()
     while starts and steps_left > 0:
         state = current()

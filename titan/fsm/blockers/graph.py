@@ -181,13 +181,14 @@ def _is_awaited(run: Run, service: Job) -> bool:
     )
 
 
-def suspects(state: State, *, among: Iterable[Run]) -> Iterator[Node]:
+def suspects(state: State, *, among: Iterable[Run], attempts: Iterable[Attempt]) -> Iterator[Node]:
     """Nodes of which every cycle has at least one: contended keys and locks, waiting tasks, and
-    services that end with their run. `among` includes all runs with suspended tasks."""
+    services that end with their run. `among` includes all runs with suspended tasks, and `attempts`
+    all that have lent their slot, or have claims or a port."""
     for (namespace, name), key in state.concurrency_keys.items():
         if key.lines:
             yield Node(KEY, namespace, name)
-    for attempt in state.attempts.values():
+    for attempt in attempts:
         if (
             attempt.lent is not None
             or attempt.claims

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from datetime import UTC, datetime
-from itertools import islice
+from functools import cached_property
+from itertools import chain, islice
 
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.pauses import pause_words
@@ -137,8 +137,37 @@ class Reasons:
     def _worker(self, run: Run, job: Job) -> str:
         key = job.demand, traits_of(run, job), job.nodes
         if key not in self._by_demand:
-            self._by_demand[key] = _missing(self.state, *key)
+            self._by_demand[key] = _missing(self.state, *key, capable=self._capable(*key))
         return self._by_demand[key]
+
+    def _capable(self, demand: Demand, traits: JobTraits, nodes: int) -> list[Worker]:
+        """Return the open workers with the tags, or in a large fleet a sample that stands for them."""
+        workers = self.state.workers.values()
+        if len(workers) <= _LARGE_FLEET or self.state.version < Since.LARGE_SITES:
+            return [worker for worker in workers if _is_open_for(worker, demand)]
+
+        def could_run(worker: Worker) -> bool:
+            has_host = nodes == 1 or bool(worker.host)
+            return has_host and allows(worker, traits) and _could_ever_fit(worker, demand)
+
+        # A list of jobs cannot search thousands of workers for each row, as `titan why` does for one.
+        wanted = max(nodes, _WORKERS_SAMPLED)
+        first = (worker for worker in islice(workers, _LARGE_FLEET) if _is_open_for(worker, demand))
+        if len(sample := list(islice(filter(could_run, first), wanted))) == wanted:
+            return sample
+        kinds = [alike for alike in self._kinds if _is_open_for(alike[0], demand)]
+        able = chain.from_iterable(alike for alike in kinds if could_run(alike[0]))
+        return list(islice(able, wanted)) or [alike[0] for alike in kinds]
+
+    @cached_property
+    def _kinds(self) -> list[list[Worker]]:
+        """The workers, grouped by everything that decides which jobs they could run when idle."""
+        kinds: dict[object, list[Worker]] = {}
+        for worker in self.state.workers.values():
+            offer = worker.capabilities, worker.slots, *sorted(worker.resources.items())
+            terms = worker.online, worker.mode, worker.policy, worker.reads, bool(worker.host)
+            kinds.setdefault((offer, terms), []).append(worker)
+        return list(kinds.values())
 
 
 def _parents(run: Run, job: Job) -> str:
@@ -177,17 +206,11 @@ def _held(job: Job, *, now_ms: int) -> str:
     return f"retry {job.retries_used} of {retries} at {until}, after: {job.reason}"
 
 
-def _missing(state: State, demand: Demand, traits: JobTraits, nodes: int) -> str:
+def _missing(
+    state: State, demand: Demand, traits: JobTraits, nodes: int, *, capable: list[Worker]
+) -> str:
     """What keeps every worker from taking a job that asks for this."""
     tags = " and ".join(demand.requirement)
-    is_large = len(state.workers) > _LARGE_FLEET and state.version >= Since.LARGE_SITES
-    # A list of jobs cannot search thousands of workers for each row, as `titan why` does for one.
-    able = (
-        worker
-        for worker in (_open_workers(state, demand) if is_large and nodes == 1 else ())
-        if allows(worker, traits) and _could_ever_fit(worker, demand)
-    )
-    capable = list(islice(able, _WORKERS_SAMPLED)) or list(_open_workers(state, demand))
     if nodes > 1:
         found = sum(_could_run_rank(worker, demand, traits) for worker in capable)
         if found < nodes:
@@ -214,14 +237,9 @@ def _missing(state: State, demand: Demand, traits: JobTraits, nodes: int) -> str
     return msg("waiting for a slot")
 
 
-def _open_workers(state: State, demand: Demand) -> Iterator[Worker]:
-    return (
-        worker
-        for worker in state.workers.values()
-        if worker.online
-        and worker.mode == "open"
-        and all(tag in worker.capabilities for tag in demand.requirement)
-    )
+def _is_open_for(worker: Worker, demand: Demand) -> bool:
+    is_open = worker.online and worker.mode == "open"
+    return is_open and all(map(worker.capabilities.__contains__, demand.requirement))
 
 
 def _is_passed_over(state: State, capable: list[Worker], demand: Demand) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
@@ -9,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from titan import limits
 from titan.api.activity import SearchRuns
 from titan.api.backfills import query_by_day
 from titan.api.fanouts import CALLS
@@ -32,6 +34,7 @@ from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.results.callers import tasks_above
 from titan.fsm.rules import fan_outs
 from titan.fsm.rules.origin import wanted_parameters
+from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId, RunId
 from titan.limits import BACKFILL_TIMES_MAX, REPAIR_RUNS_MAX
@@ -43,6 +46,7 @@ from titan.spec.problems import did_you_mean
 from titan.spec.timetable import date_at, times_on
 
 _SHOWN_MAX: Final = 3
+_TIMES_PER_CALENDAR: Final = 4  # finding so many costs about as much as parsing a calendar
 
 
 def latest_version(state: State, run: Run) -> int:
@@ -51,7 +55,10 @@ def latest_version(state: State, run: Run) -> int:
     return 0 if saved is None else saved.latest.number
 
 
-def plan_repair(state: State, query: PlanRepair) -> RepairView:
+def plan_repair(
+    state: State, query: PlanRepair, *, gone: list[RunRepair] | None = None
+) -> RepairView:
+    """Preview a repair. A caller that has collected the `forgotten` dates passes them as `gone`."""
     repair = query.repair
     if repair.latest and repair.action != "rerun":
         raise UserError(f"only a rerun can take the latest version, not {repair.action}")
@@ -90,7 +97,10 @@ def plan_repair(state: State, query: PlanRepair) -> RepairView:
         for name in dict.fromkeys(repair.runs)
         if name not in state.runs
     ]
-    gone = list(forgotten(state, repair))
+    if gone is None:
+        gone, names = [], names_with_dates(state, repair)
+        while names:
+            gone += forgotten(state, repair, names=names)
     found += [one for one in gone if one.refused][:REPAIR_RUNS_MAX]
     left_out += [one for one in gone if not one.refused]
     return RepairView(
@@ -302,15 +312,33 @@ def _jobs(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
     return tuple([name for names in found.values() for name in names])
 
 
-def forgotten(state: State, repair: Repair) -> Iterator[RunRepair]:
-    """Yield a refusal for each failure that only the ledger remembers. Dates without any result share one
-    entry, which has no run: they may have failed too."""
+def names_with_dates(state: State, repair: Repair) -> deque[str]:
+    """Return the schedules and pipelines that may have `forgotten` dates which the repair selects."""
     is_narrowed = repair.runs or repair.labels or repair.parameters
     if not repair.dates or repair.action == "cancel" or is_narrowed:
-        return
+        return deque()
     if repair.since_ms or repair.until_ms or repair.state.upper() not in ("", "FAILED"):
-        return
-    for name, pipeline, times in _times(state, repair):
+        return deque()
+    if not repair.pipeline:
+        return deque(dict.fromkeys((*state.schedules, *map(plain, state.ledgers))))
+    names = deque(lookups.schedules(state).of(repair.pipeline))
+    if repair.pipeline in state.ledgers and repair.pipeline not in state.schedules:
+        names.append(repair.pipeline)
+    return names
+
+
+def forgotten(state: State, repair: Repair, *, names: deque[str]) -> Iterator[RunRepair]:
+    """Yield a refusal for each failure that only the ledger remembers. Dates without any result share one
+    entry, which has no run: they may have failed too.
+
+    It takes as many of the `names` as fit into one turn of the event loop.
+    """
+    work = 0
+    while names and work < limits.CALENDARS_PER_TURN:
+        name = names.popleft()
+        pipeline = state.schedules[name].pipeline if name in state.schedules else name
+        times = _times(state, name, dates=repair.dates)
+        work += 1 + len(times) // _TIMES_PER_CALENDAR
         remedy = f"use `titan schedules backfill {name} --dates"
         for one in times:
             if one.state == RunState.FAILED.value and one.run not in state.runs:
@@ -324,19 +352,16 @@ def forgotten(state: State, repair: Repair) -> Iterator[RunRepair]:
             yield RunRepair(run=RunId(""), name=pipeline, date=dates, why=why)
 
 
-def _times(state: State, repair: Repair) -> Iterator[tuple[str, str, list[ScheduledRun]]]:
-    """Yield each name that can be backfilled, with its pipeline and its past times on the dates."""
-    for schedule in state.schedules.values():
-        if repair.pipeline in ("", schedule.pipeline):
-            with suppress(ValueError):  # this master cannot fire it either
-                calendar = Calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
-                each = (at for one in ranges_of(repair.dates) for at in times_on(calendar, *one))
-                past = {at for at in islice(each, BACKFILL_TIMES_MAX) if at <= state.now_ms}
-                times = tuple((at, date_at(calendar, at)) for at in sorted(past))
-                query = GetScheduledRuns(name=schedule.name, times=times)
-                yield schedule.name, schedule.pipeline, scheduled_runs(state, query)
-    for name in map(plain, state.ledgers):
-        is_free = name not in state.schedules and repair.pipeline in ("", name)
-        if is_free and needs.starting_trigger(state, name):
-            with suppress(UserError):  # too many dates
-                yield name, name, scheduled_runs(state, query_by_day(name, repair.dates))
+def _times(state: State, name: str, *, dates: str) -> list[ScheduledRun]:
+    """Return the past times on these dates, if the schedule or pipeline can be backfilled."""
+    if (schedule := state.schedules.get(name)) is not None:
+        with suppress(ValueError):  # this master cannot fire it either
+            calendar = Calendar(schedule.spec.cron, timezone=schedule.spec.timezone)
+            each = (at for one in ranges_of(dates) for at in times_on(calendar, *one))
+            past = {at for at in islice(each, BACKFILL_TIMES_MAX) if at <= state.now_ms}
+            times = tuple((at, date_at(calendar, at)) for at in sorted(past))
+            return scheduled_runs(state, GetScheduledRuns(name=name, times=times))
+    elif needs.starting_trigger(state, name):
+        with suppress(UserError):  # too many dates
+            return scheduled_runs(state, query_by_day(name, dates))
+    return []

@@ -13,11 +13,11 @@ from titan import limits
 from titan.api.blockers import BreakDeadlock, DeadlockView
 from titan.api.channels import NoteTrouble
 from titan.fsm.blockers.deadlocks import Deadlock, deadlocks_in
-from titan.fsm.blockers.graph import KEY, Node, WaitGraph, node_of, suspects
+from titan.fsm.blockers.graph import KEY, Node, WaitGraph, node_of
 from titan.fsm.channels.telling import key_of, wanted_for_run
 from titan.fsm.kernel.outcomes import Applied
 from titan.master.leader.services import LeaderService
-from titan.master.process.slices import runs_where
+from titan.master.process.slices import runs_where, suspects_of
 from titan.spec.notify import DEADLOCK
 from titan.spec.version_gates import Since
 
@@ -46,7 +46,8 @@ class DeadlockMonitor(LeaderService):
         if self.term.state.version < Since.DEADLOCKS:
             return
         runs = await runs_where(self.term.state, attrgetter("suspended"))
-        starts = list(suspects(self.term.state, among=runs))
+        attempts = self.term.state.attempts.values()
+        starts = await suspects_of(lambda: self.term.state, among=runs, attempts=attempts)
         await asyncio.sleep(0)
         now_ms, before = self.now_ms(), self._seen
         found = {node_of(one.view.run, one.view.job): one for one in self._search(starts)}

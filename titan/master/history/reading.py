@@ -6,6 +6,7 @@ are read in slices, during which they may progress.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import heapq
 import sys
@@ -14,7 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from functools import partial
 from itertools import groupby, islice
 from operator import attrgetter, itemgetter
-from typing import Any, Final, NamedTuple, TypeVar, cast
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -38,7 +39,7 @@ from titan.api.files import GetOutputs
 from titan.api.jobs import GetJob, GetOutput
 from titan.api.mutations import CountDead, ListDead
 from titan.api.names import MatchName
-from titan.api.repairs import PlanRepair, Repair, RepairView
+from titan.api.repairs import PlanRepair, Repair, RepairView, RunRepair
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetScheduledRuns
 from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions
@@ -59,6 +60,7 @@ from titan.fsm.dates.timeline import calendar_of, dates_around
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.mutations.views import page
 from titan.fsm.namespaces.reading import among, seen_from
+from titan.fsm.queries import repairs
 from titan.fsm.queries.repairs import latest_version, may_match, runs_for_plan, search_of
 from titan.fsm.queries.views import NEEDED_RUNS, SCANS, listed_runs, read, run_view, worker_view
 from titan.fsm.rules.durations import is_good
@@ -283,10 +285,7 @@ class Reading:
             return await self._scan(query)
         if type(query) in _SLICED:
             return await _SLICED[type(query)](self, query)
-        return await self._among(query, _where(lambda run: NEEDED_RUNS[type(query)](run, query)))
-
-    async def _among(self, query: Query, select: _Select) -> Any:
-        runs = await self._search_memory(select)
+        runs = await self._search_memory(_where(lambda run: NEEDED_RUNS[type(query)](run, query)))
         return read(among(self.state, runs[::-1]), query)
 
     async def _search_memory(self, select: _Select, *, enough: int = sys.maxsize) -> list[Run]:
@@ -312,7 +311,8 @@ class Reading:
 
     async def _deadlocks(self, _query: ListDeadlocks) -> list[DeadlockView]:
         runs = await self._search_memory(_where(attrgetter("suspended")))
-        return await deadlocks_of(lambda: self.state, among=runs[::-1])
+        attempts = self.whole.attempts.values()
+        return await deadlocks_of(lambda: self.state, among=runs[::-1], attempts=attempts)
 
     async def _workers(self, _query: ListWorkers) -> list[WorkerView]:
         views: list[WorkerView] = []
@@ -689,21 +689,22 @@ class Reading:
         older = [named] if named is not None and newest.get(named.name) is not named else []
         return read(among(self.state, older + runs[::-1]), query)
 
-    async def _repair_in_memory(self, query: PlanRepair) -> Any:
-        return await self._among(query, partial(runs_for_plan, repair=query.repair))
+    async def _repair_in_memory(self, query: PlanRepair) -> RepairView:
+        runs = (await self._search_memory(partial(runs_for_plan, repair=query.repair)))[::-1]
+        return await _plan_repair(query, current=lambda: among(self.state, runs))
 
     async def _repair(self, query: PlanRepair) -> RepairView:
         repair = query.repair
         search = search_of(repair)
         if not repair.runs and (repair.action == "cancel" or search == SearchRuns()):
             with contextlib.suppress(NotFound):
-                return cast("RepairView", await self._repair_in_memory(query))
+                return await self._repair_in_memory(query)
         selection = await self._selection(partial(runs_for_plan, repair=repair))
         expired = await self._select(selection, repair)
         unknown = (one for one in repair.runs if not (self._is_live(one) or one in selection.found))
         if selection.gap and (repair.dates or any(unknown)):
             raise Unavailable(f"cannot tell which runs to repair: {selection.gap}")
-        plan: RepairView = read(self._seen(selection), query)
+        plan = await _plan_repair(query, current=lambda: self._seen(selection))
         if expired and not self.gap:
             self.gap = (
                 f"{expired} more runs match, but cannot be repaired: their files have expired"
@@ -799,6 +800,17 @@ _ACROSS_RUNS: Final[_Methods] = {
     SearchJobs: Reading._jobs,
     PlanRepair: Reading._repair,
 }
+
+
+async def _plan_repair(query: PlanRepair, *, current: Callable[[], State]) -> RepairView:
+    state, gone = current(), list[RunRepair]()
+    names = repairs.names_with_dates(state, query.repair)
+    while names:
+        gone += repairs.forgotten(state, query.repair, names=names)
+        if names:
+            await asyncio.sleep(0)
+            state = current()
+    return repairs.plan_repair(state, query, gone=gone)
 
 
 def _where(is_wanted: Callable[[Run], object]) -> _Select:

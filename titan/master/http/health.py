@@ -171,7 +171,8 @@ class Operations:
 
         state = self.replica.state
         totals = await totals_of(state)
-        for deadlock in await deadlocks_of(lambda: state, among=totals.with_suspended):
+        runs, attempts = totals.with_suspended, state.attempts.values()
+        for deadlock in await deadlocks_of(lambda: state, among=runs, attempts=attempts):
             totals.deadlocks[state.runs[deadlock.run].namespace] += 1
         texts = [visible(self._of_state(totals) + await attention_text(self.leadership.current))]
         series = in_slices(self.jobs.pipeline_series(), size=limits.METRIC_SERIES_PER_TURN)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
 from itertools import islice
 from typing import Final, TypeVar, cast
@@ -12,8 +13,9 @@ from titan.api.blockers import DeadlockView
 from titan.fsm.activity.scan import still_kept
 from titan.fsm.activity.totals import Totals
 from titan.fsm.blockers.deadlocks import find_deadlocks
+from titan.fsm.blockers.graph import Node, suspects
 from titan.fsm.kernel.slices import Sliced
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import Attempt, Run, State
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -69,8 +71,23 @@ async def totals_of(state: State) -> Totals:
     return totals
 
 
-async def deadlocks_of(current: Callable[[], State], *, among: Iterable[Run]) -> list[DeadlockView]:
+async def suspects_of(
+    current: Callable[[], State], *, among: Iterable[Run], attempts: Iterable[Attempt]
+) -> list[Node]:
+    """Find where a search for deadlocks begins, reading the whole state's `attempts` in slices."""
+    found: list[Attempt] = []
+    async for part in in_slices(list(attempts), size=limits.RUNS_PER_TURN):
+        found += [live for live in part if live.lent is not None or live.claims or live.port]
+    state = current()
+    visible = filter(None, (state.attempts.get(attempt.id) for attempt in found))
+    return list(suspects(state, among=still_kept(state, among), attempts=visible))
+
+
+async def deadlocks_of(
+    current: Callable[[], State], *, among: Iterable[Run], attempts: Iterable[Attempt]
+) -> list[DeadlockView]:
     """Search for deadlocks in slices. `among` includes all runs with suspended tasks."""
-    parts = find_deadlocks(current, among=still_kept(current(), among))
+    starts = await suspects_of(current, among=among, attempts=attempts)
+    parts = find_deadlocks(current, starts=deque(starts))
     found = [view async for (part,) in in_slices(parts, size=1) for view in part]
     return [view for view in found if view.run in current().runs]

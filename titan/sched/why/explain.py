@@ -7,7 +7,7 @@ Answers for people: codes are stable, texts are not.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
@@ -190,9 +190,9 @@ def binding_of_lane(state: State, planner: Planner, lane: Lane) -> tuple[str, st
     return found.code, found.text
 
 
-def shortage(planner: Planner, need: Need) -> str:
-    """What the workers lack for a need that none of them can serve."""
-    return _binding(planner, need, pinned=None, ahead=0).text
+def shortage(planner: Planner, need: Need, *, kinds: Sequence[list[WorkerLoad]]) -> str:
+    """Say what the workers, grouped into equal `kinds`, lack for a need that none of them can serve."""
+    return _binding(planner, need, pinned=None, ahead=0, kinds=kinds).text
 
 
 def _without_strangers(state: State, run: Run, change: Remedy) -> Remedy:
@@ -292,7 +292,14 @@ def _loads(planner: Planner) -> list[WorkerLoad]:
     return [planner.fleet.loads[worker] for worker in sorted(planner.fleet.loads)]
 
 
-def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: int) -> Binding:
+def _binding(
+    planner: Planner,
+    need: Need,
+    *,
+    pinned: WorkerLoad | None,
+    ahead: int,
+    kinds: Sequence[list[WorkerLoad]] = (),
+) -> Binding:
     """The filter at which the workers that come closest fail, and what they lack."""
     if pinned is not None:
         lacks = filters.lacks_room(pinned, need) or filters.lacks_slots(pinned, need)
@@ -300,7 +307,7 @@ def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: 
             text = f"it has affinity to worker {pinned.id}, which ran its parent"
             return Binding("affinity", f"{text} and has no {resource_name(lacks)} free")
         return _behind(ahead)
-    loads = _loads(planner)
+    loads = [load for alike in kinds for load in alike[: need.nodes]] or _loads(planner)
     if need.nodes > 1:
         return _ranks(loads, need, ahead=ahead)
     if not loads:
@@ -319,7 +326,7 @@ def _binding(planner: Planner, need: Need, *, pinned: WorkerLoad | None, ahead: 
     if not usable:
         is_ending = (one for one in capable if not filters.closed(one))
         short = [one for one in is_ending if filters.too_small(one, need) == filters.TIME_LIMIT]
-        return time_limits.too_short(short, need) if short else _closed(large)
+        return time_limits.too_short(short, need) if short else _closed(large, kinds=kinds)
     roomy = [load for load in usable if not filters.lacks_room(load, need)]
     if not roomy:
         return _taken(usable, need)
@@ -382,14 +389,14 @@ def _too_small(capable: list[WorkerLoad], need: Need) -> Binding:
     return Binding("size", text)
 
 
-def _closed(large: list[WorkerLoad]) -> Binding:
+def _closed(large: list[WorkerLoad], *, kinds: Sequence[list[WorkerLoad]]) -> Binding:
     """What keeps the worker that is closest to taking work from doing so."""
     order = ("resting", "cordoned", "draining", "no_session", "offline")
     load = min(large, key=lambda s: order.index(filters.closed(s)))
     code = filters.closed(load)
-    text = (
-        f"{len(large)} capable worker(s), none of which accepts jobs; {load.id} {_is_closed(load)}"
-    )
+    sizes = {alike[0]: len(alike) for alike in kinds}
+    count = sum(sizes.get(first, 1) for first in large)
+    text = f"{count} capable worker(s), none of which accepts jobs; {load.id} {_is_closed(load)}"
     return Binding(code, text)
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import islice
+from functools import cached_property
+from itertools import accumulate, islice
+from typing import Final
 
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
@@ -19,14 +21,18 @@ from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.why.explain import shortage
 from titan.sched.why.time_limits import about
 from titan.sched.workers import filters
+from titan.sched.workers.worker_load import WorkerLoad
 from titan.spec.messages import amount_of
+
+_FIRST_TRIED: Final = 8  # one of these workers serves most demands, so the rest need no grouping
 
 
 def unserved(state: State, planner: Planner) -> dict[str, ReadyJob]:
     """What such jobs ask for, in words, with the first one of each. Looks at so many queues at most."""
     found: dict[str, ReadyJob] = {}
+    workers = _Workers(planner)
     for lane in list(islice(planner.queue.lanes.values(), QUEUES_TOLD_MAX)):
-        if not _has_worker(planner, lane.need):
+        if not workers.can_serve(lane.need):
             found.setdefault(_words(lane.need), planner.queue.head(lane))
     for lane, words in _over_quota(state, planner):
         found.setdefault(words, planner.queue.head(lane))
@@ -38,10 +44,11 @@ def stranded(state: State, planner: Planner) -> Iterator[tuple[ReadyJob, str]]:
 
     A worker that has yet to reconnect counts, or every failover would strand all jobs for a moment.
     """
+    workers = _Workers(planner, or_is=("no_session",))
     for lane in list(islice(planner.queue.lanes.values(), ATTENTION_LANES_MAX)):
         need = lane.need
-        if not _has_worker(planner, need, or_is=("no_session",)) and not _has_pool(state, need):
-            cause = shortage(planner, need)
+        if not workers.can_serve(need) and not _has_pool(state, need):
+            cause = shortage(planner, need, kinds=workers.kinds)
             yield from ((job, cause) for job in planner.queue.samples(lane))
     for lane, words in _over_quota(state, planner):
         yield from ((job, f"it needs {words}") for job in planner.queue.samples(lane))
@@ -68,15 +75,33 @@ def _has_pool(state: State, need: Need) -> bool:
     )
 
 
-def _has_worker(planner: Planner, need: Need, *, or_is: tuple[str, ...] = ()) -> bool:
-    able = (
-        load
-        for load in planner.fleet.loads.values()
-        if filters.closed(load) in ("", "resting", *or_is)
-        and not filters.is_unfit(load, need)
-        and not filters.too_small(load, need)
-    )
-    return len(list(islice(able, need.nodes))) == need.nodes
+class _Workers:
+    """Answers for many demands at one moment, with at most one pass over the fleet."""
+
+    def __init__(self, planner: Planner, *, or_is: tuple[str, ...] = ()) -> None:
+        self._loads = planner.fleet.loads
+        self._counted = ("", "resting", *or_is)
+
+    def can_serve(self, need: Need) -> bool:
+        first = islice(self._loads.values(), _FIRST_TRIED)
+        if need.nodes == 1 and any(self._could_run(load, need) for load in first):
+            return True
+        able = (alike for alike in self.kinds if self._could_run(alike[0], need))
+        return any(count >= need.nodes for count in accumulate(map(len, able)))
+
+    @cached_property
+    def kinds(self) -> list[list[WorkerLoad]]:
+        """The workers by ID, grouped by everything that decides which jobs they could run when idle."""
+        kinds: dict[object, list[WorkerLoad]] = {}
+        for load in map(self._loads.__getitem__, sorted(self._loads)):
+            offer = load.capabilities, load.slots, load.offers_services, *load.totals.items()
+            terms = filters.closed(load), load.mode, load.policy, load.old_version, load.ends_ms
+            kinds.setdefault((offer, terms), []).append(load)
+        return list(kinds.values())
+
+    def _could_run(self, load: WorkerLoad, need: Need) -> bool:
+        is_counted = filters.closed(load) in self._counted
+        return is_counted and not filters.is_unfit(load, need) and not filters.too_small(load, need)
 
 
 def _words(need: Need) -> str:
