@@ -63,7 +63,7 @@ OWN_ARGUMENTS = {
     **{kind: {"name": "p0"} for kind in ("GetPipeline", "GetSchedule", "GetScheduledRuns")},
     **{kind: {"name": "web"} for kind in ("GetService", "GetServiceStatus")},
     "GetAgentRun": {"agent_run_id": "agent"},
-    "GetBudget": {"budget": "agent"},
+    "GetBudget": {"budget": AGENT},
     "GetCall": {"run": CALL},
     "GetDeploy": {"run": DEPLOY},
     "GetGate": {"gate": "ask"},
@@ -171,7 +171,7 @@ def example(kind):
     return kind(**fields | OWN_ARGUMENTS.get(kind.__name__, {}))
 
 
-async def longest_steps(site: Site) -> dict[str, int]:
+def all_work(site: Site) -> dict:
     master = site.master
     works = {
         repr(query): partial(master.reads.read, Read(query=encode(query), stale=True), LOCAL)
@@ -188,12 +188,18 @@ async def longest_steps(site: Site) -> dict[str, int]:
     works["/usage"] = partial(usage_report, master.history, usage, now_ms=site.term.now_ms())
     works["GetAttention"] = partial(site.term.look_at_attention, ("default", "team1"))
     works["/metrics"] = partial(master.make_http()._operations._of_cluster, EVERYBODY)
-    return {name: await longest_step(work()) for name, work in works.items()}
+    return works
+
+
+async def longest_steps(site: Site) -> dict[str, int]:
+    for work in all_work(site).values():  # fills caches, such as that of parsed calendars
+        with contextlib.suppress(NotFound, UserError):
+            await work()
+    return {name: await longest_step(work()) for name, work in all_work(site).items()}
 
 
 async def check_growth(site: Site, grow, *, rows: int, allowed: dict[str, int]) -> None:
     """Fail if a step takes too many lines for each of the rows that `grow` adds."""
-    await longest_steps(site)  # fills caches
     small = await longest_steps(site)
     await grow()
     large = await longest_steps(site)
