@@ -15,15 +15,12 @@ import contextlib
 import logging
 import shutil
 import socket
-import ssl
+import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from http import HTTPStatus
-from http.client import HTTPSConnection
 from itertools import islice
 from pathlib import Path
 from typing import TypeVar
@@ -209,26 +206,13 @@ class Site:
         print(f"{count} firings took {entries} log entries", flush=True)
 
     async def get(self, *paths: str, tabs: int = 1, rounds: int = 1) -> None:
-        """Request the paths every three seconds, from threads whose time does not count."""
+        """Request the paths every three seconds, from another process."""
         config = self.master.config
         assert config.own_files is not None
-        tls = ssl.create_default_context(cafile=config.own_files.roots)
-
-        def browse(delay_s: float) -> None:
-            time.sleep(delay_s)
-            with contextlib.closing(HTTPSConnection(config.http, context=tls, timeout=300)) as tab:
-                for number in range(rounds):
-                    time.sleep(3 if number else 0)
-                    for path in paths:
-                        tab.request("GET", path, headers={"Authorization": f"Bearer {self.token}"})
-                        answer = tab.getresponse()
-                        body = answer.read()
-                        assert answer.status == HTTPStatus.OK, (path, body)
-
-        with ThreadPoolExecutor(tabs) as threads:  # the master needs the loop's own threads
-            await asyncio.gather(
-                *(asyncio.wrap_future(threads.submit(browse, tab / tabs)) for tab in range(tabs))
-            )
+        access = {"address": config.http, "roots": config.own_files.roots, "token": str(self.token)}
+        arguments = msgspec.json.encode({**access, "paths": paths, "tabs": tabs, "rounds": rounds})
+        command = sys.executable, "-m", "bench.titan.site_tabs"
+        await asyncio.to_thread(subprocess.run, command, input=arguments, check=True)
 
 
 def _pipeline(number: int, *, description: str = "") -> SavePipeline:
