@@ -57,6 +57,8 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Call, JobSpec
 from titan.wire.messages import AskFleet, Read
 
+pytestmark = pytest.mark.timeout(600)  # tracing every line is slow on a busy machine
+
 ARGUMENTS = {"run": run_id_of(1), "job": "a", "name": "task0", "limit": 5, "step_ms": 2**50}
 AGENT, DEPLOY, CALL, UNSERVED = (run_id_of(10**6 + number) for number in range(4))
 OWN_ARGUMENTS = {
