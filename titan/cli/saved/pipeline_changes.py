@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 STAGED_PART_BYTES: Final = 64 * 1024  # a master decodes each part without a pause
+_LARGE_TIMEOUT_S: Final = 300.0  # a master that is short of CPU can need minutes for a large sync
 _REVISIONS_PER_PART: Final = 200  # fit into a log entry, even with the longest names
 
 
@@ -167,7 +168,8 @@ async def apply(
         command = ApplyPipelineChanges(steps=tuple(steps), revisions=dict(revisions), owner=owner())
         if len(encode_command(command)) > COMMAND_BYTES_MAX:
             command = await _staged(client, command)
-        results = await client._write(command)
+        timeout_s = max(_LARGE_TIMEOUT_S, client._transport.deadline_s) if command.parts else None
+        results = await client._write(command, timeout_s=timeout_s)
     else:
         results = [await client._write(step) for step in steps]
     pairs = zip(steps, results, strict=True)

@@ -241,6 +241,8 @@ class LeaderForwarding:
 
     def _unconfirmed(self) -> NotLeader:
         status = self._raft.status
+        if self._replica.is_applying:
+            return NotLeader("this master is applying a large change", hint="try again shortly")
         if status.role is Role.LEADER or status.leader not in status.peers_up:
             return self._no_leader("no quorum has confirmed that this master's state is current")
         return self.outage() or NotLeader(

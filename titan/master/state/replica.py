@@ -49,6 +49,11 @@ class Replica:
         """Equal on every master at the same index; empty while it depends on the Python version."""
         return b"" if self.state.digest_varies else self._machine.digest
 
+    @property
+    def is_applying(self) -> bool:
+        """Whether a long entry is partly applied."""
+        return self._begun_index > self.state.index
+
     def listen(self, listener: Listener, *, is_observer: bool = False) -> Callable[[], None]:
         """Call `listener(index, events)` after each apply; the answer is how to stop it.
 
@@ -100,7 +105,7 @@ class Replica:
 
     async def wait_whole(self) -> None:
         """Wait until no entry is partly applied. Raises `TimedOut`."""
-        while self._begun_index > self.state.index:
+        while self.is_applying:
             await self.wait_applied(self._begun_index, timeout_s=_LONG_ENTRY_TIMEOUT_S)
 
     async def wait_applied(self, index: int, *, timeout_s: float) -> None:
