@@ -21,7 +21,7 @@ from titan.master.wiring import Master
 from titan.wire.messages import Register
 
 FOLLOWERS = 2
-PATIENCE_S = 300
+PATIENCE_S = 240
 
 
 class Members:
@@ -29,6 +29,7 @@ class Members:
 
     def __init__(self, master: Master, *, stack: contextlib.AsyncExitStack) -> None:
         self._master, self._term, self._stack = master, master.leadership.need(), stack
+        self._lag_ms = 0.0
         self._sessions: list[WorkerSession] = []
         self._workers: asyncio.StreamWriter | None = None
 
@@ -37,7 +38,7 @@ class Members:
         config, raft = self._master.config, self._master.raft
         files = config.own_files
         assert files is not None
-        options = ["--join", config.listen, "--http", "127.0.0.1:0", "--log-level", "error"]
+        options = ["--join", config.listen, "--http", "127.0.0.1:0", "--log-level", "warning"]
         options += ["--tls-cert", files.certificate, "--tls-key", files.key]
         options += ["--tls-ca", files.roots]
         if config.rtt_budget_ms:
@@ -66,9 +67,10 @@ class Members:
         await _until(lambda: len(self._term.state.over) >= ended)
 
     async def deposed(self) -> None:
-        """Wait for an election."""
-        raft, epoch = self._master.raft, self._term.epoch
-        await Poll(0.2, timeout_s=None).until(lambda: raft.status.term > epoch)
+        """Wait for an election, and note the leader's stalls until then."""
+        while self._master.raft.status.term == self._term.epoch:
+            await asyncio.sleep(0.2)
+            self._lag_ms = max(self._lag_ms, self._master.member.lag.recent_max_ms)
 
     def report(self) -> bool:
         """Print the elections and the lost connections, and return whether there were none."""
@@ -77,6 +79,7 @@ class Members:
         kept = sum(session.is_open for session in self._sessions)
         print(f"{elections} elections among {len(status.voters)} masters")
         print(f"{kept} of {workers} workers stayed connected")
+        print(f"the leader's longest stall took {self._lag_ms:.0f} ms of wall time")
         return self._term.is_on and kept == workers
 
     async def _start(self, module: str, *arguments: str) -> asyncio.StreamWriter:

@@ -11,6 +11,8 @@ import gc
 import ssl
 import sys
 from pathlib import Path
+from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import uvloop
@@ -19,10 +21,12 @@ from bench.titan.answering import AnsweringWorker
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.master.process.gc_tuning import THRESHOLDS
+from titan.wire.connection import Connection
+from titan.wire.endpoint import dial
 from titan.wire.messages import ROLE_WORKER, AttemptEnded, Heartbeat, Hello, Register, Registered
 from titan.wire.room import make_room
 
-JOINING_MAX = 32  # a TLS handshake costs each side milliseconds, and both share this machine
+JOINING_MAX = 8  # a TLS handshake costs each side milliseconds, and both share this machine
 TOOK_US = 100_000_000
 
 
@@ -73,7 +77,22 @@ async def serve(master: str, certificates: Path) -> None:
             await asyncio.sleep(0.02)
 
 
-if __name__ == "__main__":
+def main(master: str, certificates: str) -> None:
+    turns = asyncio.Semaphore(JOINING_MAX)
+
+    async def dial_in_turn(*arguments: Any, **options: Any) -> Connection:
+        """If all workers reconnected at once, this process would finish no handshake in time."""
+        async with turns:
+            return await dial(*arguments, **options)
+
     make_room()
     gc.set_threshold(*THRESHOLDS)
-    uvloop.run(serve(sys.argv[1], Path(sys.argv[2])))
+    with (
+        patch("titan.exec.leader.session.dial", dial_in_turn),
+        patch("titan.wire.mixed_clusters.dial", dial_in_turn),
+    ):
+        uvloop.run(serve(master, Path(certificates)))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
