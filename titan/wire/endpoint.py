@@ -52,7 +52,7 @@ log = logging.getLogger(__name__)
 
 BACKLOG = 1024  # connections that wait to be accepted; all workers may come at once
 ACCEPTS_PER_TURN: Final = 32  # a slow loop must still admit a crowd before its members give up
-HANDSHAKES_PER_TURN: Final = 4  # the same with TLS, which costs milliseconds for each
+HANDSHAKES_PER_TURN: Final = 2  # the same with TLS, where each caller costs about 10 ms in all
 
 _JOINS_AS: Final = {  # role of a greeting → for whom a new token would be
     ROLE_CLIENT: "admin",

@@ -596,7 +596,10 @@ class WorkerSessions:
 
     def _interval_ms(self, session: WorkerSession, message: Heartbeat) -> int:
         """Return the time between the worker's heartbeats, or 0 for the usual interval."""
-        idle_ms, state = heartbeats.interval_ms(len(self), per_s=heartbeats.IDLE_PER_S), self._state
+        state, leases = self._state, self._leadership.leases
+        assert leases is not None
+        # Workers that are still returning count, since their handshakes need the leader's time.
+        idle_ms = heartbeats.interval_ms(leases.count, per_s=heartbeats.IDLE_PER_S)
         if not idle_ms or min(session.reads, state.version) < Since.IDLE_HEARTBEATS:
             return 0
         worker = state.workers.get(session.worker)
@@ -605,11 +608,10 @@ class WorkerSessions:
         uses_services = session.watch and session.watch.keys
         if not (worker.live or message.attempts or uses_services) or self.is_leader_slow():
             return idle_ms
-        busy_ms = (
-            0 if uses_services else heartbeats.interval_ms(len(self), per_s=heartbeats.BUSY_PER_S)
-        )
-        attempts = message.attempts or worker.live
-        return busy_ms if busy_ms and heartbeats.are_plain_jobs(state, attempts) else 0
+        busy_ms = heartbeats.interval_ms(leases.count, per_s=heartbeats.BUSY_PER_S)
+        if uses_services or not busy_ms:
+            return 0
+        return busy_ms if heartbeats.are_plain_jobs(state, message.attempts or worker.live) else 0
 
     def _confirm_exits(self, worker: Worker, running: tuple[AttemptId, ...] | None) -> None:
         """An early heartbeat may have crossed the order to run. A worker that lists no attempts has

@@ -102,6 +102,11 @@ class Leases:
         return overdue
 
     @property
+    def count(self) -> int:
+        """The number of workers that are connected or expected back."""
+        return len(self._deadline_ms)
+
+    @property
     def next_due_ms(self) -> int | None:
         """No lease runs out before this; None without leases. May be early, is never late."""
         return self._heap[0][0] + self._lag_ms if self._heap else None
