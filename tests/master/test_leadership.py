@@ -28,6 +28,8 @@ from titan.master.leader.leadership import Leadership
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.state.proposer import Answer, Proposer, Settled
 from titan.master.state.replica import Replica
+from titan.sched.workers import heartbeats
+from titan.sched.workers.liveness import Leases
 from titan.spec.model import JobSpec
 from titan.wire.messages import (
     AttemptEnded,
@@ -465,17 +467,19 @@ async def test_results_of_several_entries_are_confirmed_together(monkeypatch) ->
         (900, 10, False, 5000),
         (900, 9, False, 0),
         (900, 10, True, 0),
+        (1000, 10, True, 2000),
     ],
 )
 async def test_a_large_fleet_sends_fewer_heartbeats_when_idle_or_under_a_slow_leader(
-    fleet: int, reads: int, has_job: bool, quiet_ms: int
+    fleet: int, reads: int, has_job: bool, quiet_ms: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(heartbeats, "until_slot_ms", lambda _, every_ms, now_ms: every_ms)
     log = Log()
     leadership, task = await begin(log, epoch=1)
     log.commit(1, RaiseVersion(version=10), *assignment()[: 2 + has_job])
     session, answers = Heard(leadership), []
     session.reads, session.answer_heartbeat = reads, answers.append
-    leadership.sessions._by_worker |= {f"other{n}": session for n in range(fleet - 1)}
+    leadership.leases = Leases((f"w{number}" for number in range(fleet)), now_ms=0)
     leadership.sessions.on_heartbeat(session, Heartbeat())
     leadership.sessions.is_leader_slow = lambda: True
     leadership.sessions.on_heartbeat(session, Heartbeat())

@@ -22,6 +22,7 @@ from titan.sdk.transport.retry import Transport
 from titan.wire.connection import Connection
 from titan.wire.endpoint import Listener, dial, listen
 from titan.wire.handler import Refusing
+from titan.wire.leader_watch import LeaderWatch
 from titan.wire.messages import (
     ROLE_CLIENT,
     ROLE_WORKER,
@@ -326,6 +327,24 @@ def test_a_client_leaves_a_frozen_leader_once_another_master_names_a_successor(
     two.loop.wake(two.server)
     two.loop.run(two.loop.now + 1)
     two.run(two.client, transport.close())
+
+
+def test_a_quiet_worker_bears_a_short_stall_before_it_asks_the_followers(two: Two) -> None:
+    masters, asked = (MasterInfo(id="", address="t:1"),), []
+    welcome = Welcome(cluster_id="", id="s", address="s:1", masters=masters)
+    two.run(Life("t", 1), listen("t:1", lambda *_: asked.append(1) or (welcome, Server())))
+    connection = two.connected()
+    connection.welcome, two.server.is_paused = welcome, True
+
+    async def watch() -> LeaderWatch:
+        connection.expect_quiet(5)
+        return LeaderWatch(connection, tls=None, on_replaced=lambda _: None)
+
+    watching = two.run(two.client, watch(), seconds=6)
+    assert not asked
+    two.loop.run(two.loop.now + 0.5)
+    assert asked
+    two.run(two.client, watching.aclose())
 
 
 def test_a_spinning_callback_is_an_error(two: Two) -> None:

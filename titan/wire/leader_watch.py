@@ -53,7 +53,8 @@ class LeaderWatch:
         connection, now_s = self._connection, self._loop.time()
         if connection.is_closed:
             return
-        if now_s < (answered_s := connection.quiet_until_s + _ECHO_S):
+        # A short stall must not send a large fleet's handshakes to the followers.
+        if now_s < (answered_s := connection.quiet_until_s + _QUIET_S):
             self._timer = self._loop.call_at(min(answered_s, now_s + PING_AFTER_S), self._look)
         elif connection.is_heard_since(now_s - PING_AFTER_S):
             self._timer = self._loop.call_at(connection.heard_s + _QUIET_S, self._look)
