@@ -431,7 +431,12 @@ class Leading:
         pass
 
 
-async def test_a_leadership_that_cannot_begin_is_not_begun_in_a_loop() -> None:
+async def test_a_leadership_that_cannot_begin_is_not_begun_in_a_loop(monkeypatch) -> None:
+    sleep, pause_is_over = asyncio.sleep, asyncio.Event()
+    monkeypatch.setattr("titan.master.leader.elections.PAUSE_S", 3600)
+    monkeypatch.setattr(
+        asyncio, "sleep", lambda time_s: pause_is_over.wait() if time_s == 3600 else sleep(time_s)
+    )
     log = Log()
     log.failures = [DiskFull()]
     leads = CurrentLeadership(
@@ -443,6 +448,7 @@ async def test_a_leadership_that_cannot_begin_is_not_begun_in_a_loop() -> None:
         await asyncio.sleep(0)
     assert log.openings == 1
     log.failures = []
+    pause_is_over.set()
     await until(lambda: leads.current is not None and leads.current.is_on)
     await end(task)
 
