@@ -69,6 +69,7 @@ class Machine:
 
     def apply(self, index: int, payload: bytes) -> Any:
         assert self.freezing is None or self.freezing.steps_left <= 0, "applied while freezing"
+        self.is_partial = False
         self.history.append((index, payload))
         key, _, value = payload.decode().partition("=")
         self.data[key] = value

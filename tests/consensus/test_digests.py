@@ -94,3 +94,18 @@ def test_discarded_entries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     c.restart("A")
     c.run(1)
     assert f"discarding log entries {index} to {index}" in caplog.text
+
+
+def test_a_member_completes_a_long_entry_before_it_saves_its_diverged_state(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "APPLY_ROUND_S", 0)
+    c = Cluster()
+    c.elect("A")
+    c.crash("C")
+    diverge(c, "B")
+    machine = c["B"].machine
+    machine.stays_partial = True
+    c["A"].propose("long=1")
+    assert c.run(1, until=lambda: machine.is_partial)
+    assert c.run(5, until=lambda: "B" in stopped(c))
+    assert machine.freezing is not None
+    assert machine.data["long"] == "1"

@@ -35,11 +35,15 @@ class Applier:
         self._member_id = member_id
         self._send = send
         self._files = files
+        self._begun = (0, b"")  # the index and command of the last entry that was applied in parts
         self.digests = Digests(members, clock=clock)
 
     def advance(self, index: int, command: bytes) -> bool:
         """Apply a part of a long entry, and return whether `apply` may follow."""
-        return command[:1] != REGULAR or bool(self._call(self._machine.advance, index, command))
+        if command[:1] != REGULAR or self._call(self._machine.advance, index, command):
+            return True
+        self._begun = index, command
+        return False
 
     def apply(self, index: int, command: bytes) -> Any:
         """One committed entry. The machine is total, so an exception here stops the member."""
@@ -96,6 +100,9 @@ class Applier:
         try:
             yield
         except Diverged:
+            if self._begun[0] > applied:  # half an entry could not be compared with any other state
+                applied, command = self._begun
+                self.apply(applied, command)
             frozen = self._machine.freeze()
             while not frozen.step():
                 pass
