@@ -1019,7 +1019,7 @@ BACKUP_LATE_MS_MIN: Final = 120_000  # between the two, a backup may be late by 
 
 # --- volumes ----------------------------------------------------------------------------------
 
-VOLUMES_MAX: Final = 1000  # of a cluster: the leader looks through them at each heartbeat
+VOLUMES_MAX: Final = 1000  # of a cluster: the leader indexes them again when one changes
 VOLUMES_PER_JOB_MAX: Final = 16  # each is a mount, and is checked whenever the job is placed
 VOLUME_WAITERS_QUEUED_MAX: Final = 4  # of equal jobs; each handover looks at these, and one starts
 VOLUME_FOLDERS_MAX: Final = 1000  # kept ones of a volume; each is a full copy on a worker

@@ -30,7 +30,6 @@ from titan.fsm.queries.views import read
 from titan.fsm.replicas.endpoints import named_endpoints
 from titan.fsm.volumes.views import backup_gaps
 from titan.limits import WORKER_FORGET_MS
-from titan.master.dispatch.volumes import tasks_for
 from titan.sched.why.explain import why
 from titan.spec import volumes
 from titan.spec.worker_policy import WorkerPolicy
@@ -57,7 +56,7 @@ class Database(Disks):
         self.must(DisconnectWorker(worker="w1", incarnation=1, running=running))
 
     def report_idle(self, worker: str = "w1") -> None:
-        for one in tasks_for(self.state, self.state.workers[worker]).checks:
+        for one in self.tasks(worker).checks:
             self.must(
                 ReportIdleFolder(worker=worker, key=one.key, folder=one.folder, writer=one.writer)
             )
@@ -192,7 +191,7 @@ def test_a_replaced_folder_stays_until_it_is_adopted_or_deleted(world: Database)
     world.sleep(WORKER_FORGET_MS + 1)
     world.host("w1", reads=8, holds=(world.writer,), folders=(world.first,))
     assert world.folders() == {second: "current", world.first: "replaced"}
-    assert not tasks_for(world.state, world.state.workers["w1"]).discarded
+    assert not world.tasks("w1").discarded
     assert world.apply(AdoptFolder(name="db", folder=world.first)).code == "volume_in_use"
     world.must(AdoptFolder(name="db", folder=world.first, stop=True))
     assert world.started() == []

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.counted import counted
 from tests.fsm.invariants import validate
 from tests.sched.agreement import disagreement
 from tests.sched.test_deadlocks import Cycles
@@ -26,11 +27,12 @@ from titan.api.volumes import (
 from titan.api.waits import LendSlot, Wait
 from titan.api.workers import DescribeWorker, DisconnectWorker, JoinWorker
 from titan.fsm.jobs.reasons import Reasons
+from titan.fsm.kernel.events import VolumeChanged
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.queries.views import read
 from titan.limits import VOLUME_SNAPSHOTS_MAX, WORKER_FORGET_MS
 from titan.master.dispatch.orders import run_message
-from titan.master.dispatch.volumes import tasks_for
+from titan.master.dispatch.volumes import VolumeIndex
 from titan.sched.ready import volumes as planning
 from titan.sched.why.explain import why
 from titan.sched.why.unserved import stranded
@@ -40,6 +42,22 @@ DB = volumes.read("db")
 
 
 class Disks(World):
+    def __init__(self, **options: Any) -> None:
+        self.volume_index = VolumeIndex()
+        super().__init__(**options)
+
+    def apply_entry(self, *commands: Any, **options: Any) -> Any:
+        """Keep the index as a leader does, and compare it with a new one."""
+        outcomes = super().apply_entry(*commands, **options)
+        if any(isinstance(event, VolumeChanged) for event in self.events):
+            self.volume_index.outdate()
+        for worker in self.state.workers.values():
+            assert self.tasks(worker.id) == VolumeIndex().tasks_for(self.state, worker)
+        return outcomes
+
+    def tasks(self, worker: str) -> Any:
+        return self.volume_index.tasks_for(self.state, self.state.workers[worker])
+
     def host(self, name: str, *, incarnation: int = 1, reads: int = 7, **fields: Any) -> None:
         fields = {"capabilities": ("GENERAL",), "slots": 4, **fields}
         self.must(JoinWorker(worker=name, name=name, incarnation=incarnation, **fields))
@@ -70,7 +88,7 @@ class Disks(World):
         return Reasons(self.state).of(*found)
 
     def archive(self, digest: str = "a" * 64) -> None:
-        (order,) = tasks_for(self.state, self.state.workers["w1"]).snapshots
+        (order,) = self.tasks("w1").snapshots
         self.must(PublishBlob(digest=digest, size=9, holders=("m",)))
         done = {"key": order.key, "folder": order.folder, "number": order.number}
         assert self.must(FinishSnapshot(worker="w1", digest=digest, **done)).value
@@ -88,6 +106,14 @@ def world() -> Iterator[Disks]:
     made.host("w0")
     yield made
     validate(made.state)
+
+
+def test_a_heartbeat_costs_the_same_however_many_volumes_other_workers_have(world: Disks) -> None:
+    before = counted(lambda: (world.tasks("w0"), world.tasks("w1")))
+    world.host("w2", capabilities=("DISK",))
+    for number in range(20):
+        world.filled(f"other{number}", requirement=("DISK",))
+    assert counted(lambda: (world.tasks("w0"), world.tasks("w1"))) == before
 
 
 def test_jobs_take_turns_on_the_volumes_worker_by_priority(world: Disks) -> None:
@@ -232,7 +258,7 @@ def test_a_snapshot_waits_for_the_writer_and_goes_before_the_next(world: Disks) 
     run = world.submit(job("a", volumes=DB), job("b", volumes=DB))
     world.started()
     world.must(SnapshotVolume(name="db"))
-    assert tasks_for(world.state, world.state.workers["w1"]) is None
+    assert world.tasks("w1") is None
     world.end(run, "a")
     assert world.started() == []
     assert world.reason(run, "b").endswith("snapshot 1 is being taken")
@@ -242,7 +268,7 @@ def test_a_snapshot_waits_for_the_writer_and_goes_before_the_next(world: Disks) 
 
 def test_a_repeated_report_does_not_finish_the_next_snapshot(world: Disks) -> None:
     world.must(SnapshotVolume(name="db"))
-    (first,) = tasks_for(world.state, world.state.workers["w1"]).snapshots
+    (first,) = world.tasks("w1").snapshots
     world.archive("a" * 64)
     world.must(SnapshotVolume(name="db"))
     done = {"key": first.key, "folder": first.folder, "number": first.number}
@@ -271,7 +297,7 @@ def test_old_snapshots_and_those_of_a_deleted_volume_are_released(world: Disks) 
     assert world.apply(RestoreVolume(name="db", snapshot=1)).code == "unknown_volume"
     world.must(DeleteVolume(name="db"))
     assert not world.state.blob_refs
-    folders = tasks_for(world.state, world.state.workers["w1"]).discarded
+    folders = world.tasks("w1").discarded
     world.must(ForgetFolders(worker="w1", folders=folders))
     assert (len(folders), world.state.workers["w1"].discarded) == (1, ())
 

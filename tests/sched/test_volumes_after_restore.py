@@ -16,7 +16,6 @@ from titan.api.workers import ConfirmWorkerOff, DisconnectWorker
 from titan.fsm.backups import restore_counters
 from titan.fsm.volumes.views import problem_of
 from titan.limits import ATTENTION_OUTAGE_MS, WORKER_FORGET_MS
-from titan.master.dispatch.volumes import tasks_for
 
 NEWER = "default.db.9000-50"
 
@@ -84,7 +83,7 @@ def test_a_folder_that_its_worker_knows_as_replaced_waits_for_a_decision(world: 
 def test_a_worker_is_told_which_of_its_folders_are_replaced(world: Database) -> None:
     world.must(RestoreVolume(name="db", stop=True))
     world.report_idle()
-    assert tasks_for(world.state, world.state.workers["w1"]).replaced == {world.first: 10_000}
+    assert world.tasks("w1").replaced == {world.first: 10_000}
 
 
 @pytest.mark.parametrize(("mark", "problems"), [(10_000, []), (-9000, []), (-10_000, ["db"])])

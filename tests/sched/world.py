@@ -51,6 +51,7 @@ class World:
         proposals = tuple(Proposal(command, attempt=by, **proposal) for command in commands)  # type: ignore[arg-type]
         entry = Entry(ENTRY_FORMAT, 1, self.now_ms, proposals)
         result = self.machine.apply(self.state.index + 1, encode_entry(entry))
+        self.events = result.events
         if observed:
             self.planner.observe(result.events)
         return result.outcomes

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.counted import counted
 from tests.security.test_distrust import Ring
 from titan.api.gates import DecideGate
 from titan.api.mutations import MutateRun
@@ -117,6 +118,29 @@ def test_whoever_is_shut_out_loses_open_connections(master):
     master.trust.users["bob"] = User(role="viewer")
     master.security.review(callers)
     assert [each.is_closed for each in callers] == [False, True, True]
+
+
+def admitted_workers(master, count):
+    names = (f"w-{number}" for number in range(count))
+    fleet = [Caller(c.Holder("worker", name), Hello(role=ROLE_WORKER, id=name)) for name in names]
+    for worker in fleet:
+        master.security.admit(worker, worker.hello)
+    return fleet
+
+
+def test_revoking_a_worker_costs_only_lookups_for_the_others(master):
+    fleet = admitted_workers(master, 500)
+    master.trust.barred["worker/w-499"] = 1
+    _, work = counted(lambda: master.security.review(fleet))
+    assert [worker.hello.id for worker in fleet if worker.is_closed] == ["w-499"]
+    assert work < 10 * len(fleet)
+
+
+def test_a_worker_loses_its_connection_when_its_authority_is_not_trusted(master):
+    fleet = admitted_workers(master, 3)
+    fleet[1].peer_issuer = "retired"
+    master.security.review(fleet)
+    assert [worker.is_closed for worker in fleet] == [False, True, False]
 
 
 def test_a_job_greets_with_the_certificate_of_its_worker_and_a_worker_as_itself(master):

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from titan.fsm.state.model import Job, Run, State, Worker
-from titan.fsm.state.volumes import REPLACED
+from titan.fsm.state.volumes import REPLACED, Folder
+from titan.fsm.volumes.folders import kept_of
 from titan.fsm.volumes.placement import home_of, keys_of, writer_of
-from titan.ids import Digest
+from titan.ids import Digest, WorkerId
 from titan.spec.namespaces import plain
 from titan.spec.version_gates import Since
 from titan.wire.messages.volumes import IdleCheck, SnapshotOrder, VolumeFolder, VolumeTasks
@@ -31,35 +32,60 @@ def folders_for(state: State, run: Run, job: Job, *, attempt: int) -> tuple[Volu
     return tuple(found)
 
 
-def tasks_for(state: State, worker: Worker) -> VolumeTasks | None:
-    """Return what the worker has to do with its volumes now, if anything."""
-    snapshots = tuple(
-        SnapshotOrder(key=key, folder=volume.folder.name, number=volume.last_snapshot)
-        for key, volume in state.volumes.items()
-        if volume.is_snapshot_due and volume.folder is not None
-        if home_of(volume) == worker.id and writer_of(state, volume) is None
-    )
-    checks = tuple(_checks(state, worker))
-    replaced = {
-        one.folder.name: one.since_ms
-        for kept in state.kept_folders.values()
-        for one in kept
-        if one.state == REPLACED and one.folder.worker == worker.id and worker.reports_folders
-    }
-    tasks = VolumeTasks(
-        snapshots=snapshots, discarded=worker.discarded, checks=checks, replaced=replaced
-    )
-    return tasks if worker.has_volumes and tasks != VolumeTasks() else None
+class VolumeIndex:
+    """Knows which volumes have a folder on each worker, so that a heartbeat reads no others."""
+
+    def __init__(self) -> None:
+        self._keys: dict[WorkerId, dict[str, None]] | None = None
+
+    def outdate(self) -> None:
+        """Note a `VolumeChanged` event, without which no worker gets a folder."""
+        self._keys = None
+
+    def tasks_for(self, state: State, worker: Worker) -> VolumeTasks | None:
+        """Return what the worker has to do with its volumes now, if anything."""
+        if self._keys is None:
+            self._keys = {}
+            for key, folder in _all_folders(state):
+                self._keys.setdefault(folder.worker, {})[key] = None
+        keys = self._keys.get(worker.id, ())
+        if not worker.has_volumes or not (keys or worker.discarded):
+            return None
+        tasks = _tasks(state, worker, keys=keys)
+        return None if tasks == VolumeTasks() else tasks
 
 
-def _checks(state: State, worker: Worker) -> Iterator[IdleCheck]:
-    if state.version < Since.KEPT_FOLDERS or not worker.reports_folders:
-        return
+def _all_folders(state: State) -> Iterator[tuple[str, Folder]]:
     for key, volume in state.volumes.items():
-        is_ours = not volume.is_idle and home_of(volume) == worker.id
-        if is_ours and volume.folder and writer_of(state, volume) is None:
-            yield IdleCheck(key=key, folder=volume.folder.name, writer=volume.writer)
-    for key, kept in state.kept_folders.items():
-        for one in kept:
-            if not one.is_idle and one.folder.worker == worker.id:
-                yield IdleCheck(key=key, folder=one.folder.name, writer=one.writer)
+        for folder in filter(None, (volume.folder, volume.replaced)):
+            yield key, folder
+    for key, folders in state.kept_folders.items():
+        for kept in folders:
+            yield key, kept.folder
+
+
+def _tasks(state: State, worker: Worker, *, keys: Iterable[str]) -> VolumeTasks:
+    snapshots, checks, replaced = [], [], {}
+    for key in keys:
+        volume = state.volumes.get(key)
+        is_here = home_of(volume) == worker.id
+        if is_here and volume and volume.folder and writer_of(state, volume) is None:
+            name = volume.folder.name
+            if volume.is_snapshot_due:
+                snapshots.append(SnapshotOrder(key=key, folder=name, number=volume.last_snapshot))
+            if not volume.is_idle:
+                checks.append(IdleCheck(key=key, folder=name, writer=volume.writer))
+        for kept in kept_of(state, key):
+            if kept.folder.worker != worker.id:
+                continue
+            if not kept.is_idle:
+                checks.append(IdleCheck(key=key, folder=kept.folder.name, writer=kept.writer))
+            if kept.state == REPLACED and worker.reports_folders:
+                replaced[kept.folder.name] = kept.since_ms
+    can_check = state.version >= Since.KEPT_FOLDERS and worker.reports_folders
+    return VolumeTasks(
+        snapshots=tuple(snapshots),
+        discarded=worker.discarded,
+        checks=tuple(checks) if can_check else (),
+        replaced=replaced,
+    )

@@ -30,6 +30,7 @@ from titan.fsm.kernel.events import (
     AttemptRevoked,
     LoanChanged,
     TeamChanged,
+    VolumeChanged,
     WorkerChanged,
     WorkerExpired,
 )
@@ -243,6 +244,8 @@ class Leadership:
                 self.sessions.close_if_offline(event.worker)
             elif type(event) is TeamChanged:
                 self.fleet.outdate()
+            elif type(event) is VolumeChanged:
+                self.sessions.volumes.outdate()
         if events:
             self.autoscaler.observe(events)
             self.planner.observe(events)

@@ -288,6 +288,7 @@ class WorkerSessions:
         self.watchers: dict[WorkerSession, None] = {}  # whose proxies have asked for routes
         self.sharers: dict[WorkerSession, None] = {}  # that serve or fetch transient results
         self._captured_ms: dict[str, int] = {}  # by name: when it last tried
+        self.volumes = volumes.VolumeIndex()
         self.rank_reports = RankReports(leadership)
         self._preparing: set[asyncio.Task[None]] = set()
 
@@ -583,7 +584,7 @@ class WorkerSessions:
             is_outdated = worker.found_host != self._found_host(session, session.offers)
             if worker.reads != session.reads or is_outdated:
                 self._describe(session, session.offers)
-        if worker is not None and (tasks := volumes.tasks_for(self._state, worker)) is not None:
+        if worker is not None and (tasks := self.volumes.tasks_for(self._state, worker)):
             self.tell(worker.id, tasks)
             if session.folders:
                 session.folders = tuple(

@@ -18,7 +18,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from titan.api.authorities import RecordCertificate, RotateAuthority
@@ -109,8 +109,15 @@ _TOKEN_REFUSALS: Final = {  # of the state machine → of `distrust.py`
     "used_up": "token_used_up",
     "barred": "barred",
 }
-_Known = tuple[Principal, tuple[str, ...]]  # somebody let in, and the authorities of that moment
 _SPEAKS_AS: Final = {"worker": ROLE_WORKER, "master": ROLE_PEER}  # in its own name
+
+
+class _Known(NamedTuple):
+    """Records how a caller was admitted."""
+
+    principal: Principal
+    authorities: tuple[str, ...]
+    worker_names: tuple[str, ...] = ()  # barring any of these revokes a worker
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -439,7 +446,7 @@ class Security:
             return self._admit_job(connection, hello)
         if not connection.peer_names:
             raise distrust("no_certificate")
-        holder = self._holder(connection)
+        holder = certified = self._holder(connection)
         if hello.role not in _GREETS_AS.get(holder.role, ()):
             raise distrust("other_role", role=holder.role, wanted=hello.role)
         if hello.role in (ROLE_WORKER, ROLE_PEER) and hello.role == _SPEAKS_AS.get(holder.role):
@@ -457,12 +464,13 @@ class Security:
         principal = self._principal(holder)
         if principal is MASTER and hello.role == ROLE_CLIENT:
             principal = ON_MASTER
-        self._let_in[connection] = principal, self.authorities
+        names = (f"worker/{certified.id}", f"worker/{holder.id}") if principal.worker else ()
+        self._let_in[connection] = _Known(principal, self.authorities, names)
         return principal
 
     def _admit_job(self, connection: Connection, hello: Hello) -> Principal:
         principal = self.jobs.principal(hello.token)
-        self._let_in[connection] = principal, self.authorities
+        self._let_in[connection] = _Known(principal, self.authorities)
         assert principal.job is not None
         self.jobs.note(connection, principal.job)
         return principal
@@ -486,16 +494,24 @@ class Security:
         return (*filter(None, [trust.issuer]), *(one for one in trust.roots if one != trust.issuer))
 
     def review(self, connections: Iterable[Connection]) -> None:
-        """Close the connections whose callers have other rights, or none, after a change of trust."""
+        """Close the connections whose callers have other rights, or none, after a change of trust.
+
+        This is one step, so that no revoked caller is served meanwhile. A worker's rights are in its
+        certificate, so a large fleet needs only lookups of its names and issuers.
+        """
         self._has_changed.set()
+        barred, is_trusted = self._state().trust.barred.keys(), functools.cache(self._is_trusted)
         for connection in tuple(connections):
-            if connection.is_closed or connection not in self._let_in:
+            if (known := self._let_in.get(connection)) is None:
                 continue
-            before, authorities = self._let_in[connection]
+            before, authorities, names = known
+            is_unchanged = names and barred.isdisjoint(names) and is_trusted(connection.peer_issuer)
+            if is_unchanged or connection.is_closed:
+                continue
             try:
                 if self.admit(connection, connection.hello) != before:
                     connection.close(ConnectionLost("the caller's permissions have changed"))
-                elif not self._is_trusted(connection.peer_issuer):
+                elif not is_trusted(connection.peer_issuer):
                     connection.close(ConnectionLost("the caller's CA is no longer trusted"))
                 elif authorities != self.authorities and before.is_person:
                     connection.close(
