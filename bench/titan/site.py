@@ -4,7 +4,7 @@ At scale 1, a real master with TLS in this process has 10,000 scheduled pipeline
 triggers, 5,000 full workers of three sizes, and about 100,000 waiting runs of 1,000 sizes, a tenth of them
 with one of 5,000 concurrency keys. Two real followers join it, and every worker stays connected over TLS.
 Two cores cannot drive everything at once, so the parts of the load run in turn. An election ends the
-benchmark. It then exits with 1, as it does if a worker loses its connection.
+benchmark. It then exits with 1, as it does if a worker loses its connection or a part fails.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -48,6 +48,7 @@ from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
 from titan.api.workers import JoinWorker
 from titan.cli.saved.pipeline_changes import STAGED_PART_BYTES, _parts
+from titan.errors import TitanError
 from titan.fsm.kernel.outcomes import Applied
 from titan.ids import JobId, WorkerId, run_id_of
 from titan.master import app
@@ -304,6 +305,7 @@ class Benchmark:
     scale: float
     is_alone: bool = False
     rtt_budget_ms: int = 0
+    has_failed: bool = False
 
     def scaled(self, count: int) -> int:
         """Return a count of the full site at this scale."""
@@ -337,23 +339,26 @@ class Benchmark:
                 if self.is_alone:
                     await report("its first plans", site.admit_workers())
                     await self._run_parts(site, parts)
-                    return True
+                    return not self.has_failed
                 members = Members(master, stack=stack)
                 await report("two followers join", members.add_followers(scratch))
             load = asyncio.create_task(self._run_connected(site, members, parts), name="load")
             tasks = [load, asyncio.create_task(members.deposed(), name="election")]
             stack.push_async_callback(app._cancel, tasks)
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            is_unharmed = members.report()
+            try:
+                await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                is_unharmed = members.report()
             if load.done():
                 load.result()
-            return is_unharmed
+            return is_unharmed and not self.has_failed
 
     async def _run_connected(self, site: Site, members: Members, parts: list[str]) -> None:
         await report("workers connect", members.connect_workers(self.folder / "tls/worker"))
         await report("the rest of its first plans", site.planned())
         await report("5 seconds of heartbeats", asyncio.sleep(5))
-        await report("results from workers", members.end_jobs(self.scaled(100)))
+        with self._noting_failure("results"):
+            await report("results from workers", members.end_jobs(self.scaled(100)))
         await self._run_parts(site, parts)
 
     async def _run_parts(self, site: Site, parts: list[str]) -> None:
@@ -361,7 +366,17 @@ class Benchmark:
         state = site.term.state
         print(f"{len(state.runs)} runs, of which {len(state.attempts)} are on workers")
         for part in parts:
-            await getattr(self, f"_{part}")(site)
+            with self._noting_failure(part):
+                await getattr(self, f"_{part}")(site)
+
+    @contextlib.contextmanager
+    def _noting_failure(self, part: str) -> Iterator[None]:
+        """Let the later parts yield their figures, since connecting a site takes minutes."""
+        try:
+            yield
+        except (AssertionError, OSError, subprocess.CalledProcessError, TitanError) as error:
+            self.has_failed = True
+            print(f"{part} failed: {error!r}", flush=True)
 
     async def _jobs(self, site: Site) -> None:
         await report("30 job ends", site.end_jobs(30))
@@ -408,7 +423,8 @@ class Benchmark:
 
     async def _pages(self, site: Site) -> None:
         for path in ("/metrics", *(f"/api/v1/{name}" for name in OTHER_PAGES)):
-            await report(path, site.get(path))
+            with self._noting_failure(path):
+                await report(path, site.get(path))
 
     async def _dashboards(self, site: Site) -> None:
         paths = [f"/api/v1/{name}" for name in HOME_PAGE]
@@ -432,8 +448,8 @@ def main() -> None:
     given = parser.parse_args()
     logging.disable(logging.WARNING)
     make_room()
-    print("The parts run in turn. Figures are milliseconds of the event loop's CPU time.")
-    print(f"{'part':34}{'total':>7}{'step':>6}{'turn':>6}  cause of the longest turn")
+    print("The parts run in turn. Figures are milliseconds: wall time, then the loop's CPU time.")
+    print(f"{'part':34}{'wall':>7}{'total':>7}{'step':>6}{'turn':>6}  cause of the longest turn")
     with tempfile.TemporaryDirectory() as scratch:
         folder = (given.cache or Path(scratch)).resolve() / f"site-{given.scale}"
         benchmark = Benchmark(folder, given.scale, given.alone, given.rtt_budget_ms)

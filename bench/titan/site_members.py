@@ -38,7 +38,7 @@ class Members:
         config, raft = self._master.config, self._master.raft
         files = config.own_files
         assert files is not None
-        options = ["--join", config.listen, "--http", "127.0.0.1:0", "--log-level", "warning"]
+        options = ["--join", config.listen, "--http", "127.0.0.1:0", "--log-level", "error"]
         options += ["--tls-cert", files.certificate, "--tls-key", files.key]
         options += ["--tls-ca", files.roots]
         if config.rtt_budget_ms:

@@ -30,6 +30,17 @@ JOINING_MAX = 8  # a TLS handshake costs each side milliseconds, and both share 
 TOOK_US = 100_000_000
 
 
+class _CheapSession(LeaderSession):
+    """Sends the same heartbeats without watching the leader in between, as thousands share a core."""
+
+    async def _beat(self, connection: Connection, *, interval_s: float) -> None:
+        clock = asyncio.get_running_loop().time
+        while not connection.is_closed:
+            connection.note(self._owner.heartbeat())
+            await asyncio.sleep(interval_s)
+            await asyncio.sleep(connection.quiet_until_s - clock())
+
+
 class SiteWorker(AnsweringWorker):
     """A worker that returns to a master that already knows it."""
 
@@ -40,7 +51,7 @@ class SiteWorker(AnsweringWorker):
         self._told = {held: AttemptEnded(attempt=held, exit_code=0) for held in known.holds}
         config = WorkerConfig(masters=(master,), data_dir=Path(), slots=known.slots, tls=tls)
         hello = Hello(role=ROLE_WORKER, id=known.worker, incarnation=1)
-        self.session = LeaderSession(config, hello=hello)
+        self.session = _CheapSession(config, hello=hello)
 
     def registration(self) -> Register:
         return msgspec.structs.replace(self._known, holds=tuple(self._told), epoch_seen=self._epoch)

@@ -66,6 +66,7 @@ def reported(part: str) -> Iterator[None]:
     signal.signal(signal.SIGPROF, sample)
     signal.setitimer(signal.ITIMER_PROF, SAMPLE_EVERY_S, SAMPLE_EVERY_S)
     loop, began_s = asyncio.BaseEventLoop, time.thread_time()
+    wall_began_s = time.monotonic()
     try:
         with (
             patch.object(asyncio.Handle, "_run", step.timing(asyncio.Handle._run)),
@@ -75,4 +76,6 @@ def reported(part: str) -> Iterator[None]:
     finally:
         signal.setitimer(signal.ITIMER_PROF, 0)
         total_ms = (time.thread_time() - began_s) * 1000
-        print(f"{part:34}{total_ms:7.0f}{step.ms:6.0f}{turn.ms:6.0f}  {turn.cause}", flush=True)
+        wall_ms = (time.monotonic() - wall_began_s) * 1000
+        figures = f"{wall_ms:7.0f}{total_ms:7.0f}{step.ms:6.0f}{turn.ms:6.0f}"
+        print(f"{part:34}{figures}  {turn.cause}", flush=True)
