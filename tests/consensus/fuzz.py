@@ -60,6 +60,7 @@ class Run:
             keep_entries=self.rng.choice((0, 4, 10)),
         )  # fmt: skip
         self.cluster.snapshot_s = self.rng.choice((0.0, 0.05, 1.0))
+        self.cluster.long_share = 0.05 if seed % 5 == 4 else 0.0
         self.harsh = harsh
         self.moves = moves
         self.loss: dict[tuple[str, str], float] = {}

@@ -55,16 +55,21 @@ class Waiter:
 class Machine:
     """Keys and values, with a digest over everything that was ever applied."""
 
-    def __init__(self) -> None:
+    def __init__(self, pauses: Callable[[], bool] = lambda: False) -> None:
+        self.pauses = pauses
         self.data: dict[str, str] = {}
         self.digest = bytes(32)
         self.history: list[tuple[int, bytes]] = []
         self.freezing: Freezing | None = None
         self.stays_partial = False  # an entry for the key `long` is not completed
         self.is_partial = False
+        self.begun = (0, b"")
 
     def advance(self, index: int, payload: bytes) -> bool:
-        self.is_partial = self.stays_partial and payload.startswith(b"long=")
+        assert self.freezing is None or self.freezing.steps_left <= 0, "advanced while freezing"
+        assert not self.is_partial or self.begun == (index, payload), "half an entry was left"
+        self.begun = index, payload
+        self.is_partial = (self.stays_partial and payload.startswith(b"long=")) or self.pauses()
         return not self.is_partial
 
     def apply(self, index: int, payload: bytes) -> Any:
@@ -249,6 +254,7 @@ class Cluster:
         self.rng = random.Random(seed)
         self.rules = rules
         self.snapshot_s = 0.05
+        self.long_share = 0.0  # of the entries, which take about ten rounds to apply
         self.snapshot_entries, self.keep_entries = snapshot_entries, keep_entries
         self.rtt_budget_ms = rtt_budget_ms
         self.jobs: list[tuple[float, int, Callable[[], None]]] = []
@@ -272,7 +278,7 @@ class Cluster:
     def start(self, name: str) -> bool:
         node = self.nodes[name]
         node.life += 1
-        node.machine = Machine()
+        node.machine = Machine(lambda: self._pauses(node))
         node.inbox.clear()
         replica = Replica(
             RaftConfig(
@@ -342,6 +348,16 @@ class Cluster:
             node = self.nodes[name]
             if node.replica is not None and not node.is_paused:
                 self._turn(node)
+
+    def _pauses(self, node: Node) -> bool:
+        """Decide whether a slice of an entry uses up the time of its round."""
+        if not self.long_share or node.replica is None:
+            return False
+        if self.rng.random() >= (0.9 if node.machine.is_partial else self.long_share):
+            return False
+        self.now += limits.APPLY_ROUND_S
+        node.replica.counters["entry paused"] += 1
+        return True
 
     def _deliver(self) -> None:
         queue = self.net.queue

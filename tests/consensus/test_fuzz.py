@@ -30,6 +30,7 @@ def fuzz(*arguments: str) -> subprocess.CompletedProcess[str]:
 def test_no_seed_violates_an_invariant(extra: tuple[str, ...]) -> None:
     run = fuzz("0", str(SEEDS), "--seconds", "30", *extra)
     assert run.returncode == 0, run.stdout + run.stderr[-2000:]
+    assert "entry paused" in run.stdout
 
 
 def test_the_same_seed_gives_the_same_run() -> None:

@@ -27,7 +27,7 @@ HAPPENED: Final = (
     "crash while a newcomer votes",
     "leadership moved to one", "leadership moved to anybody",
     "two leaders were asked (cut)", "two leaders were asked (pause)",
-    "leader estranged",
+    "leader estranged", "entry paused",
     "segments of a connection given up", "submission repeated", "key borrowed",
     "lock granted", "lock contended", "lock expired", "stale token refused", "write under a lock",
     "key customer reached", "key printer reached", "key db reached", "rate reached", "quota reached",

@@ -25,6 +25,7 @@ from tests.sim.function_processes import SimFunctionProcess
 from tests.sim.hosts import PORT, ClientHost, Host, MasterHost, WorkerHost
 from tests.sim.interpose import interpose
 from tests.sim.ledger import Ledger, watched_member, watched_replica
+from tests.sim.long_entries import pausing_member
 from tests.sim.loop import Life, SimLoop
 from tests.sim.network import Endpoint, Network
 from tests.sim.routes import SimProxy, check_port
@@ -148,7 +149,7 @@ class World:
         )
         titan.master.leader.worker_sessions.run_message = self._watched_order
         titan.consensus.raft.Replica = watched_member(  # type: ignore[misc]
-            titan.consensus.raft.Replica, self.ledger, self.life
+            pausing_member(titan.consensus.raft.Replica, self), self.ledger, self.life
         )
         logging.disable(logging.NOTSET)
         handler = _ErrorsAreViolations(self)
