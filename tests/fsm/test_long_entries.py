@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -19,6 +20,7 @@ from titan.api.triggers import DeleteTrigger, SetTriggers
 from titan.fsm.cluster.definition_plan import revision_of
 from titan.fsm.machine import Machine
 from titan.fsm.namespaces.reading import seen_from
+from titan.master.http.events import newest
 from titan.master.state.replica import Replica
 from titan.master.watch.feed import EVERYTHING, Feed, Interest
 from titan.spec.model import ScheduleSpec, TriggerSpec
@@ -94,6 +96,10 @@ async def test_streams_read_everything_again_after_a_large_sync(machine, monkeyp
     replica.apply(index, payload)
     assert await follower.changes(timeout_s=60) == [EVERYTHING]
     assert (feed.since(index - 1, interest), feed.since(index, interest)) == (None, [])
+    api = SimpleNamespace(feed=feed, namespace="ml", is_for_admin=True)
+    facts = newest(api, limit=100, after=index - 1)
+    assert [fact.about["name"] for fact in facts] == list("dcba")
+    assert newest(api, limit=2, before=(index, 3)) == facts[1:3]
 
 
 async def test_an_installed_snapshot_replaces_half_an_entry(machine):

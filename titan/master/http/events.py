@@ -3,7 +3,7 @@ remembers. They are hints (flow 5) and come from memory: after a restart the lis
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -47,13 +47,12 @@ class FactsQuery(msgspec.Struct, frozen=True, kw_only=True):
     consistent: bool = False
 
 
-def facts_at(index: int, events: Sequence[AnyEvent | None], *, at_ms: int) -> list[Fact]:
-    """The facts of one entry, without those that only the planner needs."""
-    return [
-        Fact(f"{index}-{position}", index, *_told(event), at_ms)
-        for position, event in enumerate(events)
-        if event is not None and not isinstance(event, _INNER)
-    ]
+def _facts_at(api: Api, index: int, events: Sequence[AnyEvent], *, at_ms: int) -> Iterator[Fact]:
+    """Yield an entry's facts, newest first. A page needs only a few of those of a large sync."""
+    for position in reversed(range(len(events))):
+        (event,) = api.feed.heard((events[position],), api.namespace)
+        if event is not None and not isinstance(event, _INNER):
+            yield Fact(f"{index}-{position}", index, *_told(event), at_ms)
 
 
 def _told(event: AnyEvent) -> tuple[str, dict[str, Any]]:
@@ -73,8 +72,12 @@ def newest(
         fact
         for index, at_ms, events in api.feed.newest_first()
         if index > after and (before is None or index <= before[0])
-        for fact in reversed(facts_at(index, api.feed.heard(events, api.namespace), at_ms=at_ms))
-        if before is None or _place(fact.id) < before
+        for fact in _facts_at(
+            api,
+            index,
+            events[: before[1]] if before and index == before[0] else events,
+            at_ms=at_ms,
+        )
     )
     return list(islice(found if api.is_for_admin else map(_with_short_digest, found), limit))
 

@@ -183,15 +183,15 @@ class Feed:
             return
         if self._replica.state.namespaces:
             self._has_namespaces = True
-        if _is_large_sync(events):
-            self._start_anew(index)
-            return
         self._kept.append((index, self._replica.state.now_ms, events))
         self._weights.append(_weight(events))
         self._bytes_kept += self._weights[-1]
         while len(self._kept) > FEED_ENTRIES_KEPT or self._bytes_kept > FEED_BYTES_KEPT:
             self._oldest = max(self._oldest, self._kept.popleft()[0])
             self._bytes_kept -= self._weights.popleft()
+        if _is_large_sync(events):
+            self._start_anew(index)
+            return
         changes: dict[str, list[Id]] = {}
         for follower in self._followers:
             namespace = follower.interest.namespace
