@@ -242,3 +242,12 @@ async def test_a_schedule_fires_on_time_though_the_sweep_is_elsewhere(monkeypatc
     for _ in log.state.schedules:
         await log.timetable.tick()
     assert len(log.state.runs) == 4
+
+
+@pytest.mark.parametrize(("applying_ms", "outcome"), [(5 * MINUTE, "started"), (0, "missed")])
+async def test_a_long_entry_is_no_outage_but_a_frozen_leader_is(applying_ms, outcome) -> None:
+    log = SlowLog(["1 * * * *", "2 * * * *"], commit_ms=5 * MINUTE)
+    log.now_ms, log.timetable.applying_ms = MINUTE, lambda: log.entries * applying_ms
+    await log.timetable.tick()
+    await log.timetable.tick()
+    assert [firing.outcome for firing in log.state.schedules["s1"].firings] == [outcome]

@@ -21,6 +21,7 @@ class Master(Cluster):
     """Admits jobs by their tokens, and stands in for the gateway to tell them who they are."""
 
     forwarding = SimpleNamespace(is_current=True)
+    replica = SimpleNamespace(is_applying=False)
     version = Since.SECOND_HELLO
 
     def on_hello(self, connection, hello):

@@ -128,6 +128,7 @@ class Master:
             corrected_ms=clock.corrected_ms,
             unsettled=lambda: replica.state.unsettled,
             version=lambda: replica.state.version,
+            is_in_grace=replica.grace.is_on,
         )
 
         self._keyring = security.keyring if security else Keyring(config.data_dir)
@@ -311,7 +312,9 @@ class Master:
             VersionUpgrade(term, raft, peers, self.status.version),
             ClockCheck(term, raft, peers, self.runtime.now_ms),
             original,
-            CronScheduler(term, self.clock.time_of_day_ms, original.holds),
+            CronScheduler(
+                term, self.clock.time_of_day_ms, original.holds, self.replica.grace.applying_ms
+            ),
             EventTriggers(term),
             DateTriggers(term, self.clock.time_of_day_ms),
             FileTriggers(term, self.secrets, original.holds),

@@ -179,8 +179,8 @@ class Gateway:
 class ClientHandler(Refusing):
     """The handler of a connection from a client or from another master.
 
-    People and jobs have their rights from the state, so they are served only while it is current.
-    `GetCluster` is exempt, because it explains the outage.
+    People and jobs have their rights from the state, so they are served only while it is current
+    and no entry is partly applied. `GetCluster` is exempt, because it explains the outage.
     """
 
     def __init__(self, gateway: Gateway, caller: Caller) -> None:
@@ -192,12 +192,13 @@ class ClientHandler(Refusing):
     def _is_in_doubt(self, message: Message) -> bool:
         return (
             self._has_rights_from_state
-            and not self._gateway.forwarding.is_current
+            and (self._gateway.replica.is_applying or not self._gateway.forwarding.is_current)
             and not isinstance(message, GetCluster)
         )
 
     async def _confirm(self, connection: Connection) -> None:
         await self._gateway.forwarding.confirm()
+        await self._gateway.replica.wait_whole()
         await asyncio.sleep(0)  # `Security.review` closes the connection if its rights have changed
         if connection.is_closed:
             raise ConnectionLost

@@ -78,6 +78,7 @@ class CronScheduler(LeaderService):
 
     now_ms: Callable[[], int]
     is_held: Callable[[int], bool] = lambda _revision: False
+    applying_ms: Callable[[], int] = int  # the total time that long entries took
 
     def __post_init__(self) -> None:
         self._unreadable: set[tuple[str, str]] = set()  # expressions and zones
@@ -110,9 +111,10 @@ class CronScheduler(LeaderService):
         self._busy = [schedule.name for schedule, _ in waiting]
         is_steady = True
         while waiting:
-            began_ms = self.now_ms()
+            began_ms = self.now_ms() - self.applying_ms()
             await self.term.propose_together(await self._next_batch(state, waiting))
-            is_steady &= self.now_ms() - began_ms <= SCHEDULE_LATE_MS  # longer is an outage
+            # A longer wait is an outage, unless it was for a long entry.
+            is_steady &= self.now_ms() - self.applying_ms() - began_ms <= SCHEDULE_LATE_MS
         self._last_tick = range(now_ms, self.now_ms()) if is_steady else None
 
     def _names_to_check(self, now_ms: int) -> list[str]:

@@ -165,8 +165,9 @@ def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
         call = await take(endpoint, request)
         if getattr(call.query, "consistent", False):
             await api.catch_up()
-        if not endpoint.in_outage:
+        if api.gateway.replica.is_applying and not endpoint.in_outage:
             await api.gateway.replica.wait_whole()
+            mine = await _admitted(api, endpoint, request)  # The entry may have changed rights.
         if endpoint.changes:
             what = _fingerprint(endpoint, call) if call.idempotency_key else 0
             trace = request.headers.get(traceparent.VARIABLE, "")
@@ -208,6 +209,7 @@ async def _admitted(api: Api, endpoint: Endpoint, request: web.Request) -> Api:
         return await despite_outage(forwarding, admit)
     if not _takes_old_state(api, endpoint, request):
         await forwarding.confirm()
+    await api.gateway.replica.wait_whole()
     return admit()
 
 

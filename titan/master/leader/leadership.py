@@ -451,8 +451,8 @@ class Leadership:
             known = self.state.workers.get(worker)
             if known is None or known.is_gone:
                 self.leases.forget(worker)
-            elif worker in self._expiring:
-                continue
+            elif worker in self._expiring or self._replica.grace.is_on():
+                continue  # The lease is reported again. A registration may wait behind a long entry.
             elif (
                 not known.online and (due_ms := lost_after.next_due_ms(self.state, known)) > now_ms
             ):

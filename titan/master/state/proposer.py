@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from titan.api.base import Command
-from titan.api.cluster import OpenEpoch
+from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, VERSION, Proposal, refuse_unreadable
 from titan.consensus.api import Raft
 from titan.errors import DiskFull, LimitExceeded, NotLeader, TitanError, Unavailable, UnknownOutcome
@@ -38,6 +38,7 @@ PIPELINE_BYTES: Final = 64 * 1024  # so much waiting is worth a second entry in 
 IN_FLIGHT_MAX: Final = 8
 _ENTRY_OVERHEAD_BYTES: Final = 64
 _encode = msgspec.msgpack.Encoder().encode
+_ADVANCE_TIME: Final = _encode((AdvanceTime(),))
 
 
 class Settled(msgspec.Struct, frozen=True):
@@ -79,12 +80,14 @@ class Proposer:
         corrected_ms: Callable[[], int] = int,  # the time of day when `now_ms` is another, else 0
         unsettled: Callable[[], Container[RunId]] = tuple,
         version: Callable[[], int] = lambda: VERSION,
+        is_in_grace: Callable[[], bool] = bool,  # see `grace.py`
     ) -> None:
         self._raft = raft
         self._now_ms = now_ms
         self._corrected_ms = corrected_ms
         self._unsettled = unsettled
         self._version = version
+        self._is_in_grace = is_in_grace
         self._held_back = DeferredProposals()
         self._loop = asyncio.get_running_loop()
         self._epoch = 0
@@ -176,9 +179,18 @@ class Proposer:
 
     def _flush(self) -> None:
         self._flush_scheduled = False
+        if self._is_in_grace():
+            self._refuse_timers()
         while self._waiting and self._epoch and self._may_send():
             self._send(self._take_batch(), epoch=self._epoch)
         self._raft.hurry()
+
+    def _refuse_timers(self) -> None:
+        """An entry gets its time when it is sent, so it would expire what is renewed behind it."""
+        for waiting in [each for each in self._waiting if each.proposal == _ADVANCE_TIME]:
+            self._waiting.remove(waiting)
+            self._waiting_bytes -= len(waiting.proposal)
+            _fail(waiting.answer, Unavailable("timers wait after a large change"))
 
     def _take_batch(self) -> list[_Waiting]:
         size, count = _ENTRY_OVERHEAD_BYTES, 0

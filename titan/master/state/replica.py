@@ -8,6 +8,7 @@ master.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
@@ -17,6 +18,7 @@ from titan.errors import TimedOut
 from titan.fsm.kernel.events import AnyEvent, StateReplaced
 from titan.fsm.machine import Machine, Result
 from titan.fsm.state.model import State
+from titan.master.state.grace import Grace
 from titan.master.state.snapshot_stream import FramedFreeze, unframed
 
 Listener = Callable[[int, Sequence[AnyEvent]], None]
@@ -38,6 +40,7 @@ class Replica:
         # At the last applied entry. Read it, never change it, never keep parts of it.
         self.state: State = self._machine.state
         self.applied_bytes = 0  # of all entries since the process started
+        self.grace = Grace(time.monotonic)
         self._begun_index = 0  # of the last entry that was applied in parts
         self._events_told = 0  # of an entry that is partly applied
         self._listeners: list[Listener] = []
@@ -73,6 +76,7 @@ class Replica:
         if events is None:
             return True
         self._begun_index = index
+        self.grace.entry_paused()
         self._events_told += len(events)
         for listener in tuple(self._listeners) if events else ():
             listener(index, events)
@@ -81,6 +85,7 @@ class Replica:
     def apply(self, index: int, payload: bytes) -> AppliedEntry:
         """Apply one committed entry and tell the listeners."""
         result = self._machine.apply(index, payload)
+        self.grace.entry_ended()
         self.applied_bytes += len(payload)
         untold, self._events_told = result.events[self._events_told :], 0
         for listener in tuple(self._listeners):
@@ -99,6 +104,7 @@ class Replica:
         self._machine.restore(unframed(blocks))
         self.state = self._machine.state
         self._begun_index = self._events_told = 0
+        self.grace.entry_ended()
         for listener in (*self._listeners, *self._observers):
             listener(self.state.index, (StateReplaced(),))
         self._wake(self.state.index)
@@ -126,3 +132,5 @@ class Replica:
         for wanted, waiter in self._waiting:
             if wanted <= index and not waiter.done():
                 waiter.set_result(None)
+        if self._waiting:  # Otherwise each of thousands of woken requests would search the list.
+            self._waiting = [pair for pair in self._waiting if pair[0] > index]
