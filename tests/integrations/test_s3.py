@@ -20,6 +20,7 @@ from tests.cluster.test_safe_cluster import Machines
 from tests.cluster.test_transient import lineage  # noqa: F401 - a fixture
 from tests.cluster.test_upgrade import RELEASED, checkout
 from tests.integrations.s3_server import ACCESS_KEY, SECRET_KEY, Minio
+from tests.live_folders import contents
 from tests.master.stored_blobs import digests_in
 from titan.cli.local import quiet_ports
 from titan.errors import AccessDenied, Conflict, NotFound, Unavailable, UserError
@@ -110,8 +111,10 @@ async def read(client: AsyncClient, file: Path) -> bytes:
 async def test_no_byte_of_a_pipeline_passes_a_master(
     cluster: Cluster, project: Path, tmp_path: Path
 ) -> None:
-    await command(cluster, "run", str(project))
+    # `titan run` would follow the logs, which a master reads from the bucket once they are stored.
+    await command(cluster, "deploy", str(project))
     (run,) = await cluster.client.list_runs()
+    assert (await cluster.wait_over(run.id, timeout_s=120)).state == "COMPLETED"
     await command(cluster, "artifacts", "get", run.id, str(tmp_path / "got"))
     assert next(tmp_path.glob("got/**/small/217")).read_text() == "217\n"
     for name in ("blob_bytes_received", "blob_bytes_sent", "object_bytes_read"):
@@ -123,9 +126,8 @@ async def test_no_byte_of_a_pipeline_passes_a_master(
         return metric(cluster, "titan_object_bytes_read_total") > 0
 
     await until(log_is_read_from_the_bucket, True)
-    for path in cluster.data.rglob("*"):
-        if path.is_file() and path.stat().st_size < 20 * MIB:
-            assert SECRET_KEY.encode() not in path.read_bytes(), path
+    for path, content in contents(cluster.data).items():
+        assert SECRET_KEY.encode() not in content, path
 
 
 async def test_values_and_split_projects_go_through_the_bucket(
