@@ -158,7 +158,7 @@ test-integrations: $(STAMP) compiled
 	@echo "  SSH pools: ssh, sshd and libnss_wrapper.so (Debian: openssh-server, libnss-wrapper), and a package index"
 	@echo "  Releases and installation: root on Debian, debootstrap, iproute2, a package index; conda-forge: kubernetes-helm and actionlint"
 	@echo "  Provider plug-ins: tmux"
-	@echo "  Guides: pg_ctl (conda-forge: postgresql), npm, bwrap and a package index"
+	@echo "  Guides: pg_ctl and duckdb (conda-forge: postgresql, duckdb-cli), npm, bwrap and a package index"
 	@echo "  Volumes: root, podman, runc, busybox and bwrap"
 	@echo "  Executor: CPython 3.11's tests (Debian: libpython3.11-testsuite)"
 	@$(INSTALL) -e '.[docs,kubernetes]' $(FRAMEWORKS)
