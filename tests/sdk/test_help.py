@@ -12,6 +12,7 @@ from titan.integrations.futures import TitanExecutor
 from titan.sdk.graph.task import TaskOptions
 from titan.sdk.jobs.job import OLDER_NAMES
 from titan.sdk.nouns.sync_verbs import Budgets, Pipelines, Pools, Runs
+from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.step_function import KeyedStep
 
 
@@ -28,13 +29,40 @@ def test_step_describes_exactly_its_options():
 
 
 @pytest.mark.parametrize(
-    "entry", [sdk.TitanJob, TitanExecutor, Budgets.set, Pools.set, Runs.submit]
+    "entry",
+    [
+        sdk.TitanJob,
+        sdk.TitanClient,
+        sdk.AsyncClient,
+        OpenRun,
+        TitanExecutor,
+        Budgets.set,
+        Pools.set,
+        Runs.submit,
+    ],
 )
 def test_every_option_is_described(entry):
     parameters = inspect.signature(entry).parameters.values()
     options = {option.name for option in parameters if option.default is not option.empty}
     described = set(re.findall(r"`(\w+)[`=]", inspect.getdoc(entry)))
-    assert options - described - set(OLDER_NAMES.values()) == set()
+    assert options - described == set()
+
+
+@pytest.mark.parametrize(
+    ("entry", "options"),
+    [
+        (sdk.task, TaskOptions.__annotations__),
+        (sdk.TitanJob, inspect.signature(sdk.TitanJob).parameters),
+    ],
+)
+def test_each_older_name_points_to_the_current_one(entry, options):
+    pairs = re.findall(r"`(\w+)`\s+for\s+`(\w+)`", inspect.getdoc(entry))
+    assert dict(pairs) == {older: name for name, older in OLDER_NAMES.items() if older in options}
+
+
+@pytest.mark.parametrize("entry", [sdk.TitanClient, TitanExecutor])
+def test_no_option_is_described_only_by_a_reference(entry):
+    assert re.findall(r"(?m)^- (.+): as in `", inspect.getdoc(entry)) == []
 
 
 @pytest.mark.parametrize(

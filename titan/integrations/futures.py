@@ -44,10 +44,15 @@ class TitanExecutor(Executor):
 
     - `max_workers`: how many calls are in the cluster at once; by default enough to keep it busy.
     - `initializer`, `initargs`: called once in each process, before its first call.
-    - `client`, `name`, `project`, `labels`: as in `OpenRun`.
-    - `options`: those of `@task`, for every call. `retries` defaults to 0; a call whose worker is lost
-      runs again regardless. A function that is a task itself keeps its own options. With
-      `serializer="pickle"`, workers import the functions and the initializer, also from a script.
+    - `client`: the cluster and namespace to use; by default those of the environment.
+    - `name`: the name of the run, as `titan runs` shows it.
+    - `project`: the folder to upload; by default that of the calling code.
+    - `labels`: labels of the run, such as `{"team": "ml"}`. They are refused inside a task, where the
+      calls join that task's run.
+    - `options`: those of `@task`, for every call. `retries` defaults to 0, even with `retry_on`; a call
+      whose worker is lost runs again regardless. A function that is a task itself keeps its own
+      options. With `serializer="pickle"`, workers import the functions and the initializer, also from
+      a script.
     """
 
     def __init__(

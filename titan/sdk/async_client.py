@@ -57,9 +57,9 @@ class AsyncClient(
         async with AsyncClient() as client:
             print(await client.runs.list(limit=5))
 
-    `masters`, `namespace` and `deadline` work as in `TitanClient`. Each call is retried across
-    failovers until the `deadline` and takes effect once. Close the client when you are done, or use
-    it in an `async with` block.
+    `masters`, `namespace`, `deadline`, `deadline_s` and `who` work as in `TitanClient`. Each call is
+    retried across failovers until the `deadline` and takes effect once. Close the client when you are
+    done, or use it in an `async with` block.
     """
 
     async def __aenter__(self) -> AsyncClient:

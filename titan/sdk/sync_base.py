@@ -53,6 +53,7 @@ class ClientBase(Nouns):
     - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
     - `deadline`: how long each call is retried across failovers, by default 30 seconds. A retried
       call takes effect once.
+    - `deadline_s`: the older name of `deadline`, in seconds.
     - `who`: the client's name in the audit log. Defaults to the program, user and host.
 
     The client connects on first use. Closing it is optional; a `with` block does so on exit. After a

@@ -123,7 +123,8 @@ class Rule:
     APPEND_CONFLICTS: Final = EditionRule(
         2,
         "Pipelines",
-        case="Parallel jobs create equal files with `>>`, or extend one equally without naming it",
+        case="Parallel jobs create equal files with `>>`, or append the same content to a file that "
+        "their code does not name",
         now="A job that takes them fails",
         before="It gets one",
     )
@@ -181,8 +182,8 @@ class Rule:
     REPEATABLE_SETUP: Final = EditionRule(
         3,
         "Pipelines",
-        case="A `setup` that only installs files or runs `mkdir` outside the job's folder, without `sudo`, "
-        "fails when Titan repeats it",
+        case="A `setup` fails when Titan runs it again. Its first run only installed files or created "
+        "folders outside the job's folder, without `sudo`",
         now="The job fails",
         before="The first installation counts if all its files are unchanged, except with `--no-cache`",
     )

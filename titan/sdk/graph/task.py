@@ -678,18 +678,22 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
 
     Retries and timeouts:
 
-    - `retries` (int): how often a failed call is repeated. By default, an exception is not retried
-      with `submit`, `map` or a saved task. In a `pipeline` block or `client.submit`, the default is 3.
+    - `retries` (int): how often a failed call is repeated after an exception, crash or timeout. With
+      `submit`, `map` or a saved task, the default is 0, or 3 if you set `retry_on`. In a `pipeline`
+      block or `client.submit`, it is 3. A call whose worker is lost runs again without using a retry.
     - `retry_on` (exception class or list): the exceptions to retry, with their subclasses. Any other
       exception fails the call immediately. Crashes and timeouts are still retried.
     - `retry_backoff` (duration, default 1 second): the delay before the first retry. It then doubles.
     - `retry_backoff_cap` (duration, default 1 minute or `retry_backoff`): the longest such delay.
     - `no_retry_exit_codes` (list of int): exit codes that fail the call immediately.
     - `on_oom` (str or dict): raises `memory` for the retry after an out-of-memory kill, such as `"x2"`.
-    - `timeout` (duration, default 1 day): the limit for each attempt.
+    - `timeout` (duration, default 1 day): the limit for each attempt. Do not rely on `finally` blocks
+      after a timeout or cancellation, because SIGTERM ends the process.
     - `queue_timeout` (duration): how long a call may wait for a worker before it fails.
     - `stop_timeout` (duration, default set by the worker): the time between SIGTERM and SIGKILL.
-    - `lost_after` (duration, default set by the cluster): how long to wait for a disconnected worker.
+    - `lost_after` (duration): how long to wait for a disconnected worker. The default is the worker's
+      `--lost-after`. Without that, it is half the attempt's age, up to 10 minutes, or no wait if the
+      attempt is less than 30 seconds old.
     - `allow_failure` (bool): lets the run complete even if the call fails.
 
     Packages and settings:
@@ -754,6 +758,10 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
       cancelled or times out.
     - `idempotency_key` (str): makes a repeated submission return the first one. It applies to a call
       with `detach`, and to the run that `client.submit` or `client.map` starts.
+
+    These older names still work: `job_id` for `id`, `requirement` for `worker_tags`, `trigger` for
+    `trigger_rule` and, in milliseconds, `retry_backoff_ms` for `retry_backoff` and
+    `retry_backoff_cap_ms` for `retry_backoff_cap`.
 
     `submit` and `map` also work for a partial, a built-in function or a callable object.
     The function may be `async`. The result of a generator is the list of its items, which a call's

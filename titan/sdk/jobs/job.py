@@ -170,7 +170,10 @@ class TitanJob:
     - `stop_timeout`: the time between SIGTERM and SIGKILL; 0 uses the worker's setting.
     - `on_oom`: increases memory for the retry after an out-of-memory failure: `"x2"` or
       `{"memory": "x2", "max": "64GiB"}`.
-    - `lost_after`: how long to wait for a disconnected worker before rerunning the job.
+    - `lost_after`: how long to wait for a disconnected worker before rerunning the job. The default is
+      the worker's `--lost-after`. Without that, it is half the attempt's age, up to 10 minutes, or no
+      wait for a service or an attempt less than 30 seconds old. By default, a service with a volume
+      waits until the volume is restored or deleted.
 
     Services:
 
@@ -203,6 +206,14 @@ class TitanJob:
     - `preemptible`: lets a higher-priority job preempt this one, which reruns later.
     - `concurrency`, `rate`: limits across runs, such as `{"key": "db", "limit": 4}` and
       `{"openai": "60/m"}`.
+
+    These older names still work. Pass either name of an argument, but not both:
+
+    - `job_id` for `id`, `filename` for `file`, and `job_type` for `type`.
+    - `parents` for `depends_on`, `trigger` for `trigger_rule`, and `requirement` for `worker_tags`.
+    - `hitl_message` for `approval_message`, and `max_wait_seconds` for `approval_timeout`.
+    - In milliseconds, `retry_backoff_ms` for `retry_backoff`, and `retry_backoff_cap_ms` for
+      `retry_backoff_cap`.
 
     Raises `FileNotFoundError` for a missing file, `TypeError` for an unknown field, and `InvalidSpec`
     for invalid or unsupported values.

@@ -61,6 +61,7 @@ class OpenRun:
 
     - `client`: the cluster and namespace to use; by default those of the environment.
     - `project`: the folder to upload; by default that of the calling code.
+    - `labels`: labels of the run, such as `{"team": "ml"}`. They are refused inside a task.
     - `calls_max`: how many calls are in the cluster at once; by default enough to keep it busy.
     - `keep_files`: warn if calls change files in their directory, and keep those for `download_files`.
 
