@@ -7,6 +7,7 @@ import codecs
 import gzip
 import io
 import json
+import threading
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -246,3 +247,20 @@ async def test_who_says_little_keeps_no_place(
         assert b"the request body was not received" in answer
         for _, writer in (silent, half):
             writer.close()
+
+
+async def test_the_api_is_described_once_and_outside_the_event_loop(tmp_path, monkeypatch):
+    threads = []
+
+    def document(_endpoints):
+        threads.append(threading.current_thread())
+        return {"openapi": "3.1.0"}
+
+    monkeypatch.setattr(server, "document", document)
+    async with one_master(tmp_path / "m") as master, aiohttp.ClientSession() as session:
+        client = Client(session, master.config.http)
+        answers = await asyncio.gather(
+            *(client.ask("GET", "/api/v1/openapi.json") for _ in range(3))
+        )
+    assert [answer.body for answer in answers] == [{"openapi": "3.1.0"}] * 3
+    assert [thread is threading.current_thread() for thread in threads] == [False]

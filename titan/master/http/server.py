@@ -8,7 +8,7 @@ import hashlib
 import re
 import socket
 import ssl
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
 
 import msgspec
@@ -72,6 +72,7 @@ class Http:
         self._runner: web.AppRunner | None = None
         self._server: asyncio.Server | None = None
         self._pages = Pages()
+        self._description: asyncio.Task[dict[str, Any]] | None = None
 
     async def open(self, bound: socket.socket | None = None) -> str:
         """Bind, if need be, and serve; answers "host:port" with the real port. Raises `OSError`."""
@@ -117,6 +118,12 @@ class Http:
             await self._api.learn_masters(timeout_s=LEARN_TIMEOUT_S)
             await asyncio.sleep(LEARN_PERIOD_S if self._api.knows_masters else LEARN_AGAIN_S)
 
+    async def _openapi(self, _request: web.Request) -> web.Response:
+        """Build the document once, in a thread, because that can outlast the election timeout."""
+        if self._description is None:
+            self._description = asyncio.create_task(asyncio.to_thread(document, ENDPOINTS))
+        return json_response(await asyncio.shield(self._description))
+
     def _routes(self, below: str) -> list[web.RouteDef]:
         """Everything there is, below a path."""
 
@@ -132,7 +139,7 @@ class Http:
                 for path, serve in self._operations.routes(self._api.identities)
             ),
             *(_route(self._api, each, below=below) for each in ENDPOINTS),
-            web.get(f"{below}/api/v1/openapi.json", _openapi),
+            web.get(f"{below}/api/v1/openapi.json", self._openapi),
             web.get(below + sso.CALLBACK, functools.partial(sso.come_back, self._api)),
             web.get(below + "/{page:(?!api/).*}", page),
         ]
@@ -151,10 +158,6 @@ async def _into_folder(request: web.Request) -> web.Response:
     """Pages name their files relative to where they are: "/below" lies beside, "/below/" inside."""
     folder = request.path.rpartition("/")[2]
     return web.Response(status=308, headers={"Location": f"{folder}/"})
-
-
-async def _openapi(_request: web.Request) -> web.Response:
-    return json_response(document(ENDPOINTS))
 
 
 def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
