@@ -331,6 +331,7 @@ class AccessApi(SignInApi):
     async def _owned(self, name: str) -> list[OwnedView]:
         """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued.
 
+        The list has at most 1,000 items besides the tokens.
         Raises `NotFound` for a name that is no user's and owns nothing.
         """
         found = await self.list_owned(name)

@@ -21,6 +21,7 @@ from titan.cli.units import Duration
 from titan.errors import Conflict, NotFound, TitanError, UserError
 from titan.files.data_folders import CREDENTIALS
 from titan.files.text_files import read_stream
+from titan.limits import LIST_PAGE_MAX
 from titan.sdk.access import JOINERS
 from titan.sdk.transport.discovery import first_masters
 from titan.security.install_line import install_line
@@ -318,7 +319,7 @@ _pause_option = click.option("--pause", is_flag=True, help="Pause the schedules 
 @client_options(namespace=False, json=True)
 def owned(*, name: str) -> None:
     """List a user's schedules, triggers, live runs and tokens, in all namespaces."""
-    found = ask.run(lambda client: client.list_owned(name))
+    found = _list_owned(name)
     if not found:
         verbs.warn_if_missing("user", name, lambda client: client.users.get(name))
     if output.wants_json():
@@ -336,7 +337,7 @@ def hand_over(*, name: str, to: str, pause: bool) -> None:
     """Transfer or pause the work of a current or removed user."""
     if not to and not pause:
         raise click.UsageError("specify --new-owner USER, --pause or both")
-    work = _work(ask.run(lambda client: client.list_owned(name)))
+    work = _work(_list_owned(name))
     if not work:
         raise NotFound(f"{name} owns no schedules, triggers or live runs")
     ask.run(lambda client: client.hand_over(name, to=to, pause=pause))
@@ -359,7 +360,7 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
     Their schedules and triggers keep firing unless you pause them.
     """
     try:
-        found = ask.run(lambda client: client.list_owned(name))
+        found = _list_owned(name)
     except Conflict:
         found = []
         output.say(
@@ -381,6 +382,17 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
             output.say(
                 f"they still run and receive secrets; to stop new runs: {command} --pause", err=True
             )
+
+
+def _list_owned(name: str) -> list[OwnedView]:
+    found = ask.run(lambda client: client.list_owned(name))
+    if len(_work(found)) >= LIST_PAGE_MAX:
+        output.say(
+            f"note: only the first {LIST_PAGE_MAX:,} schedules, triggers and runs are listed; "
+            "a handover covers all of them",
+            err=True,
+        )
+    return found
 
 
 def _work(found: list[OwnedView]) -> list[OwnedView]:

@@ -2432,6 +2432,7 @@ class AsyncUsers:
     async def owned(self, name: str) -> builtins.list[OwnedView]:
         """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued.
 
+        The list has at most 1,000 items besides the tokens.
         Raises `NotFound` for a name that is no user's and owns nothing.
         """
         return await self._client._owned(name=name)

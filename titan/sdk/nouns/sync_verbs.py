@@ -2560,6 +2560,7 @@ class Users:
     def owned(self, name: str) -> builtins.list[OwnedView]:
         """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued.
 
+        The list has at most 1,000 items besides the tokens.
         Raises `NotFound` for a name that is no user's and owns nothing.
         """
         return self._client._call(self._client._there()._owned(name=name))
