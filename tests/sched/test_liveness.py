@@ -128,3 +128,11 @@ def test_heartbeats_do_not_grow_the_table(leases: Leases) -> None:
         leases.opened(A, now_ms=now_ms)
         assert leases.expired(now_ms) == []
     assert len(leases._heap) < 100
+
+
+@pytest.mark.parametrize(("is_slow", "expected_ms"), [(False, 2000), (True, 12_000)])
+def test_many_short_stalls_give_a_worker_time_to_reconnect(is_slow, expected_ms):
+    leases = Leases([A], now_ms=0)
+    leases.closed(A, now_ms=0)
+    times = range(125, 60_000, 125)  # No single turn is long enough to count as lag.
+    assert next(ms for ms in times if leases.expired(ms, is_slow=is_slow)) == expected_ms

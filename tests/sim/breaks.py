@@ -336,7 +336,7 @@ def lost_futures() -> None:
 def blamed_workers() -> None:
     """Leaders that count their own stalls against the leases of workers."""
     Leases._own_ms = lambda _leases, now_ms: now_ms
-    Leases._count_lag = lambda _leases, _now_ms: None
+    Leases._count_lag = lambda _leases, _now_ms, **_: None
 
 
 BREAKS: Final[dict[str, Callable[[], None]]] = {

@@ -447,7 +447,7 @@ class Leadership:
         election or a stall, a worker that is back gets the time to register first."""
         assert self.leases is not None
         now_ms = self._now_ms()
-        for worker in self.leases.expired(now_ms):
+        for worker in self.leases.expired(now_ms, is_slow=self.sessions.is_leader_slow()):
             known = self.state.workers.get(worker)
             if known is None or known.is_gone:
                 self.leases.forget(worker)

@@ -82,9 +82,13 @@ class Leases:
         """The worker has expired or left: it has no lease until it registers again."""
         self._deadline_ms.pop(worker, None)
 
-    def expired(self, now_ms: int) -> list[WorkerId]:
-        """Workers whose lease has run out, the longest overdue first. Call it within every `step_ms`."""
-        self._count_lag(now_ms)
+    def expired(self, now_ms: int, *, is_slow: bool = False) -> list[WorkerId]:
+        """Return the workers whose lease has run out, the longest overdue first.
+
+        Call it within every `step_ms`. `is_slow` means that the leader stalls repeatedly. That delays
+        heartbeats and handshakes even if every stall is shorter than `step_ms`.
+        """
+        self._count_lag(now_ms, is_slow=is_slow)
         own_ms = self._own_ms(now_ms)
         is_crowded = own_ms < self._crowd_until_ms
         now_ms = own_ms - (self._config.crowd_ms_max if is_crowded else self._recovery_ms)
@@ -114,12 +118,13 @@ class Leases:
     def _own_ms(self, now_ms: int) -> int:
         return min(now_ms, self._asked_ms + self._config.step_ms) - self._lag_ms
 
-    def _count_lag(self, now_ms: int) -> None:
+    def _count_lag(self, now_ms: int, *, is_slow: bool) -> None:
         config, passed_ms = self._config, max(1, now_ms - self._asked_ms)
         lag_ms = max(0, passed_ms - config.step_ms)
         self._asked_ms = now_ms
         self._lag_ms += lag_ms
-        recovery_ms = self._recovery_ms + lag_ms - (passed_ms - lag_ms) // 2
+        slow_ms = passed_ms if is_slow else lag_ms
+        recovery_ms = self._recovery_ms + slow_ms - (passed_ms - slow_ms) // 2
         self._recovery_ms = max(0, min(recovery_ms, config.recovery_ms_max))
 
     def _extend(self, worker: WorkerId, *, until_ms: int) -> None:
