@@ -190,16 +190,19 @@ class Site:
             assert not done.rejected, done
         print(f"other writes waited for {time.thread_time() - began_s:.1f} s of CPU time")
 
-    async def fire(self, count: int) -> None:
-        """Let that many schedules come due in the same second."""
+    async def make_due(self, count: int) -> None:
+        """Let that many schedules come due soon, in the same second."""
         began_s, sample = time.time(), range(1 + count // 10)  # times the setting of schedules
         await self.commit((number, _schedule(number, "0 0 29 2 *")) for number in sample)
-        due_s = time.time() + 3 + 20 * (time.time() - began_s)
+        due_s = time.time() + 5 + 20 * (time.time() - began_s)
         cron = time.strftime("%S %M %H * * *", time.gmtime(due_s))
-        runs = len(self.term.state.runs) + count
         await self.commit((number, _schedule(number, cron)) for number in range(count))
         assert time.time() < due_s - 1, "the machine was too busy to set the schedules in time"
-        async with asyncio.timeout(due_s - time.time() + 600):
+
+    async def fired(self, count: int) -> None:
+        """Wait for the runs of those schedules."""
+        runs = len(self.term.state.runs) + count
+        async with asyncio.timeout(600):
             while len(self.term.state.runs) < runs:
                 await asyncio.sleep(0.1)
         fired = islice(reversed(self.term.state.runs.values()), count)
@@ -419,7 +422,8 @@ class Benchmark:
         await report("handing over a user's work", site.commit([(0, hand_over)]))
 
     async def _schedules(self, site: Site) -> None:
-        await report("a fifth of the schedules", site.fire(self.scaled(2000)))
+        await report("changing 100 schedules at a time", site.make_due(self.scaled(2000)))
+        await report("a fifth of the schedules fire", site.fired(self.scaled(2000)))
 
     async def _pages(self, site: Site) -> None:
         for path in ("/metrics", *(f"/api/v1/{name}" for name in OTHER_PAGES)):

@@ -19,7 +19,7 @@ from titan.consensus.journal import Journal
 from titan.consensus.library import Core
 from titan.consensus.snapshots import SnapshotFiles
 
-_CHUNKS_PER_ROUND: Final = 32  # encrypting a whole window at once would stall the loop
+_CHUNKS_PER_ROUND: Final = 16  # encrypting a whole window at once would stall the loop
 
 
 class _Transfer:

@@ -79,6 +79,7 @@ class Calendar:
         self._zone = zone_of(timezone)
         self._words = ""
         self._quiet = range(0)  # a time without firings, which ends with one
+        self._last_found: tuple[int, int | None] | None = None  # see `last_before`
 
     def next_after(self, after_ms: int) -> int | None:
         """The first firing later than `after_ms`; None when there is none within 50 years."""
@@ -96,8 +97,15 @@ class Calendar:
     def last_before(self, before_ms: int) -> int | None:
         """The last firing earlier than `before_ms`; None when there is none within 50 years.
 
-        Searches with `next_after`, so that both agree about clock changes.
+        The last answer is kept, because all schedules of a shared calendar ask for the same time.
         """
+        known = self._last_found
+        if known is None or known[0] != before_ms:
+            known = self._last_found = before_ms, self._search_before(before_ms)
+        return known[1]
+
+    def _search_before(self, before_ms: int) -> int | None:
+        """Search with `next_after`, so that both agree about clock changes."""
 
         def has_firing_after(at_ms: int) -> bool:
             found = self.next_after(at_ms)

@@ -25,6 +25,7 @@ log = logging.getLogger(__name__)
 
 _PERIOD_S: Final = 1.0
 _REST_PER_STEP_S: Final = 0.0005  # keeps searches of large graphs to about 1% of the leader's time
+_REST_PER_RUN_S: Final = 0.00005  # the same for the pass over all runs that precedes a search
 
 
 class _Seen(NamedTuple):
@@ -83,7 +84,7 @@ class DeadlockMonitor(LeaderService):
             if node.type != KEY or (node.scope, node.name) in state.concurrency_keys:
                 graph.explore(node)
         steps = limits.CIRCLE_STEPS_MAX - graph.steps_left
-        self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S)
+        self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S, len(state.runs) * _REST_PER_RUN_S)
         return deadlocks_in(state, graph)
 
     async def _alert(self, view: DeadlockView) -> None:
