@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import msgspec
@@ -14,6 +14,7 @@ import msgspec
 from titan.api.commands import VERSION
 from titan.cli.local import quiet_ports
 from titan.common.polling import Poll
+from titan.fsm.kernel.events import AnyEvent, AttemptRevoked
 from titan.fsm.state.model import Worker
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.process.slices import in_slices
@@ -21,7 +22,7 @@ from titan.master.wiring import Master
 from titan.wire.messages import Register
 
 FOLLOWERS = 2
-PATIENCE_S = 240
+PATIENCE_S = 600
 
 
 class Members:
@@ -30,6 +31,7 @@ class Members:
     def __init__(self, master: Master, *, stack: contextlib.AsyncExitStack) -> None:
         self._master, self._term, self._stack = master, master.leadership.need(), stack
         self._lag_ms = 0.0
+        self._given_up = 0
         self._sessions: list[WorkerSession] = []
         self._workers: asyncio.StreamWriter | None = None
 
@@ -55,9 +57,13 @@ class Members:
         known: list[Register] = []
         async for workers in in_slices(list(term.state.workers.values()), size=500):
             known += map(_registration, workers)
+        self._stack.callback(self._master.replica.listen(self._count_given_up))
         self._workers.write(msgspec.json.encode(known) + b"\n")
         await _until(lambda: len(term.fleet.workers) == len(term.sessions) == len(known))
         self._sessions = list(term.sessions)
+
+    def _count_given_up(self, _index: int, events: Sequence[AnyEvent]) -> None:
+        self._given_up += sum(isinstance(event, AttemptRevoked) for event in events)
 
     async def end_jobs(self, count: int) -> None:
         """Let that many workers report a result each, and wait until the results are committed."""
@@ -79,6 +85,7 @@ class Members:
         kept = sum(session.is_open for session in self._sessions)
         print(f"{elections} elections among {len(status.voters)} masters")
         print(f"{kept} of {workers} workers stayed connected")
+        print(f"{self._given_up} attempts were revoked")
         print(f"the leader's longest stall took {self._lag_ms:.0f} ms of wall time")
         return self._term.is_on and kept == workers
 

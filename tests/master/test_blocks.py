@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given
@@ -12,8 +13,9 @@ from titan.api.cluster import OpenEpoch
 from titan.api.commands import Entry, Proposal, encode_entry
 from titan.api.coordination import KvPut
 from titan.errors import Fatal
+from titan.master.state import snapshot_stream
 from titan.master.state.replica import Replica
-from titan.master.state.snapshot_stream import framed, unframed
+from titan.master.state.snapshot_stream import FramedFreeze, framed, unframed
 
 
 def cut(pieces: Iterator[bytes], *, size: int) -> Iterator[bytes]:
@@ -43,3 +45,17 @@ def test_a_state_larger_than_a_block_of_a_snapshot_file_is_restored() -> None:
     other.restore(cut(replica.freeze(), size=4096))
     assert other.digest == replica.digest
     assert other.state.kv == replica.state.kv
+
+
+def test_drawing_a_snapshot_leaves_half_of_the_time_to_the_loop(monkeypatch) -> None:
+    worked_s, rested_s = [], []
+    clock = SimpleNamespace(thread_time=lambda: sum(worked_s), sleep=rested_s.append)
+    monkeypatch.setattr(snapshot_stream, "time", clock)
+
+    def blocks():
+        for number in range(10):
+            worked_s.append(0.002)
+            yield bytes([number])
+
+    assert b"".join(unframed(FramedFreeze(blocks()))) == bytes(range(10))
+    assert rested_s == pytest.approx([0.006] * 3)

@@ -112,6 +112,15 @@ def test_no_worker_expires_while_a_crowd_is_being_admitted() -> None:
     assert {worker for ms in range(40_000, 50_100, 100) for worker in leases.expired(ms)} == {A}
 
 
+def test_a_large_fleet_may_take_minutes_to_return() -> None:
+    crowd = [WorkerId(f"w{number}") for number in range(5000)]
+    leases = Leases(crowd, now_ms=0)
+    for number, worker in enumerate(crowd):
+        leases.opened(worker, now_ms=number * 50)
+        leases.heard(worker, now_ms=number * 50, quiet_ms=300_000)
+        assert leases.expired(number * 50) == []
+
+
 def test_a_worker_that_keeps_reconnecting_does_not_hide_a_dead_one_forever() -> None:
     leases, expired = Leases([A, B], now_ms=0), set()
     for now_ms in range(0, 133_000, 100):

@@ -222,6 +222,8 @@ class ClusterProblems:
         for one in self.captured():
             yield Problem(AttentionKind.WORKER, one, CAPTURED_WORDS, ("workers", "list"))
         for name, health in self.workers().items():
+            if not (health.troubles or health.resting):
+                continue
             if (worker := known.get(name)) is None or not worker.online:
                 continue
             for found in _of_machine(health.troubles):

@@ -7,6 +7,7 @@ Owns the framing: each block after its length. Knows nothing of what is in a blo
 from __future__ import annotations
 
 import struct
+import time
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -15,6 +16,7 @@ from titan.errors import Fatal
 from titan.limits import SNAPSHOT_BLOCK_BYTES
 
 _LENGTH: Final = struct.Struct(">Q")
+_STRETCH_S: Final = 0.005  # of CPU time, after which the thread that draws the pieces rests
 
 
 def framed(blocks: Iterable[bytes]) -> Iterator[bytes]:
@@ -37,7 +39,17 @@ class FramedFreeze:
         return self._freeze.step()
 
     def __iter__(self) -> Iterator[bytes]:
-        return framed(self._freeze)
+        """Yield the pieces, and rest for as long as they take.
+
+        Beside a busy thread, the event loop waits milliseconds for the interpreter after each system
+        call. Without rests, it would fall ever further behind the heartbeats of a large fleet.
+        """
+        rested_s = time.thread_time()
+        for piece in framed(self._freeze):
+            yield piece
+            if (busy_s := time.thread_time() - rested_s) >= _STRETCH_S:
+                time.sleep(busy_s)
+                rested_s = time.thread_time()
 
 
 def unframed(pieces: Iterable[bytes]) -> Iterator[bytes]:

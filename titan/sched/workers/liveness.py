@@ -32,6 +32,7 @@ class LeaseConfig(msgspec.Struct, frozen=True, kw_only=True):
     recovery_ms_max: int = 10_000  # added after lag, for workers that gave up to connect again
     return_ms: int = 200  # for which each returning worker holds up the expiry of the others
     crowd_ms_max: int = 120_000  # by which returning workers can delay an expiry in total
+    crowd_ms_per_worker: int = 120  # raises that bound for a fleet that takes longer to admit
 
 
 class Leases:
@@ -91,7 +92,8 @@ class Leases:
         self._count_lag(now_ms, is_slow=is_slow)
         own_ms = self._own_ms(now_ms)
         is_crowded = own_ms < self._crowd_until_ms
-        now_ms = own_ms - (self._config.crowd_ms_max if is_crowded else self._recovery_ms)
+        crowd_ms = max(self._config.crowd_ms_max, self.count * self._config.crowd_ms_per_worker)
+        now_ms = own_ms - (crowd_ms if is_crowded else self._recovery_ms)
         overdue = []
         while self._heap and self._heap[0][0] <= now_ms:
             _, worker = heapq.heappop(self._heap)
