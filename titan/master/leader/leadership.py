@@ -60,6 +60,8 @@ from titan.wire.messages import Retract
 log = logging.getLogger(__name__)
 
 PLAN_LIMIT: Final = 128  # assignments proposed at once, 15 ms; the rest follows in the next turn
+LARGE_FLEET: Final = 1000  # with more workers, heartbeats take a large part of each turn
+LARGE_FLEET_PLAN_LIMIT: Final = 32
 PLAN_WAIT_S: Final = 2 * RESULTS_WAIT_S  # a busy worker tells of the next results by then
 WATCH_PERIOD_S: Final = 0.05  # how often leases, rests and overdue timers are looked at
 DISCONNECTED_CHECK_MS: Final = 2000  # a disconnected worker's jobs may be cancelled meanwhile
@@ -274,7 +276,8 @@ class Leadership:
         if not self.is_on or self.planner is None:
             return
         self._wake_tasks()
-        for command in self.planner.plan(now_ms=self._now_ms(), limit=PLAN_LIMIT):
+        limit = LARGE_FLEET_PLAN_LIMIT if len(self.state.workers) > LARGE_FLEET else PLAN_LIMIT
+        for command in self.planner.plan(now_ms=self._now_ms(), limit=limit):
             self._assign(command)
         if self.planner.is_behind:
             self._schedule_plan()
