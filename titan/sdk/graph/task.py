@@ -44,7 +44,7 @@ from titan.sdk.edition import IMPORT_WATCHER, current_edition, follows_contract
 from titan.sdk.futures.signatures import Submits
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.values import Snapshots, ValueRef
-from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, given_twice, with_delay
+from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, describe_older_names, given_twice, with_delay
 from titan.sdk.user_code.callables import signature_of, with_name
 from titan.spec.call_values import CannotTravel
 
@@ -759,10 +759,6 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
     - `idempotency_key` (str): makes a repeated submission return the first one. It applies to a call
       with `detach`, and to the run that `client.submit` or `client.map` starts.
 
-    These older names still work: `job_id` for `id`, `requirement` for `worker_tags`, `trigger` for
-    `trigger_rule` and, in milliseconds, `retry_backoff_ms` for `retry_backoff` and
-    `retry_backoff_cap_ms` for `retry_backoff_cap`.
-
     `submit` and `map` also work for a partial, a built-in function or a callable object.
     The function may be `async`. The result of a generator is the list of its items, which a call's
     `stream()` yields while it runs.
@@ -775,6 +771,9 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
     if function is not None:
         return Task(function, options)
     return lambda wrapped: task(wrapped, **options)
+
+
+describe_older_names(task, accepted=TaskOptions.__optional_keys__)
 
 
 def opened(

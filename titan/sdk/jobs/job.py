@@ -11,7 +11,7 @@ import copy
 import functools
 import keyword
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from pathlib import Path, PosixPath
 from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
@@ -206,14 +206,6 @@ class TitanJob:
     - `preemptible`: lets a higher-priority job preempt this one, which reruns later.
     - `concurrency`, `rate`: limits across runs, such as `{"key": "db", "limit": 4}` and
       `{"openai": "60/m"}`.
-
-    These older names still work. Pass either name of an argument, but not both:
-
-    - `job_id` for `id`, `filename` for `file`, and `job_type` for `type`.
-    - `parents` for `depends_on`, `trigger` for `trigger_rule`, and `requirement` for `worker_tags`.
-    - `hitl_message` for `approval_message`, and `max_wait_seconds` for `approval_timeout`.
-    - In milliseconds, `retry_backoff_ms` for `retry_backoff`, and `retry_backoff_cap_ms` for
-      `retry_backoff_cap`.
 
     Raises `FileNotFoundError` for a missing file, `TypeError` for an unknown field, and `InvalidSpec`
     for invalid or unsupported values.
@@ -584,6 +576,21 @@ class TitanJob:
         source = self.source
         if source is not None and not source.is_file():
             raise FileNotFoundError(f"job {self.id!r}: no such file: {source}")
+
+
+def describe_older_names(entry: object, *, accepted: Container[str]) -> None:
+    """Add them to `help(entry)`. The manual is built from the source, and has them on one page."""
+    lines = [
+        f"- `{older}` for `{name}`{', in milliseconds' if older.endswith('_ms') else ''}."
+        for name, older in OLDER_NAMES.items()
+        if older in accepted
+    ]
+    if entry.__doc__:
+        indent = entry.__doc__.rpartition("\n")[2]  # Python 3.13 and later remove it
+        entry.__doc__ += f"\n{indent}".join(["", "These older names still work:", "", *lines, ""])
+
+
+describe_older_names(TitanJob, accepted=OLDER_NAMES.values())
 
 
 def _first(canonical: Any, older: Any, attribute: str) -> Any:
