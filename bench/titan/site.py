@@ -269,7 +269,7 @@ async def _serving(config: MasterConfig) -> AsyncIterator[Master]:
 
 def _without_leases() -> contextlib.AbstractContextManager[object]:
     """Stop the clock of the leases, since workers without connections send no heartbeats."""
-    return patch.object(Leases, "expired", lambda *_: [])
+    return patch.object(Leases, "expired", lambda *_, **__: [])
 
 
 async def _leading(master: Master, *, namespaces: int) -> Site:

@@ -21,6 +21,7 @@ from titan.api.teams import SetTeam
 from titan.api.volumes import DeleteFolder
 from titan.api.workers import ExpireWorker, RemovePool, SetPool
 from titan.fsm.cluster.namespaces import remove_namespace
+from titan.fsm.kernel.slices import at_once
 from titan.master.dispatch.orders import run_message
 from titan.spec.scopes import Scope
 from titan.spec.worker_policy import WorkerPolicy
@@ -42,7 +43,7 @@ def having(*names: str, version: int = 8) -> MachineDriver:
 
 def refusal(machine: MachineDriver) -> str:
     assert machine.refuse(DELETE) == "namespace_referenced"
-    return remove_namespace(machine.state, DELETE, None).why
+    return at_once(remove_namespace(machine.state, DELETE, None)).why
 
 
 def tenant(machine: MachineDriver, namespace: str) -> str:

@@ -91,7 +91,7 @@ async def test_a_worker_whose_registration_waits_stays_online(held):
     await term.propose(join)
     await held.begin()
     again = term.submit(join)
-    term.leases.expired = lambda _now_ms: [WORKER]
+    term.leases.expired = lambda _now_ms, **_: [WORKER]
     term._expire_silent_workers()
     await held.end()
     await again
