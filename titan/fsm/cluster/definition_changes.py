@@ -160,7 +160,7 @@ def _why_not(state: State, cmd: ApplyPipelineChanges, at: Stamp) -> Sliced[Rejec
         if refusal := why_stale(state, cmd, name):
             return refusal
         yield ()
-    dry_run = DryRun(state, at, saved=pipelines_counted_with(state, names))
+    dry_run = DryRun(state, at, saved=(yield from pipelines_counted_with(state, names)))
     refusal = yield from _check(cmd.steps, dry_run.take)
     return refusal or (yield from _check(cmd.steps, dry_run.why_not_finally))
 

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable
 from typing import Final
 
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.kernel.slices import Sliced, each, parts_of
 from titan.fsm.state.model import State
 from titan.fsm.state.records import PipelineVersion, SavedPipeline
 from titan.limits import PIPELINES_BYTES_MAX, PIPELINES_MAX
@@ -41,15 +42,21 @@ def why_full(state: State, name: str, *, size: int) -> Rejected | None:
     return None
 
 
-def pipelines_counted_with(state: State, names: Collection[str]) -> dict[str, SavedPipeline]:
+def pipelines_counted_with(
+    state: State, names: Collection[str]
+) -> Sliced[dict[str, SavedPipeline]]:
     """Copy the pipelines for a dry run that changes those with the given names.
 
     A large cluster's other namespaces are left out, or `why_full` would read them for each new name.
     """
     if state.version < Since.LARGE_SITES or len(state.pipelines) + len(names) <= PIPELINES_MAX:
         return dict(state.pipelines)
-    wanted = set(map(namespace_of, names))
-    return {name: saved for name, saved in state.pipelines.items() if namespace_of(name) in wanted}
+    wanted = set((yield from each(names, namespace_of)))
+    copied: dict[str, SavedPipeline] = {}
+    for part in parts_of(state.pipelines.items()):
+        copied |= {name: saved for name, saved in part if namespace_of(name) in wanted}
+        yield ()
+    return copied
 
 
 def is_crowded(state: State, name: str) -> bool:
