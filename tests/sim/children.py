@@ -156,7 +156,13 @@ class SimWarden:
         self.loop.later(SPAWN_S, self.loop.post, self._life, self._reports.on_passing_stopped)
 
     def _start(self, order: SpawnOrder | None, door: socket.socket | None = None) -> None:
-        if order is None or not self._life.is_alive or self._is_handed_over:
+        if order is None:
+            return
+        if not self._life.is_alive or self._is_handed_over:
+            # A real worker, too, rejects an inherited attempt whose process never started.
+            kept = self._custody.kept
+            for attempt in [attempt for attempt in kept if kept[attempt].key == order.key]:
+                self.forget(attempt)
             return
         attempt, log = AttemptId(order.key), Path(order.log.decode())
         rng = self.executions.rng
