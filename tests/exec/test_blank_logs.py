@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -156,3 +157,14 @@ def test_a_calls_log_continues_what_its_preparation_has_printed(store: LogStore)
     path = ended(store, 1, size_bytes=output.stat().st_size)
     assert path is not None
     assert path.read_bytes() == b"building\ncalled\n"
+
+
+def test_a_calls_log_is_kept_after_its_runs_folder_was_deleted(store: LogStore) -> None:
+    for attempt in (1, 2):
+        output = store.begin(RUN, JobId("j"), AttemptId(attempt), at=store.root / "process.log")
+        output.write_bytes(b"called\n")
+        path = ended(store, attempt, size_bytes=7)
+        assert path is not None
+        assert path.read_bytes() == b"called\n"
+        assert not output.exists()
+        shutil.rmtree(path.parent)

@@ -311,7 +311,11 @@ class LogStore:
         path = self._path(running.run, running.job, attempt)
         try:
             self._make_folder(running.run)
-            running.at.rename(path)
+            try:
+                running.at.rename(path)
+            except FileNotFoundError:  # Somebody may have deleted old logs with their folder.
+                path.parent.mkdir(exist_ok=True)
+                running.at.rename(path)
         except FileNotFoundError:
             return False
         except OSError as error:
