@@ -159,12 +159,16 @@ def test_a_calls_log_continues_what_its_preparation_has_printed(store: LogStore)
     assert path.read_bytes() == b"building\ncalled\n"
 
 
-def test_a_calls_log_is_kept_after_its_runs_folder_was_deleted(store: LogStore) -> None:
-    for attempt in (1, 2):
-        output = store.begin(RUN, JobId("j"), AttemptId(attempt), at=store.root / "process.log")
+@pytest.mark.parametrize("deleted", ["logs", f"logs/{RUN}"])
+def test_a_calls_log_is_kept_after_its_folder_was_deleted(tmp_path: Path, deleted: str) -> None:
+    (tmp_path / "logs").mkdir(mode=0o700)
+    store = LogStore(tmp_path / "logs", bytes_max=1000)
+    for attempt, run in enumerate((RUN, RUN, RunId("r-2")), 1):
+        output = store.begin(run, JobId("j"), AttemptId(attempt), at=tmp_path / "process.log")
         output.write_bytes(b"called\n")
         path = ended(store, attempt, size_bytes=7)
         assert path is not None
         assert path.read_bytes() == b"called\n"
         assert not output.exists()
-        shutil.rmtree(path.parent)
+        assert store.root.stat().st_mode & 0o777 == 0o700
+        shutil.rmtree(tmp_path / deleted, ignore_errors=True)

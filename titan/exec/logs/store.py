@@ -81,6 +81,7 @@ class LogStore:
         self._folders: OrderedDict[RunId, Path] = OrderedDict()
         self._silent: OrderedDict[tuple[RunId, JobId], AttemptId] = OrderedDict()  # had no output
         root.mkdir(parents=True, exist_ok=True)
+        self._root_mode = root.stat().st_mode & 0o777
         self._blanks = LogRecycler()
         self._load(kept)
 
@@ -310,10 +311,11 @@ class LogStore:
             return False
         path = self._path(running.run, running.job, attempt)
         try:
-            self._make_folder(running.run)
             try:
+                self._make_folder(running.run)
                 running.at.rename(path)
-            except FileNotFoundError:  # Somebody may have deleted old logs with their folder.
+            except FileNotFoundError:  # Somebody may have deleted old logs with their folders.
+                self.root.mkdir(mode=self._root_mode, exist_ok=True)
                 path.parent.mkdir(exist_ok=True)
                 running.at.rename(path)
         except FileNotFoundError:
