@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.triggers import SetTriggers, TakeEvent
-from titan.errors import TitanError
+from titan.errors import Conflict, TitanError
 from titan.fsm.dates.calendars import steps_due
 from titan.fsm.state.model import State
 from titan.ids import JobId, new_run_id
@@ -100,7 +100,12 @@ class Happenings:
             return
         ident = f"event {self._rng.randrange(_EVENTS)}"
         told = TakeEvent(name=trigger.name, revision=trigger.revision, id=ident, outcome="started")
-        outcome, run, _, again = await client._write(told)
+        try:
+            outcome, run, _, again = await client._write(told)
+        except Conflict as error:
+            if error.reason != "stale_trigger":
+                raise
+            return  # Another client has redefined the trigger, and a real master would try again.
         if outcome == "started":
             self._started.setdefault(ident, {})[run] = None
         self._world.happened("event told again" if again else "event told")
