@@ -584,6 +584,7 @@ class CallsApi(RunsApi, ValuesApi):
     ) -> dict[str, Any]:
         wanted = {_job_id(job): job for job in jobs}
         found = _Found(keeps_failures=keeps_failures, skips_transient=skips_transient)
+        unread = next(iter(wanted), None)  # A job leaves `wanted` before its value is downloaded.
         try:
             waiting = await self._waits.begin(Wait(run=RunId(run), jobs=_last(wanted)), timeout)
             moments = self._moments(run, wanted, waiting)
@@ -594,14 +595,15 @@ class CallsApi(RunsApi, ValuesApi):
                         await self._collect(run, wanted, found, stale=stale)
                     if found.failure is not None:
                         break
-                    if not wanted:
+                    if (unread := next(iter(wanted), None)) is None:
                         return found
                     waiting.narrow(jobs=_last(wanted))
         except TimeoutError:
             if found.failure is None:
-                if not wanted:  # the time ended while the watch was closing
+                if unread is None:  # the time ended while the watch was closing
                     return found
-                text = f"{next(iter(wanted))} has no result after {timeout} s; run {run} continues"
+                late = next(iter(wanted), unread)
+                text = f"{late} has no result after {timeout} s; run {run} continues"
                 raise TimedOut(text) from None
         if found.failure is not None:  # only here, because it may be a remote `TimeoutError`
             raise found.failure
