@@ -5,6 +5,7 @@ triggers, 5,000 full workers of three sizes, and about 100,000 waiting runs of 1
 with one of 5,000 concurrency keys. Two real followers join it, and every worker stays connected over TLS.
 Two cores cannot drive everything at once, so the parts of the load run in turn. An election ends the
 benchmark. It then exits with 1, as it does if a worker loses its connection or a part fails.
+The last part hands the leadership over and then kills the new leader. Neither may cost a job.
 """
 
 from __future__ import annotations
@@ -27,13 +28,16 @@ from typing import TypeVar
 from unittest.mock import patch
 
 import msgspec
+import uvloop
 
 from bench.titan.site_members import Members
 from bench.titan.stalls import reported
 from chaos.launcher import Issuer
 from titan.api.base import Command
+from titan.api.channels import SetChannel
 from titan.api.commands import VERSION, encode_command
 from titan.api.jobs import FinishAttempt
+from titan.api.pauses import PauseStarts
 from titan.api.pipeline_changes import (
     ApplyPipelineChanges,
     PlanPipelineChanges,
@@ -46,11 +50,12 @@ from titan.api.schedules import SetSchedule
 from titan.api.security import AddAccessToken, HandOver, SetUser
 from titan.api.services import DeployServices
 from titan.api.triggers import SetTriggers
-from titan.api.workers import JoinWorker
+from titan.api.workers import JoinWorker, SetPool
 from titan.cli.saved.pipeline_changes import STAGED_PART_BYTES, _parts
 from titan.errors import TitanError
 from titan.fsm.kernel.outcomes import Applied
-from titan.ids import JobId, WorkerId, run_id_of
+from titan.fsm.state.model import is_ready
+from titan.ids import JobId, RunId, WorkerId, run_id_of
 from titan.master import app
 from titan.master.access.gateway import LOCAL
 from titan.master.process.config import MasterConfig
@@ -64,14 +69,17 @@ from titan.wire.messages import Read, Write, WriteDone
 from titan.wire.room import make_room
 
 T = TypeVar("T")
+CROWD = 100  # so many connecting workers keep the leader busy, and leave it a core
 HOME_PAGE = ("activity", "attention", "pauses", "activity/timeline")
 OTHER_PAGES = (
     "pipelines", "schedules", "triggers", "activity/pipelines", "pipelines/p0/history", "runs",
     "runs?name=none", "search/runs", "search/jobs?word=a", "fleet", "fleet?whole=true", "workers",
-    "namespaces", "gates", "services", "dead", "usage",
+    "namespaces", "gates", "services", "dead", "usage", "pools",
 )  # fmt: skip
 _TRIGGERS = {"input": TriggerSpec(on="key", what="input")}
-PARTS = ("jobs", "sync", "changes", "pages", "dashboards", "snapshot", "schedules", "large_sync")
+PARTS = (
+    "jobs", "sync", "changes", "pages", "dashboards", "snapshot", "schedules", "large_sync", "failover",
+)  # fmt: skip
 
 
 class Site:
@@ -88,8 +96,19 @@ class Site:
         access = AddAccessToken(id=token.id, digest=token.digest, owner="ops", valid_ms=10**8)
         await self.commit([(0, SetUser(name="ops", role="admin")), (0, access)])
 
+    async def add_monitors(self) -> None:
+        """Let the leader look for alerts and for a backlog. It sends and launches nothing."""
+        channel = SetChannel(name="ops", address=f"https://{self.master.config.http}/", on={})
+        await self.commit([(0, channel), (0, SetPool(name="spare", workers_max=0))])
+
+    def waiting_run(self) -> RunId:
+        """Return the newest run of the default namespace that waits for a worker."""
+        runs = (run for run in reversed(self.term.state.runs.values()) if not run.concurrency)
+        own = (run for run in runs if run.namespace == "default" and run.name.startswith("task"))
+        return next(run.id for run in own if is_ready(run.jobs[JobId("a")]))
+
     async def commit(self, numbered: Iterable[tuple[int, Command]]) -> None:
-        """Commit the commands, a hundred to an entry."""
+        """Commit the commands, a hundred at a time."""
         rest, names = iter(numbered), self._namespaces
         submit = self.master.proposer.submit_encoded
         while batch := list(islice(rest, 100)):
@@ -294,7 +313,6 @@ async def open_site(
 async def report(part: str, work: Awaitable[T]) -> T:
     """Print a row of the table for this work."""
     with reported(part):
-        await asyncio.sleep(0)  # the current turn is not timed
         result = await work
         await asyncio.sleep(0)
     return result
@@ -308,6 +326,7 @@ class Benchmark:
     scale: float
     is_alone: bool = False
     rtt_budget_ms: int = 0
+    crowd: int = CROWD
     has_failed: bool = False
 
     def scaled(self, count: int) -> int:
@@ -339,6 +358,7 @@ class Benchmark:
                 leading = _leading(master, namespaces=self.scaled(50))
                 site = await report("a leader's start", leading)
                 await site.sign_in()
+                await site.add_monitors()
                 if self.is_alone:
                     await report("its first plans", site.admit_workers())
                     await self._run_parts(site, parts)
@@ -354,14 +374,19 @@ class Benchmark:
                 is_unharmed = members.report()
             if load.done():
                 load.result()
+            if is_unharmed and "failover" in parts:
+                is_unharmed = await report("a handover", members.hand_over())
+                is_unharmed &= await report("a failover", members.kill_leader())
             return is_unharmed and not self.has_failed
 
     async def _run_connected(self, site: Site, members: Members, parts: list[str]) -> None:
-        await report("workers connect", members.connect_workers(self.folder / "tls/worker"))
+        connecting = members.connect_workers(self.folder / "tls/worker", crowd=self.crowd)
+        await report("workers connect", connecting)
         await report("the rest of its first plans", site.planned())
         await report("5 seconds of heartbeats", asyncio.sleep(5))
         with self._noting_failure("results"):
-            await report("results from workers", members.end_jobs(self.scaled(100)))
+            await report("results from workers", members.end_jobs(self.scaled(2000)))
+            await report("filling their slots", site.planned())
         await self._run_parts(site, parts)
 
     async def _run_parts(self, site: Site, parts: list[str]) -> None:
@@ -369,6 +394,8 @@ class Benchmark:
         state = site.term.state
         print(f"{len(state.runs)} runs, of which {len(state.attempts)} are on workers")
         for part in parts:
+            if part == "failover":
+                continue  # It ends this leadership, so `measure` runs it last.
             with self._noting_failure(part):
                 await getattr(self, f"_{part}")(site)
 
@@ -383,6 +410,8 @@ class Benchmark:
 
     async def _jobs(self, site: Site) -> None:
         await report("30 job ends", site.end_jobs(30))
+        numbers = range(10**6, 10**6 + self.scaled(2000))
+        await report("more submissions", site.add_runs(numbers, sizes=self.scaled(1000)))
 
     async def _sync(self, site: Site) -> None:
         await report("a sync of one namespace", site.sync(self.scaled(10_000)))
@@ -420,6 +449,9 @@ class Benchmark:
         await report("an old run's first service", site.commit([(0, added)]))
         hand_over = HandOver(name="former", successor="ops")
         await report("handing over a user's work", site.commit([(0, hand_over)]))
+        pauses = ((0, PauseStarts(pipeline="task0", is_paused=on)) for on in (True, False))
+        await report("a pause and its end", site.commit(pauses))
+        await report("planning the queue again", site.planned())
 
     async def _schedules(self, site: Site) -> None:
         await report("changing 100 schedules at a time", site.make_due(self.scaled(2000)))
@@ -429,6 +461,8 @@ class Benchmark:
         for path in ("/metrics", *(f"/api/v1/{name}" for name in OTHER_PAGES)):
             with self._noting_failure(path):
                 await report(path, site.get(path))
+        run = f"/api/v1/runs/{site.waiting_run()}"
+        await report("a waiting job and why", site.get(run, f"{run}/jobs/a", f"{run}/jobs/a/why"))
 
     async def _dashboards(self, site: Site) -> None:
         paths = [f"/api/v1/{name}" for name in HOME_PAGE]
@@ -449,17 +483,18 @@ def main() -> None:
     parser.add_argument("--parts", nargs="*", choices=PARTS, default=PARTS)
     parser.add_argument("--alone", action="store_true", help="start no followers and no workers")
     parser.add_argument("--rtt-budget-ms", type=int, default=0, help="raise it on a busy machine")
+    parser.add_argument("--crowd", type=int, default=CROWD, help="workers that connect at once")
     given = parser.parse_args()
     logging.disable(logging.WARNING)
     make_room()
     print("The parts run in turn. Figures are milliseconds: wall time, then the loop's CPU time.")
-    print(f"{'part':34}{'wall':>7}{'total':>7}{'step':>6}{'turn':>6}  cause of the longest turn")
+    print(f"{'part':34}{'wall':>7}{'total':>7}{'turn':>6}  cause of the longest turn")
     with tempfile.TemporaryDirectory() as scratch:
         folder = (given.cache or Path(scratch)).resolve() / f"site-{given.scale}"
-        benchmark = Benchmark(folder, given.scale, given.alone, given.rtt_budget_ms)
+        benchmark = Benchmark(folder, given.scale, given.alone, given.rtt_budget_ms, given.crowd)
         if not (folder / "built").exists():
-            asyncio.run(benchmark.build())
-        sys.exit(not asyncio.run(benchmark.measure(given.parts, scratch=Path(scratch, "copy"))))
+            uvloop.run(benchmark.build())
+        sys.exit(not uvloop.run(benchmark.measure(given.parts, scratch=Path(scratch, "copy"))))
 
 
 if __name__ == "__main__":

@@ -6,7 +6,8 @@ import asyncio
 import contextlib
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from operator import countOf
 from pathlib import Path
 
 import msgspec
@@ -14,8 +15,9 @@ import msgspec
 from titan.api.commands import VERSION
 from titan.cli.local import quiet_ports
 from titan.common.polling import Poll
-from titan.fsm.kernel.events import AnyEvent, AttemptRevoked
+from titan.fsm.kernel.events import AnyEvent, AttemptRevoked, WorkerJoined
 from titan.fsm.state.model import Worker
+from titan.ids import WorkerId
 from titan.master.leader.worker_sessions import WorkerSession
 from titan.master.process.slices import in_slices
 from titan.master.wiring import Master
@@ -34,6 +36,8 @@ class Members:
         self._given_up = 0
         self._sessions: list[WorkerSession] = []
         self._workers: asyncio.StreamWriter | None = None
+        self._followers: dict[str, asyncio.subprocess.Process] = {}
+        self._joined: dict[WorkerId, int] = {}  # the epoch in which each worker registered last
 
     async def add_followers(self, folder: Path) -> None:
         """Start real masters, and wait until they have copied the state and vote."""
@@ -47,23 +51,52 @@ class Members:
             options += ["--rtt-budget", f"{config.rtt_budget_ms}ms"]
         for port, _ in quiet_ports(FOLLOWERS):
             own = ("--listen", f"127.0.0.1:{port}", "--data", str(folder / f"follower-{port}"))
-            await self._start("titan", "master", *own, *options)
+            self._followers[own[1]] = await self._start("titan", "master", *own, *options)
         await _until(lambda: len(raft.status.voters) > FOLLOWERS)
 
-    async def connect_workers(self, certificates: Path) -> None:
+    async def connect_workers(self, certificates: Path, *, crowd: int) -> None:
         """Connect every worker of the state, and wait for their first heartbeats."""
         term, address = self._term, self._master.config.listen
-        self._workers = await self._start("bench.titan.site_workers", address, str(certificates))
+        arguments = address, str(certificates), str(crowd)
+        self._workers = (await self._start("bench.titan.site_workers", *arguments)).stdin
+        assert self._workers is not None
         known: list[Register] = []
         async for workers in in_slices(list(term.state.workers.values()), size=500):
             known += map(_registration, workers)
-        self._stack.callback(self._master.replica.listen(self._count_given_up))
+        self._stack.callback(self._master.replica.listen(self._count))
         self._workers.write(msgspec.json.encode(known) + b"\n")
         await _until(lambda: len(term.fleet.workers) == len(term.sessions) == len(known))
         self._sessions = list(term.sessions)
 
-    def _count_given_up(self, _index: int, events: Sequence[AnyEvent]) -> None:
+    def _count(self, _index: int, events: Sequence[AnyEvent]) -> None:
         self._given_up += sum(isinstance(event, AttemptRevoked) for event in events)
+        for event in events:
+            if isinstance(event, WorkerJoined):
+                self._joined[event.worker] = self._term.state.epoch
+
+    async def hand_over(self) -> bool:
+        """Let a follower lead. Return whether all workers followed it unharmed."""
+        return await self._change_leader(self._master.raft.transfer(None, timeout_s=30))
+
+    async def kill_leader(self) -> bool:
+        """Kill the follower that leads now. Return whether all workers found its successor unharmed."""
+        leader = self._followers.get(self._master.raft.status.leader)
+        return leader is not None and await self._change_leader(_kill(leader))
+
+    async def _change_leader(self, change: Awaitable[object]) -> bool:
+        state = self._term.state
+        epochs, given_up = {state.epoch}, self._given_up
+
+        def are_back() -> bool:
+            epochs.add(state.epoch)
+            joined = countOf(self._joined.values(), state.epoch)
+            return len(epochs) > 1 and joined == len(self._sessions)
+
+        await change
+        await _until(are_back)
+        leaders, revoked = len(epochs) - 1, self._given_up - given_up
+        print(f"all workers are back after {leaders} new leaders and {revoked} revoked attempts")
+        return leaders == 1 and not revoked
 
     async def end_jobs(self, count: int) -> None:
         """Let that many workers report a result each, and wait until the results are committed."""
@@ -89,14 +122,13 @@ class Members:
         print(f"the leader's longest stall took {self._lag_ms:.0f} ms of wall time")
         return self._term.is_on and kept == workers
 
-    async def _start(self, module: str, *arguments: str) -> asyncio.StreamWriter:
+    async def _start(self, module: str, *arguments: str) -> asyncio.subprocess.Process:
         command = (sys.executable, "-m", module, *arguments)
         process = await asyncio.create_subprocess_exec(
             *command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
         )
         self._stack.push_async_callback(_kill, process)
-        assert process.stdin is not None
-        return process.stdin
+        return process
 
 
 async def _kill(process: asyncio.subprocess.Process) -> None:
@@ -122,4 +154,7 @@ def _registration(worker: Worker) -> Register:
         epoch_seen=0,
         version=worker.version,
         reads=VERSION,
+        host="127.0.0.1",
+        machine=worker.id,
+        ports=(20_000, 20_100),
     )

@@ -23,10 +23,10 @@ from titan.exec.leader.session import LeaderSession
 from titan.master.process.gc_tuning import THRESHOLDS
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
-from titan.wire.messages import ROLE_WORKER, AttemptEnded, Heartbeat, Hello, Register, Registered
+from titan.wire.messages import ROLE_WORKER, AttemptEnded, Heartbeat, Hello, Register
 from titan.wire.room import make_room
 
-JOINING_MAX = 8  # a TLS handshake costs each side milliseconds, and both share this machine
+RESULTS_PER_S = 500
 TOOK_US = 100_000_000
 
 
@@ -47,7 +47,6 @@ class SiteWorker(AnsweringWorker):
     def __init__(self, master: str, known: Register, *, tls: ssl.SSLContext) -> None:
         super().__init__((master,), slots=known.slots, number=0, holds=True)
         self._known = known
-        self.has_registered = asyncio.Event()
         self._told = {held: AttemptEnded(attempt=held, exit_code=0) for held in known.holds}
         config = WorkerConfig(masters=(master,), data_dir=Path(), slots=known.slots, tls=tls)
         hello = Hello(role=ROLE_WORKER, id=known.worker, incarnation=1)
@@ -58,10 +57,6 @@ class SiteWorker(AnsweringWorker):
 
     def heartbeat(self) -> Heartbeat:
         return msgspec.structs.replace(super().heartbeat(), attempts=tuple(self._told))
-
-    def on_registered(self, registered: Registered) -> None:
-        super().on_registered(registered)
-        self.has_registered.set()
 
     def end_attempt(self) -> None:
         """Report the success of its oldest attempt."""
@@ -79,17 +74,17 @@ async def serve(master: str, certificates: Path) -> None:
         for known in msgspec.json.decode(sys.stdin.readline(), type=list[Register])
     ]
     tasks = []
-    for number, worker in enumerate(workers):
+    for worker in workers:
         tasks.append(asyncio.create_task(worker.session.run(worker), name="session"))
-        await workers[max(0, number + 1 - JOINING_MAX)].has_registered.wait()
+        await asyncio.sleep(0)
     while line := await asyncio.to_thread(sys.stdin.readline):
         for worker in workers[: int(line)]:
             worker.end_attempt()
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(1 / RESULTS_PER_S)
 
 
-def main(master: str, certificates: str) -> None:
-    turns = asyncio.Semaphore(JOINING_MAX)
+def main(master: str, certificates: str, crowd: str) -> None:
+    turns = asyncio.Semaphore(int(crowd))
 
     async def dial_in_turn(*arguments: Any, **options: Any) -> Connection:
         """If all workers reconnected at once, this process would finish no handshake in time."""
