@@ -584,7 +584,6 @@ class CallsApi(RunsApi, ValuesApi):
     ) -> dict[str, Any]:
         wanted = {_job_id(job): job for job in jobs}
         found = _Found(keeps_failures=keeps_failures, skips_transient=skips_transient)
-        unread = next(iter(wanted), None)  # A job leaves `wanted` before its value is downloaded.
         try:
             waiting = await self._waits.begin(Wait(run=RunId(run), jobs=_last(wanted)), timeout)
             moments = self._moments(run, wanted, waiting)
@@ -595,14 +594,14 @@ class CallsApi(RunsApi, ValuesApi):
                         await self._collect(run, wanted, found, stale=stale)
                     if found.failure is not None:
                         break
-                    if (unread := next(iter(wanted), None)) is None:
+                    if not wanted:
                         return found
                     waiting.narrow(jobs=_last(wanted))
         except TimeoutError:
             if found.failure is None:
-                if unread is None:  # the time ended while the watch was closing
+                if not wanted:  # the time ended while the watch was closing
                     return found
-                late = next(iter(wanted), unread)
+                late = next(iter(wanted))
                 text = f"{late} has no result after {timeout} s; run {run} continues"
                 raise TimedOut(text) from None
         if found.failure is not None:  # only here, because it may be a remote `TimeoutError`
@@ -659,13 +658,14 @@ class CallsApi(RunsApi, ValuesApi):
                     del wanted[view.id]
                     found[view.id] = failed
                     continue
-                job = wanted.pop(view.id)
+                job = wanted[view.id]
                 if view.has_log and isinstance(job, Node) and not attempt_id(os.environ):
                     self._warn_of_output(run, [view])
                 if not (view.transient and view.blob is not None):
                     found[view.id] = await self._value(run, view, job)
                 elif not found.skips_transient:
                     raise unreadable(view.id)
+                del wanted[view.id]  # Only now, since the time may end during the download.
 
     async def _warn_of_upstream(self, run: str, jobs: Sequence[Any]) -> None:
         """A caller may read only the end of its pipeline. This costs one request for each such run."""
