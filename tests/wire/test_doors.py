@@ -11,7 +11,13 @@ import pytest
 import uvloop
 
 from titan.config import split_address
-from titan.wire.endpoint import HANDSHAKES_PER_TURN, Door, listen
+from titan.wire.endpoint import (
+    HANDSHAKES_AT_ONCE,
+    HANDSHAKES_PER_TURN,
+    SEGMENT_BYTES_MAX,
+    Door,
+    listen,
+)
 
 
 @pytest.mark.parametrize("turns", range(6))
@@ -128,3 +134,35 @@ def test_a_handshake_that_times_out_during_a_stall_ends_cleanly(new_loop, monkey
         runner.run(call())
     gc.collect(1)  # warns of a transport that was only dropped
     assert not caplog.records
+
+
+@pytest.mark.parametrize(("wait_s", "admitted"), [(3600, HANDSHAKES_AT_ONCE), (0.001, 20)])
+async def test_unfinished_handshakes_delay_further_ones_only_briefly(monkeypatch, wait_s, admitted):
+    begun = asyncio.Queue()
+
+    async def handshake(_factory, came, **_):
+        with came:
+            begun.put_nowait(came)
+            await asyncio.Event().wait()
+
+    monkeypatch.setattr("titan.wire.endpoint._HANDSHAKE_WAIT_S", wait_s)
+    monkeypatch.setattr(asyncio.get_running_loop(), "connect_accepted_socket", handshake)
+    door = Door(
+        asyncio.Protocol, tls=ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), has_room=lambda _: True
+    )
+    port = door.open("127.0.0.1", 0, backlog=100)
+    with contextlib.closing(door), contextlib.ExitStack() as callers:
+        for _ in range(20):
+            callers.enter_context(socket.create_connection(("127.0.0.1", port))).send(b"\x16")
+        for _ in range(admitted):
+            await begun.get()
+        for _ in range(50):
+            await asyncio.sleep(0)
+        assert begun.empty()
+
+
+async def test_a_loopback_segment_is_smaller_than_any_usual_window():
+    door = Door(asyncio.Protocol, tls=None, has_room=lambda _: True)
+    address = "127.0.0.1", door.open("127.0.0.1", 0, backlog=1)
+    with contextlib.closing(door), socket.create_connection(address) as caller:
+        assert caller.getsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG) <= SEGMENT_BYTES_MAX

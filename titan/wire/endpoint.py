@@ -51,8 +51,13 @@ from titan.wire.tls_errors import explained, is_about_time
 log = logging.getLogger(__name__)
 
 BACKLOG = 1024  # connections that wait to be accepted; all workers may come at once
+# A loopback segment can be larger than the receiver's window. Linux then holds it back for 200 ms,
+# which is enough for an election among masters on one machine.
+SEGMENT_BYTES_MAX: Final = 16 * 1024
 ACCEPTS_PER_TURN: Final = 32  # a slow loop must still admit a crowd before its members give up
 HANDSHAKES_PER_TURN: Final = 2  # the same with TLS, where each caller costs about 10 ms in all
+HANDSHAKES_AT_ONCE: Final = 4  # their callers may all answer in one turn, at about 5 ms each
+_HANDSHAKE_WAIT_S: Final = 0.05  # for enough of them to end; then further ones begin anyway
 
 _JOINS_AS: Final = {  # role of a greeting → for whom a new token would be
     ROLE_CLIENT: "admin",
@@ -356,6 +361,8 @@ class Door:
                     raise
         for listening in self._sockets:
             listening.setblocking(False)
+            with contextlib.suppress(OSError):  # Some systems allow it only on a connection.
+                listening.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, SEGMENT_BYTES_MAX)
             self._spawn(self._serve(listening), name="door")
         return port
 
@@ -365,8 +372,11 @@ class Door:
         clock = asyncio.get_running_loop().time
         waiting: deque[tuple[float, socket.socket]] = deque()  # with deadlines, oldest first
         per_turn = ACCEPTS_PER_TURN if self._tls is None else HANDSHAKES_PER_TURN
+        latest = deque[asyncio.Task[None]](maxlen=4 * HANDSHAKES_AT_ONCE)  # older ones are stuck
         while True:
             await (asyncio.sleep(0) if waiting else _readable(listening))
+            if self._tls is not None:
+                await _few_unfinished(latest)
             try:  # not `sock_accept`: cancelled at the wrong moment, it drops what it has accepted
                 for _ in range(BACKLOG):
                     came = listening.accept()[0]
@@ -379,7 +389,7 @@ class Door:
                 if not (waiting or isinstance(error, BlockingIOError)):
                     await asyncio.sleep(_PAUSE_S)
             for _ in range(min(per_turn, len(waiting))):
-                self._spawn(self._let_in(waiting.pop()[1]), name="door, first byte")
+                latest.append(self._spawn(self._let_in(waiting.pop()[1]), name="door, first byte"))
             while waiting and waiting[0][0] < clock():
                 self._silent.discard(overdue := waiting.popleft()[1])
                 overdue.close()
@@ -407,11 +417,12 @@ class Door:
                 self._accept, came, ssl=tls, ssl_handshake_timeout=HELLO_TIMEOUT_S if tls else None
             )
 
-    def _spawn(self, work: object, *, name: str) -> None:
+    def _spawn(self, work: object, *, name: str) -> asyncio.Task[None]:
         assert asyncio.iscoroutine(work)
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     def close(self) -> None:
         """Nobody comes in any more."""
@@ -422,6 +433,15 @@ class Door:
                 asyncio.get_running_loop().remove_reader(one.fileno())
                 one.close()
             self._sockets = []
+
+
+async def _few_unfinished(handshakes: Collection[asyncio.Task[None]]) -> None:
+    """Wait briefly until there is room for more. Distant or silent callers must not block the others."""
+    most = HANDSHAKES_AT_ONCE - HANDSHAKES_PER_TURN
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(_HANDSHAKE_WAIT_S):
+            while len(rest := [task for task in handshakes if not task.done()]) > most:
+                await asyncio.wait(rest, return_when=asyncio.FIRST_COMPLETED)
 
 
 def _has_hung_up(caller: socket.socket) -> bool:
