@@ -40,6 +40,7 @@ from titan.master.keys.secrets import Secrets
 from titan.master.leader.services import LeaderService
 from titan.master.objects.bucket import Credentials
 from titan.master.peers import original
+from titan.master.process.children import child
 from titan.spec import secrets as references
 from titan.spec.backups import next_ms
 from titan.spec.objects import BucketSettings
@@ -188,28 +189,17 @@ class BackupScheduler(LeaderService):
     async def _order(self, order: Order, confidential: list[str]) -> Answer:
         """Have it done. Raises `Unavailable` that says why not."""
         order = await self._with_objects(order)
-        process = await asyncio.create_subprocess_exec(
-            *_PROCESS,
-            stdin=asyncio.subprocess.PIPE,
-            stdout=asyncio.subprocess.PIPE,
-            limit=_ANSWER_BYTES_MAX,
-        )
-        assert process.stdin is not None
-        assert process.stdout is not None
         try:
-            process.stdin.write(msgspec.json.encode(order) + b"\n")
-            line = BROUGHT
-            while line == BROUGHT:
-                async with asyncio.timeout(BACKUP_STILL_S):
-                    line = await process.stdout.readline()
+            async with child(_PROCESS, line_bytes_max=_ANSWER_BYTES_MAX) as process:
+                process.stdin.write(msgspec.json.encode(order) + b"\n")
+                line = BROUGHT
+                while line == BROUGHT:
+                    async with asyncio.timeout(BACKUP_STILL_S):
+                        line = await process.stdout.readline()
         except TimeoutError:
             raise Unavailable(
                 f"{order.to} accepted no data for {BACKUP_STILL_S / 60:.0f} min"
             ) from None
-        finally:
-            with suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
         if not line:
             raise Unavailable("the backup process exited; see the master's log")
         answer = msgspec.json.decode(line, type=Answer)

@@ -12,7 +12,6 @@ import itertools
 import os
 import sys
 import threading
-from contextlib import suppress
 from typing import Final
 
 import msgspec
@@ -20,6 +19,7 @@ import msgspec
 from titan.errors import TitanError
 from titan.limits import TRIGGER_FILES_MAX, TRIGGER_LISTING_BYTES_MAX
 from titan.master.duties.file_listing import Look, look
+from titan.master.process.children import child
 
 _RESTART_S: Final = 1.0
 
@@ -55,22 +55,12 @@ class ListingProcess:
             await asyncio.sleep(_RESTART_S)
 
     async def _serve(self) -> None:
-        pipe, command = asyncio.subprocess.PIPE, (sys.executable, "-P", "-m", __name__)
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=pipe, stdout=pipe, limit=TRIGGER_LISTING_BYTES_MAX
-        )
-        assert process.stdin is not None
-        assert process.stdout is not None
-        try:
-            self._stdin = process.stdin
+        command = sys.executable, "-P", "-m", __name__
+        async with child(command, line_bytes_max=TRIGGER_LISTING_BYTES_MAX) as process:
+            self._stdin = process.stdin  # `request` writes to it until it is closing.
             self._stdin.write(b"".join(line for line, _ in self._pending.values()))
             async for line in process.stdout:
                 self._resolve(*msgspec.json.decode(line, type=tuple[int, Look | str]))
-        finally:
-            self._stdin = None
-            with suppress(ProcessLookupError):
-                process.kill()
-            await process.wait()
 
     def _resolve(self, number: int, result: Look | str) -> None:
         _, reply = self._pending.pop(number)

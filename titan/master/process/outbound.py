@@ -10,7 +10,6 @@ import threading
 import time
 from collections.abc import Callable, Container, Mapping
 from concurrent.futures import Future
-from contextlib import suppress
 from email.utils import parsedate_to_datetime
 from typing import Final, TypeVar
 from urllib.parse import urlsplit
@@ -20,6 +19,7 @@ import msgspec
 from titan.config import is_loopback
 from titan.errors import Unavailable
 from titan.limits import WEBHOOK_ANSWER_BYTES_MAX, WEBHOOK_TRY_TIMEOUT_S
+from titan.master.process.children import child
 from titan.spec.stores import scrubbed
 
 T = TypeVar("T")
@@ -118,16 +118,10 @@ async def in_process(module: str, request: object, *, returns: type[T]) -> T:
 
     For CPU-bound work, which in a thread would compete with Raft for the GIL. Cancelling kills it.
     """
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-P", "-m", module, stdin=pipe, stdout=pipe
-    )
-    try:
-        output, _ = await process.communicate(msgspec.msgpack.encode(request))
-    finally:
-        with suppress(ProcessLookupError):
-            process.kill()
-        await process.wait()
-    if process.returncode:
-        raise Unavailable(f"{module} exited with code {process.returncode}; see the master's log")
+    async with child((sys.executable, "-P", "-m", module)) as process:
+        process.stdin.write(msgspec.msgpack.encode(request))
+        process.stdin.close()
+        output = await process.stdout.read()
+        if code := await process.wait():
+            raise Unavailable(f"{module} exited with code {code}; see the master's log")
     return msgspec.msgpack.decode(output, type=returns)

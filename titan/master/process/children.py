@@ -1,0 +1,49 @@
+"""Starts the master's helper processes without stalling it.
+
+uvloop starts a process with `fork`, which takes time in proportion to the master's memory and causes a
+page fault for every page that is written afterwards. `subprocess` uses `vfork`, which does neither.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+import subprocess
+from collections.abc import AsyncIterator, Sequence
+from typing import NamedTuple
+
+
+class Child(NamedTuple):
+    """A process with streams for its standard input and output."""
+
+    process: subprocess.Popen[bytes]
+    stdin: asyncio.StreamWriter
+    stdout: asyncio.StreamReader
+
+    async def wait(self) -> int:
+        """Wait until it has exited, and return its exit code."""
+        return await asyncio.to_thread(self.process.wait)
+
+
+@contextlib.asynccontextmanager
+async def child(command: Sequence[str], *, line_bytes_max: int = 2**16) -> AsyncIterator[Child]:
+    """Run the command, and kill it when the block ends. Raises `OSError`."""
+    async with contextlib.AsyncExitStack() as stack:
+        # With one socket for both, an exit before all input was read would be an error for the reader.
+        with contextlib.ExitStack() as their_ends:
+            streams, descriptors = [], []
+            for _ in range(2):
+                ours, theirs = socket.socketpair()
+                descriptors.append(their_ends.enter_context(theirs).fileno())
+                streams.append(await asyncio.open_connection(sock=ours, limit=line_bytes_max))
+                stack.callback(streams[-1][1].transport.abort)
+            process = _start(command, *descriptors)
+        stack.push_async_callback(asyncio.to_thread, process.wait)
+        stack.callback(process.kill)
+        (_, stdin), (stdout, _) = streams
+        yield Child(process, stdin, stdout)
+
+
+def _start(command: Sequence[str], stdin: int, stdout: int) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(command, stdin=stdin, stdout=stdout)
