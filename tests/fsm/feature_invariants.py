@@ -152,6 +152,11 @@ def validate_budgets(state: State, counted: Counted) -> None:
         if run.services:
             named.setdefault((run.namespace, "", "services"), []).append(run.id)
     assert {key: list(ids) for key, ids in state.named_runs.items()} == named
+    assert set(state.unconfirmed_workers) == {
+        name
+        for name, worker in state.workers.items()
+        if worker.stopping or worker.unconfirmed or worker.is_awaited
+    }
     for table, index in (
         (state.schedules, state.pipeline_schedules),
         (state.triggers, state.pipeline_triggers),

@@ -9,7 +9,7 @@ got there, the next restore is ahead again, and JavaScript can still read such n
 from __future__ import annotations
 
 from titan.fsm.files import objects
-from titan.fsm.replicas import routes
+from titan.fsm.replicas import routes, unconfirmed
 from titan.fsm.state.model import State
 from titan.fsm.state.restoration import Restoration
 from titan.spec.version_gates import Since
@@ -87,3 +87,4 @@ def begin(
             volume.is_idle = False
         for worker in state.workers.values():
             worker.is_awaited = not worker.ephemeral  # one that was lost may have returned
+            unconfirmed.index(state, worker.id)

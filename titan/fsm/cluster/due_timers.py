@@ -22,7 +22,7 @@ from titan.fsm.kernel.outcomes import Outcome
 from titan.fsm.mutations import followup
 from titan.fsm.pauses import held_timers
 from titan.fsm.pipelines import subruns
-from titan.fsm.replicas import routes
+from titan.fsm.replicas import routes, unconfirmed
 from titan.fsm.rules.job_kinds import asks_for_worker
 from titan.fsm.rules.pauses import pause_over
 from titan.fsm.rules.retry_policy import policy_of
@@ -204,6 +204,7 @@ def _stage_expires(turn: Turn, key: Key) -> None:
 def _worker_forgotten(turn: Turn, key: Key) -> None:
     routes.worker_forgotten(turn, turn.state.workers[WorkerId(key[0])])
     adoption.take(turn.state, turn.state.workers.pop(WorkerId(key[0])))
+    unconfirmed.index(turn.state, WorkerId(key[0]))
     turn.events.append(WorkerChanged(WorkerId(key[0])))
 
 

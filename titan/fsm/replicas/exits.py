@@ -6,6 +6,7 @@ A volume's next writer needs no rule here: it runs on the same worker, which han
 from __future__ import annotations
 
 from titan.api.services import ExitView, ListExits
+from titan.fsm.replicas import unconfirmed
 from titan.fsm.replicas.deployments import is_own_job
 from titan.fsm.rules.retry_policy import service_policy_of
 from titan.fsm.state.model import Exiting, Job, Run, State
@@ -22,7 +23,7 @@ def why_waits(state: State, run: Run, job: Job) -> str:
     if service is None and not is_own_job(run, job.id):
         return ""
     stops_first = service is not None and service_policy_of(job).update == "stop_first"
-    for worker in state.workers.values():
+    for worker in unconfirmed.workers(state):
         which = f"worker {worker.name or worker.id}"
         if stops_first and worker.is_awaited and not worker.online:
             return (
@@ -48,7 +49,7 @@ def why_cut_off(state: State, key: str, *, stops_first: bool, but: RunId) -> str
     The same version may replace it, or losing a machine would stop the service until a user acts. A
     volume has its own rule, and its own way to accept the risk.
     """
-    for worker in state.workers.values():
+    for worker in unconfirmed.workers(state):
         for one in () if worker.online else worker.stopping.values():
             is_other = one.service == key and one.run != but and not one.is_local
             if is_other and (stops_first or one.stops_first) and not one.has_volumes:
@@ -75,7 +76,7 @@ def _excludes(one: Exiting, run: Run, job: Job, *, stops_first: bool) -> bool:
 def list_exits(state: State, query: ListExits) -> list[ExitView]:
     return [
         ExitView(attempt=number, job=one.job, worker=worker.name or worker.id, stop_ms=one.stop_ms)
-        for worker in state.workers.values()
+        for worker in unconfirmed.workers(state)
         if worker.online
         for number, one in worker.stopping.items()
         if one.service

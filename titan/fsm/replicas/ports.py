@@ -107,12 +107,13 @@ def refusal_everywhere(state: State, service: Service, run: Run, job: Job) -> st
 
 def wait_everywhere(state: State, service: Service, run: Run, job: Job) -> str:
     """Return why the port is withheld wherever no service holds it, or ""."""
-    found = [
-        routes.withholders(state, run, job.id, target=worker, port=service.port)
-        for worker in state.workers.values()
-        if _may_take(worker, run, job) and service.port not in state.ports.get(worker.machine, ())
-    ]
-    return routes.why_withheld(state, found, port=service.port)[0] if found and all(found) else ""
+    found = []
+    for worker in state.workers.values():
+        if _may_take(worker, run, job) and service.port not in state.ports.get(worker.machine, ()):
+            found.append(routes.withholders(state, run, job.id, target=worker, port=service.port))
+            if not found[-1]:
+                return ""
+    return routes.why_withheld(state, found, port=service.port)[0] if found else ""
 
 
 def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) -> bool:

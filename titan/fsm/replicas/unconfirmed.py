@@ -22,12 +22,28 @@ from titan.fsm.replicas.deployments import is_own_job
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Exiting, Job, Run, State, UnconfirmedJob, Worker
-from titan.ids import AttemptId, JobId, RunId
+from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import LIST_PAGE_MAX, STOP_ASSUMED_MS, STOP_UNCONFIRMED_MS
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 
 _BY_ITSELF: Final = ("retracted", "left", SUSPENDED)  # the causes that come from the worker or task
+
+
+def index(state: State, name: WorkerId) -> None:
+    """Update `State.unconfirmed_workers` after a worker's stops, or whether it is awaited, have changed."""
+    worker = state.workers.get(name)
+    if worker is not None and (worker.stopping or worker.unconfirmed or worker.is_awaited):
+        state.unconfirmed_workers[name] = None
+    else:
+        state.unconfirmed_workers.pop(name, None)
+
+
+def workers(state: State) -> list[Worker]:
+    """Return those workers in the order of their table, which is the same on every master."""
+    known = state.unconfirmed_workers
+    names = filter(known.__contains__, state.workers) if len(known) > 1 else known
+    return [state.workers[name] for name in names]
 
 
 def note(turn: Turn, attempt: Attempt) -> None:
@@ -47,6 +63,7 @@ def note(turn: Turn, attempt: Attempt) -> None:
         stops_first=spec.update == "stop_first",
         has_volumes=bool(job.features & Feature.VOLUME),
     )
+    index(turn.state, attempt.worker)
     if len(stopping) > LIST_PAGE_MAX:
         del stopping[min(stopping, key=lambda number: (stopping[number].stops_first, number))]
 
@@ -58,13 +75,15 @@ def note_strangers(turn: Turn, worker: Worker, holds: tuple[AttemptId, ...]) -> 
             worker.stopping[number] = Exiting(
                 run=RunId(""), job=JobId(""), since_ms=turn.at.now_ms, stop_ms=STOP_ASSUMED_MS
             )
+    index(turn.state, worker.id)
 
 
-def note_exits(worker: Worker, attempts: tuple[AttemptId, ...]) -> None:
+def note_exits(state: State, worker: Worker, attempts: tuple[AttemptId, ...]) -> None:
     """Forget the attempts whose processes the worker has reported as gone."""
     for number in attempts:
         worker.unconfirmed.pop(number, None)
         worker.stopping.pop(number, None)
+    index(state, worker.id)
 
 
 def forget_heard(turn: Turn, worker: Worker) -> None:
@@ -76,11 +95,12 @@ def forget_heard(turn: Turn, worker: Worker) -> None:
             for number, one in worker.stopping.items()
             if one.since_ms + one.stop_ms >= since_ms
         }
+        index(turn.state, worker.id)
 
 
 def replicas(state: State) -> Iterator[tuple[Run, Job, Worker]]:
     """Yield, for readers, the ended replicas that may still run on offline workers."""
-    for worker in state.workers.values():
+    for worker in workers(state):
         stops = () if worker.online else worker.stopping.values()
         for run_id, name in dict.fromkeys((one.run, one.job) for one in stops):
             run = state.runs.get(run_id)
@@ -99,6 +119,7 @@ def note_job(turn: Turn, run: Run, attempt: Attempt, *, cause: str) -> None:
         since_ms=turn.at.now_ms,
         stop_ms=decode_spec(run.jobs[attempt.job]).stop_timeout_ms or STOP_ASSUMED_MS,
     )
+    index(turn.state, attempt.worker)
     seen, queue = {attempt.job}, [attempt.job]
     for name in queue:
         if name not in run.services:
@@ -117,18 +138,18 @@ def worker_joined(turn: Turn, worker: Worker) -> None:
     }
     for one in worker.unconfirmed.values():
         one.since_ms = turn.at.now_ms
+    index(turn.state, worker.id)
 
 
-def worker_stopped(worker: Worker) -> None:
+def worker_stopped(state: State, worker: Worker) -> None:
     """Forget the unconfirmed stops of a worker on which nothing runs."""
     worker.stopping, worker.unconfirmed = {}, {}
+    index(state, worker.id)
 
 
 def all_jobs(state: State) -> Iterator[tuple[UnconfirmedJob, Worker]]:
     """Return the jobs of all deploys that may still run."""
-    return (
-        (one, worker) for worker in state.workers.values() for one in worker.unconfirmed.values()
-    )
+    return ((one, worker) for worker in workers(state) for one in worker.unconfirmed.values())
 
 
 def jobs(state: State, run: Run) -> list[tuple[UnconfirmedJob, Worker]]:

@@ -142,7 +142,7 @@ def _is_restored(facts: Facts, run: Run, rollout: Rollout) -> bool:
     if any(worker.online for _, worker in unconfirmed.jobs(facts.state, run)):
         return False  # for an offline one, the verdict says that the outcome is unknown
     stops = (
-        one for it in facts.state.workers.values() if it.online for one in it.stopping.values()
+        one for it in unconfirmed.workers(facts.state) if it.online for one in it.stopping.values()
     )
     exiting = (run.services.get(one.job) for one in stops if one.run == run.id)
     if any(one is not None and not one.listens for one in exiting):

@@ -20,7 +20,7 @@ from titan.fsm.files import log_packs
 from titan.fsm.jobs import dead_letters, lifecycle
 from titan.fsm.jobs.worker_resources import count_anew
 from titan.fsm.kernel import trigger_outbox
-from titan.fsm.replicas import ports
+from titan.fsm.replicas import ports, unconfirmed
 from titan.fsm.replicas.deployments import is_open
 from titan.fsm.results.run_state import run_state
 from titan.fsm.rules import namespace_capacity
@@ -80,6 +80,7 @@ def rebuild(state: State) -> None:
     """Make all index fields of `state` what they are in the state that was frozen."""
     for worker in state.workers.values():
         worker.live = {}
+        unconfirmed.index(state, worker.id)
     state.named_runs = lookups.with_older_runs({}, state.runs.values())
     lookups.schedules(state).rebuild()
     lookups.triggers(state).rebuild()

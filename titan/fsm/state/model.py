@@ -588,6 +588,8 @@ class State(msgspec.Struct, kw_only=True):
     mail_bytes: int = 0  # of all unread signals
     # runs whose rollout has no verdict yet
     deploys: Annotated[dict[RunId, None], Table(DERIVED, BY_RUN)] = {}
+    # workers that may still run ended attempts; see `replicas/unconfirmed.py`
+    unconfirmed_workers: Annotated[dict[WorkerId, None], Table(DERIVED, SHARED)] = {}
     # machine → port → the live attempt that holds it
     ports: Annotated[dict[str, dict[int, AttemptId]], Table(DERIVED, SHARED)] = {}
     # `files/blob_refs.py`; no zeroes

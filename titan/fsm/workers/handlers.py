@@ -249,12 +249,13 @@ def _expire(turn: Turn, worker: Worker, *, has_left: bool) -> None:
     for number in list(worker.live):
         attempts.release(turn, state.attempts[number], cause="left" if has_left else "lost")
     if has_left:
-        unconfirmed.worker_stopped(worker)
+        unconfirmed.worker_stopped(state, worker)
         volume_claims.worker_left(turn, worker)
         routes.release(turn, worker.id)
     pools.worker_gone(turn, worker)
     if has_left and worker.ephemeral:
         del state.workers[worker.id]  # it was not to last: nobody waits for its return
+        unconfirmed.index(state, worker.id)
         state.certificates.pop(f"worker/{worker.id}", None)
     else:
         timers.set_timer(state, timers.WORKER, worker.id, due_ms=at.now_ms + WORKER_FORGET_MS)
@@ -286,7 +287,7 @@ def confirm_worker_off(state: State, cmd: ConfirmWorkerOff, at: Stamp) -> Sliced
             return refusal
         for attempt in filter(None, map(state.attempts.get, awaited)):
             attempts.release(turn, attempt, cause="lost")
-        unconfirmed.worker_stopped(worker)
+        unconfirmed.worker_stopped(state, worker)
         turn.events.append(WorkerChanged(worker.id))
     _confirm_volumes_off(turn, away[0])
     routes.release(turn, away[0])
@@ -298,7 +299,7 @@ def confirm_exits(state: State, cmd: ConfirmExits, at: Stamp) -> Outcome:
     """Their deploys go on at the leader's next look."""
     turn = Turn(state, at)
     if (worker := state.workers.get(cmd.worker)) is not None:
-        unconfirmed.note_exits(worker, cmd.attempts)
+        unconfirmed.note_exits(state, worker, cmd.attempts)
         turn.events.append(WorkerChanged(worker.id))
     return turn.done()
 
@@ -433,6 +434,7 @@ def _reconcile_volumes(turn: Turn, worker: Worker, cmd: JoinWorker) -> None:
         for key in keys_of(run, run.jobs[attempt.job]):
             folders.clear(state, key)
     worker.is_awaited = False
+    unconfirmed.index(state, worker.id)
     if cmd.folders is None or worker.ephemeral:
         return
     folders.take_inventory(turn, worker, cmd.folders)
@@ -457,6 +459,7 @@ def _confirm_volumes_off(turn: Turn, worker: WorkerId) -> None:
         turn.events.extend(WorkerChanged(one.id) for one in state.workers.values() if one.online)
     if worker in state.workers:
         state.workers[worker].is_awaited = False
+        unconfirmed.index(state, worker)
 
 
 def _note_used_again(turn: Turn, key: str, cmd: JoinWorker) -> bool:
