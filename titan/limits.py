@@ -10,7 +10,7 @@ GIB: Final = 1024 * MIB
 
 # --- the log -------------------------------------------------------------------------------
 ENTRY_BYTES_MAX: Final = 256 * KIB  # one fsync and one message; larger submissions are staged
-ENTRY_COMMANDS_MAX: Final = 1024  # their apply, and all who hear of it, take about 25 ms
+ENTRY_COMMANDS_MAX: Final = 1024  # each counts with its `weight`; applying them takes about 25 ms
 APPEND_BATCH_BYTES: Final = 512 * KIB  # above ENTRY_BYTES_MAX: no entry is ever split
 PROPOSALS_WAITING_BYTES_MAX: Final = 256 * MIB  # the same bound in memory
 PROPOSALS_WAITING_MAX: Final = 65_536  # beyond it a master answers `unavailable`
@@ -284,9 +284,11 @@ LAUNCHED_KEPT_MAX: Final = (
 LAUNCHED_AT_ONCE_MAX: Final = 64  # worker processes that one master starts on its machine
 REHEARSALS_MAX: Final = 12  # changes tried for one `why`
 REHEARSED_MAX: Final = (
-    6_000  # jobs ahead and workers, of all tries: the leader waits 50 ms meanwhile
+    6_000  # jobs ahead, attempts and workers (each as four) of all tries: about 50 ms
 )
 WHY_JOBS_MAX: Final = 100_000  # of the queue, compared for one answer: the leader waits 20 ms
+WHY_RUNS_MAX: Final = 500  # the same for jobs of different runs under fair share
+WHY_ATTEMPTS_MAX: Final = 2000  # with more, it estimates no start
 WHY_WORKERS_MAX: Final = 50  # named in one answer, the closest first
 QUEUES_TOLD_MAX: Final = (
     16  # requirements named in one answer, the deepest first: each asks every worker
@@ -316,6 +318,7 @@ RUNS_PER_TURN: Final = 1000  # read in one turn of the event loop: up to 4 ms
 ROWS_PER_SLICE: Final = 100  # that a long handler visits between two possible pauses
 SLICES_AT_ONCE: Final = 8  # of a long entry, before consensus looks at its clock again
 WORKERS_PER_TURN: Final = 100  # with their attempts: up to 10 ms
+BACKLOGS_PER_TURN: Final = 100  # lanes that the autoscaler reads: about 4 ms
 METRIC_SERIES_PER_TURN: Final = 200  # a histogram counts as one: up to 6 ms
 NAME_CANDIDATES_MAX: Final = 10  # listed for an ambiguous name
 WHY_RUN_JOBS_MAX: Final = 5  # explained for a run; each may cost the leader a trial plan
@@ -702,10 +705,12 @@ REPLAY_PER_SNAPSHOT: Final = 4  # … and for so many times as long as the last 
 SNAPSHOT_GENERATIONS: Final = 2  # the newest may turn out damaged
 PEERS_MAX: Final = 8  # members of a cluster besides this one
 STALL_TOLERATED_MS_MAX: Final = 2000  # a longer stall is an outage, which needs an election
+WORKERS_PER_PATIENCE_MS: Final = 2  # so the election timeout grows from 300 workers on
+PATIENCE_MS_MAX: Final = 1000  # below the time after which clients look for another leader
 STALL_MEMORY_S: Final = 30.0  # then election timeouts shrink again
 OVERLOAD_WAIT_S: Final = 3.0  # the refusal must reach a client before its try times out
 OVERLOAD_WAITING_MAX: Final = 16_384  # of each priority; more could not be served in that time
-IDLE_HEARTBEAT_MS_MAX: Final = 5000  # a worker must notice a hung leader within the grace period
+IDLE_HEARTBEAT_MS_MAX: Final = 5000  # unless the fleet is so large that busy workers wait longer
 RTT_BUDGET_MEASURED_MS_MAX: Final = 100  # a hung leader is still noticed within 2 s
 READS_WAITING_MAX: Final = 65_536  # linearizable reads waiting for their round
 DIGEST_EVERY_ENTRIES: Final = 1024  # how often members compare their states
@@ -973,6 +978,7 @@ RATE_PERIOD_MS_MIN: Final = 100  # each period may cost an entry
 RATE_PERIOD_MS_MAX: Final = 31 * DAY_MS
 TURNS_INSIDE_MAX: Final = 128  # people of a team, pipelines of a person; further ones share a turn
 TURNS_TICK_MS: Final = 100  # how often slot time is booked for attempts that go on
+TURNS_TICKED_MAX: Final = 300  # accounts inside teams; then the other teams wait for the next tick
 TURNS_KEPT_MS: Final = 10_000  # slot time is counted at least so long once several have waited
 TURNS_HORIZON_MS_MIN: Final = 100  # how far ahead a held slot counts: as long as jobs take
 TURNS_HORIZON_MS_MAX: Final = 600_000

@@ -65,6 +65,7 @@ from titan.sched.workers.liveness import Leases
 from titan.security.own_files import OwnFiles
 from titan.security.tokens import ACCESS, Token
 from titan.spec.model import Concurrency, JobSpec, ScheduleSpec, TriggerSpec
+from titan.spec.service import ReplicasSpec
 from titan.wire.messages import Read, Write, WriteDone
 from titan.wire.room import make_room
 
@@ -116,7 +117,7 @@ class Site:
                 submit(
                     encode_command(command),
                     namespace=names[number % len(names)],
-                    is_long=command.is_long,
+                    kind=type(command),
                 )
                 for number, command in batch
             ]
@@ -147,6 +148,15 @@ class Site:
             )
 
         await self.commit((number, run(number)) for number in numbers)
+
+    async def add_unserved(self, count: int) -> None:
+        """Submit runs that need a missing capability, two for each concurrency key."""
+        jobs = (JobSpec(id=JobId("a"), shell=b"true", requirement=("GPU",)),)
+        keys = ((Concurrency(key=f"gpu{number // 2}"),) for number in range(count))
+        await self.commit(
+            (0, SubmitRun(run=run_id_of(10**7 + number), name="train", jobs=jobs, concurrency=key))
+            for number, key in enumerate(keys)
+        )
 
     async def add_workers(self, count: int) -> None:
         """Let workers of three sizes join, and wait until they are full."""
@@ -437,7 +447,14 @@ class Benchmark:
             await report(f"syncing {count} {commit} pipelines", site.apply_sync(parts))
 
     async def _changes(self, site: Site) -> None:
-        jobs = (JobSpec(id=JobId("web"), shell=b"true", type="service"),)
+        jobs = (
+            JobSpec(
+                id=JobId("web"),
+                shell=b"true",
+                type="service",
+                replicas=ReplicasSpec(min=50, max=50),
+            ),
+        )
         deploy = DeployServices(run=run_id_of(10**9), name="web", jobs=jobs, wait_ms=600_000)
         await report("a service's deploy", site.commit([(0, deploy)]))
         oldest = next(
@@ -445,8 +462,12 @@ class Benchmark:
             for run in site.term.state.runs.values()
             if run.namespace == "default" and not run.ended_ms
         )
-        added = AddJobs(run=oldest.id, jobs=(msgspec.structs.replace(jobs[0], id="api"),))
+        added = AddJobs(
+            run=oldest.id, jobs=(msgspec.structs.replace(jobs[0], id="api", replicas=None),)
+        )
         await report("an old run's first service", site.commit([(0, added)]))
+        await report("jobs that no worker can run", site.add_unserved(self.scaled(1000)))
+        await report("10 seconds with those", asyncio.sleep(10))
         hand_over = HandOver(name="former", successor="ops")
         await report("handing over a user's work", site.commit([(0, hand_over)]))
         pauses = ((0, PauseStarts(pipeline="task0", is_paused=on)) for on in (True, False))

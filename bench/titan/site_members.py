@@ -9,6 +9,7 @@ import sys
 from collections.abc import Awaitable, Callable, Sequence
 from operator import countOf
 from pathlib import Path
+from typing import IO
 
 import msgspec
 
@@ -35,8 +36,8 @@ class Members:
         self._lag_ms = 0.0
         self._given_up = 0
         self._sessions: list[WorkerSession] = []
-        self._workers: asyncio.StreamWriter | None = None
-        self._followers: dict[str, asyncio.subprocess.Process] = {}
+        self._workers: IO[bytes] | None = None
+        self._followers: dict[str, subprocess.Popen[bytes]] = {}
         self._joined: dict[WorkerId, int] = {}  # the epoch in which each worker registered last
 
     async def add_followers(self, folder: Path) -> None:
@@ -59,14 +60,18 @@ class Members:
         term, address = self._term, self._master.config.listen
         arguments = address, str(certificates), str(crowd)
         self._workers = (await self._start("bench.titan.site_workers", *arguments)).stdin
-        assert self._workers is not None
         known: list[Register] = []
         async for workers in in_slices(list(term.state.workers.values()), size=500):
             known += map(_registration, workers)
         self._stack.callback(self._master.replica.listen(self._count))
-        self._workers.write(msgspec.json.encode(known) + b"\n")
+        await asyncio.to_thread(self._tell_workers, msgspec.json.encode(known))
         await _until(lambda: len(term.fleet.workers) == len(term.sessions) == len(known))
         self._sessions = list(term.sessions)
+
+    def _tell_workers(self, line: bytes) -> None:
+        assert self._workers is not None
+        self._workers.write(line + b"\n")
+        self._workers.flush()
 
     def _count(self, _index: int, events: Sequence[AnyEvent]) -> None:
         self._given_up += sum(isinstance(event, AttemptRevoked) for event in events)
@@ -100,9 +105,8 @@ class Members:
 
     async def end_jobs(self, count: int) -> None:
         """Let that many workers report a result each, and wait until the results are committed."""
-        assert self._workers is not None
         ended = len(self._term.state.over) + count
-        self._workers.write(b"%d\n" % count)
+        self._tell_workers(b"%d" % count)
         await _until(lambda: len(self._term.state.over) >= ended)
 
     async def deposed(self) -> None:
@@ -120,21 +124,21 @@ class Members:
         print(f"{kept} of {workers} workers stayed connected")
         print(f"{self._given_up} attempts were revoked")
         print(f"the leader's longest stall took {self._lag_ms:.0f} ms of wall time")
-        return self._term.is_on and kept == workers
+        return self._term.is_on and not elections and kept == workers
 
-    async def _start(self, module: str, *arguments: str) -> asyncio.subprocess.Process:
+    async def _start(self, module: str, *arguments: str) -> subprocess.Popen[bytes]:
         command = (sys.executable, "-m", module, *arguments)
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL
+        # uvloop would fork, after which this process has a page fault for each page that it writes.
+        process = await asyncio.to_thread(
+            lambda: subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         )
         self._stack.push_async_callback(_kill, process)
         return process
 
 
-async def _kill(process: asyncio.subprocess.Process) -> None:
-    with contextlib.suppress(ProcessLookupError):
-        process.kill()
-    await process.wait()
+async def _kill(process: subprocess.Popen[bytes]) -> None:
+    process.kill()
+    await asyncio.to_thread(process.wait)
 
 
 async def _until(is_reached: Callable[[], bool]) -> None:

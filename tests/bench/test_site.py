@@ -55,7 +55,7 @@ from titan.sched.planner import Planner
 from titan.security.permissions import EVERYBODY
 from titan.spec.budgets import BudgetSpec
 from titan.spec.model import Call, JobSpec
-from titan.wire.messages import AskFleet, Read
+from titan.wire.messages import AskFleet, ExplainJob, Read
 
 pytestmark = pytest.mark.timeout(600)  # tracing every line is slow on a busy machine
 
@@ -86,12 +86,11 @@ PER_PIPELINE = {
 PER_WORKER = {
     # They group the workers once, if a job fits none of the first.
     **dict.fromkeys(
-        ("ListJobs", "SearchRuns", "GetActivity", "ListServices", "GetServiceStatus"), 25
+        ("ListJobs", "SearchRuns", "GetActivity", "ListServices", "GetServiceStatus"), 6
     ),
-    **dict.fromkeys(("GetAttention", "/metrics"), 40),
-    **dict.fromkeys(("ListExits", "GetDeploy", "ReplicaController"), 12),
-    "/fleet": 25,
-    "a leader's start": 20,
+    **dict.fromkeys(("GetAttention", "/metrics"), 6),  # they look for disconnected workers
+    "why": 40,  # its search for a deadlock ends only at a worker that could run the job
+    "a leader's start": 15,
 }
 # These take other paths than the generated examples, which find what they want at once.
 SEARCHES = (
@@ -121,6 +120,8 @@ async def varied_site(site, monkeypatch):
     monkeypatch.setattr(limits, "CALENDARS_PER_TURN", 2)
     monkeypatch.setattr("titan.fsm.jobs.reasons._LARGE_FLEET", 2)
     monkeypatch.setattr("titan.fsm.queries.overview.OVERVIEW_WORKERS_MAX", 2)
+    for name in ("WHY_RUNS_MAX", "WHY_WORKERS_MAX"):
+        monkeypatch.setattr(limits, name, 2)
     gate = JobSpec(id="ask", type="gate")
     service = job("web", type="service", requirement=("NONE",))
     large = tuple(job(f"j{n}", resources={"memory_mb": 10**6 + n}) for n in range(20))
@@ -182,6 +183,8 @@ def all_work(site: Site) -> dict:
     }
     site.term.fleet = FleetWatch(address="", now_ms=site.term.now_ms)  # it has no recent answer
     works["/fleet"] = partial(master.reads.fleet, AskFleet(whole=True, namespace="none"))
+    works["why"] = partial(master.reads.explain, ExplainJob(run=UNSERVED, job="j0"))
+    works["/fleet with queues"] = partial(master.reads.fleet, AskFleet())
     works["a leader's start"] = site.term._load_planner
     works |= {
         type(service).__name__: service.tick for service in master._leader_services(site.term)
@@ -189,7 +192,7 @@ def all_work(site: Site) -> dict:
     usage = GetUsage(namespaces=("none",))
     works["/usage"] = partial(usage_report, master.history, usage, now_ms=site.term.now_ms())
     works["GetAttention"] = partial(site.term.look_at_attention, ("default", "team1"))
-    works["/metrics"] = partial(master.make_http()._operations._of_cluster, EVERYBODY)
+    works["/metrics"] = partial(master.make_http()._operations._of_cluster, EVERYBODY, bytearray())
     return works
 
 
@@ -386,3 +389,12 @@ async def test_a_dormant_service_ticks_again_only_once_it_has_work(site):
             await asked.get()
         work.append("second")
         assert [await ticks.get(), await ticks.get()] == ["first", "second"]
+
+
+async def test_a_large_fleet_lengthens_the_election_timeout_up_to_a_bound(site, monkeypatch):
+    monkeypatch.setattr(limits, "WORKERS_PER_PATIENCE_MS", 1 / 128)
+    core = site.master.raft._replica.core
+    for workers, timeout_s in ((5, 0.64), (20, 1.0)):
+        await site.add_workers(workers)
+        site.master.raft.on_measured("peer", 0.001)
+        assert core.times.with_stalls(0).election_min_s == timeout_s

@@ -120,3 +120,19 @@ async def test_no_step_of_an_entry_grows_with_the_site(monkeypatch):
     small, large = await longest_steps(SMALL), await longest_steps(LARGE)
     growth = {case: large[case] - small[case] for case in large}
     assert not {case: lines for case, lines in growth.items() if lines >= LARGE - SMALL}
+
+
+def test_an_entry_of_firings_pauses_and_has_the_result_of_one_step(monkeypatch):
+    monkeypatch.setattr(limits, "SLICES_AT_ONCE", 1)
+    sliced, whole = site_of(SMALL).machine, site_of(SMALL).machine
+    index, now_ms = whole.state.index + 1, whole.state.now_ms
+    firings = tuple(
+        Proposal(FireSchedule(name=name, revision=schedule.revision, nominal_ms=now_ms))
+        for name, schedule in whole.state.schedules.items()
+    )
+    payload = encode_entry(Entry(ENTRY_FORMAT, 1, now_ms, firings))
+    parts = list(iter(lambda: sliced.advance(index, payload), None))
+    assert len(parts) == SMALL
+    assert all(parts)
+    assert sliced.apply(index, payload) == whole.apply(index, payload)
+    assert list(sliced.freeze().at_once()) == list(whole.freeze().at_once())

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
@@ -12,6 +14,7 @@ from titan.cli.text import columns_of
 from titan.fsm.queries import overview
 from titan.fsm.queries.views import run_view
 from titan.ids import RunId, WorkerId
+from titan.master.leader.fleet_status import _overview
 
 WAITS = Depth(requirement=("GPU",), jobs=3, code="capability", text="no worker offers GPU")
 
@@ -28,7 +31,7 @@ def fleet(*, opened: str = "") -> FleetStatus:
     for number in range(8):
         run = machine.submit([job(f"j{number}", retries=0)])
         machine.run_job(run, f"j{number}", exit_code=number % 2)
-    whole = overview.overview(machine.state)
+    whole = asyncio.run(_overview(machine.state, "default"))
     if opened:
         about = run_view(machine.state, machine.state.runs[RunId(opened)])
         whole = whole.__class__(

@@ -479,7 +479,7 @@ async def test_results_of_several_entries_are_confirmed_together(monkeypatch) ->
 async def test_a_large_fleet_sends_fewer_heartbeats_when_idle_or_under_a_slow_leader(
     fleet: int, reads: int, has_job: bool, quiet_ms: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(heartbeats, "until_slot_ms", lambda _, every_ms, now_ms: every_ms)
+    monkeypatch.setattr(heartbeats, "until_slot_ms", lambda _, every_ms, **__: every_ms)
     log = Log()
     leadership, task = await begin(log, epoch=1)
     log.commit(1, RaiseVersion(version=10), *assignment()[: 2 + has_job])

@@ -10,6 +10,7 @@ from titan.api.cluster import AdvanceTime, OpenEpoch
 from titan.api.commands import Entry, decode_entry, encode_command
 from titan.api.coordination import KvPut
 from titan.api.security import HandOver
+from titan.api.workers import ExpireWorker
 from titan.consensus.api import RaftStatus, Role
 from titan.errors import DiskFull, LimitExceeded, NotLeader, Unavailable, UnknownOutcome
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -274,3 +275,29 @@ async def test_a_long_command_has_an_entry_of_its_own() -> None:
         await turn()
         log.commit(at)
     assert [len(entry.proposals) for entry in log.entries[1:]] == [2, 1, 2]
+
+
+async def test_expensive_commands_fill_smaller_entries_without_waiting_for_each_other() -> None:
+    log = HeldLog()
+    proposer = await leading(log)
+    for number in range(100):
+        proposer.submit(ExpireWorker(worker=f"w{number}", incarnation=1))
+    await turn()
+    assert [len(entry.proposals) for entry in log.entries[1:]] == [32, 32, 32]
+    for at in (1, 2, 3):
+        log.commit(at)
+    await turn()
+    sent = [proposal.command.worker for entry in log.entries[1:] for proposal in entry.proposals]
+    assert sent == [f"w{number}" for number in range(100)]
+
+
+async def test_commands_that_are_proposed_together_have_an_entry_of_their_own() -> None:
+    log = HeldLog()
+    proposer = await leading(log)
+    proposer.submit(KvPut(key="a", value=b""))
+    proposer.submit_together([KvPut(key=key, value=b"") for key in "bc"])
+    proposer.submit(KvPut(key="d", value=b""))
+    for at in (1, 2, 3):
+        await turn()
+        log.commit(at)
+    assert list(map(keys, log.entries[1:])) == [["a"], ["b", "c"], ["d"]]

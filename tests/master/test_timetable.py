@@ -16,7 +16,6 @@ from titan.api.schedules import BackfillSchedule, FireSchedule, PauseSchedule, S
 from titan.limits import BACKFILLS_RUNNING_MAX
 from titan.master.duties import due_schedules
 from titan.master.duties.due_schedules import CronScheduler, choose
-from titan.master.leader.leadership import Leadership
 from titan.spec.model import ScheduleSpec
 
 MINUTE = 60_000
@@ -41,11 +40,10 @@ class Leader:
     def state(self) -> Any:
         return self.machine.state
 
-    propose_together = Leadership.propose_together
-
-    async def propose(self, command: FireSchedule) -> None:
-        self.proposed.append(command)
-        self.machine.apply(command)
+    async def propose_together(self, commands) -> None:
+        for command in commands:
+            self.proposed.append(command)
+            self.machine.apply(command)
 
     async def pass_time(self, ms: int, *, looks: int = 1) -> None:
         for _ in range(looks):
@@ -210,14 +208,10 @@ class SlowLog(World):
             self.must(SetSchedule(name=f"s{number}", spec=ScheduleSpec(cron=cron), pipeline="p"))
         self.timetable = CronScheduler(self, now_ms=lambda: self.now_ms)  # type: ignore[arg-type]
 
-    propose_together = Leadership.propose_together
-
-    async def propose(self, command: FireSchedule) -> None:  # type: ignore[override]
-        self._waiting.append(command)
+    async def propose_together(self, commands) -> None:
         await asyncio.sleep(0)
-        if self._waiting:
-            self.apply_entry(*self._waiting, observed=False)
-            self._waiting.clear()
+        if commands:
+            self.apply_entry(*commands, observed=False)
             self.entries += 1
             self.now_ms += self.commit_ms
 

@@ -3,12 +3,13 @@
 from tests.sched.world import World, job
 from titan.api.states import JobState
 from titan.fsm.activity.totals import Totals
+from titan.fsm.kernel.slices import at_once
 from titan.limits import QUEUES_TOLD_MAX
 from titan.sched.why.queue_stats import depths, queues
 
 
 def queues_of(world: World, namespace: str = "default"):
-    named = depths(world.state, world.planner, namespace=namespace)
+    named = at_once(depths(world.state, world.planner, namespace=namespace))
     return queues(world.state, world.planner, totals=Totals.at_once(world.state), named=named)
 
 

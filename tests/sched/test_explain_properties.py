@@ -12,6 +12,7 @@ from tests.sched.world import World
 from tests.sched.world import job as job_of
 from titan.api.runs import CancelJob
 from titan.api.workers import JoinWorker, RecordLaunch, SetPool
+from titan.fsm.kernel.slices import at_once
 from titan.fsm.state.model import Job, Run
 from titan.ids import WorkerId
 from titan.limits import SATURATED_MS
@@ -168,7 +169,7 @@ def test_a_pool_that_is_raised_as_told_starts_the_job(
     for _ in range(20):  # enough for every job
         world.plan()
         world.now_ms += SATURATED_MS
-        found = decide(lookout.look(world.state, world.planner, now_ms=world.now_ms))
+        found = decide(at_once(lookout.look(world.state, world.planner, now_ms=world.now_ms)))
         waiting = ready_jobs(world)
         if not waiting:
             return
@@ -205,7 +206,7 @@ def raise_and_launch(world: World, lookout: FleetObserver, *, slots: int) -> Non
     pool = world.state.pools["p"]
     set_pool(world, slots=slots, workers_max=pool.workers_max + 1)
     world.now_ms += SATURATED_MS  # a queue that has just come might pass by itself
-    seen = lookout.look(world.state, world.planner, now_ms=world.now_ms)
+    seen = at_once(lookout.look(world.state, world.planner, now_ms=world.now_ms))
     (launch,) = decide(seen).launches
     name = f"l-{len(world.state.workers)}"
     world.must(RecordLaunch(pool=launch.pool, launches=(name,)))

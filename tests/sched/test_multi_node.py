@@ -8,6 +8,7 @@ from tests.sched.world import World, job
 from titan.api.runs import CancelRun
 from titan.api.teams import SetTeam
 from titan.api.workers import DescribeWorker, SetPool
+from titan.fsm.kernel.slices import at_once
 from titan.sched.pools.autoscale import decide
 from titan.sched.pools.autoscale_inputs import FleetObserver
 from titan.sched.why.unserved import unserved
@@ -90,6 +91,6 @@ def test_a_pool_grows_by_the_missing_workers_however_large_they_are(world):
     world.submit(job("wide", nodes=5))
     world.plan()
     observer = FleetObserver()
-    observer.look(world.state, world.planner, now_ms=0)
-    seen = observer.look(world.state, world.planner, now_ms=600_000)
+    at_once(observer.look(world.state, world.planner, now_ms=0))
+    seen = at_once(observer.look(world.state, world.planner, now_ms=600_000))
     assert decide(seen).standings["big"].wanted == 3

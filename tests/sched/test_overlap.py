@@ -14,6 +14,7 @@ from titan.api.states import SHARED_CRASH, JobState
 from titan.api.teams import SetTeam
 from titan.api.waits import RecallSlot
 from titan.api.workers import DescribeWorker
+from titan.fsm.kernel.slices import at_once
 from titan.sched.pools.backlog import backlogs
 from titan.spec.model import Call, Concurrency, JobSpec, Rate
 
@@ -40,7 +41,7 @@ def test_a_process_is_filled_before_another_takes_a_slot_also_after_a_failover()
         world.submit(*calls(1, resources={"memory_mb": 100}))
     world.plan()
     assert processes(world) == [3, 3]
-    assert [backlog.count for backlog in backlogs(world.planner)] == [2]
+    assert [backlog.count for backlog in at_once(backlogs(world.planner))] == [2]
     world.end(run, "c0")
     assert len(world.plan()) == 1
     assert (world.state.workers["w"].busy, world.state.workers["w"].used) == (2, {"memory_mb": 200})

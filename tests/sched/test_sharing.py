@@ -24,6 +24,7 @@ from titan.api.runs import AddJobs, CancelRun
 from titan.api.teams import SetTeam
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
 from titan.fsm.activity.totals import Totals
+from titan.fsm.kernel.slices import at_once
 from titan.fsm.sharing import claims, quotas, rates
 from titan.ids import AttemptId, RunId
 from titan.sched.explain_types import Why
@@ -212,12 +213,12 @@ def test_a_team_at_its_quota_takes_turns_inside_and_asks_for_no_more_workers() -
     world = Busy(slots=8)
     world.quota("a", "slots=4")
     assert world.work(20_500, world.flood("a", name="x"), world.flood("a", name="y")) == about(2, 2)
-    assert backlogs(world.planner) == []
+    assert at_once(backlogs(world.planner)) == []
     view = teams(world.state, world.planner, totals=Totals.at_once(world.state))[0]
     assert (view.used, view.for_quota, view.for_workers) == ({"slots": 4}, 600 - 21 * 4, 0)
     world.quota("a", "slots=20")
     world.plan()
-    assert [one.count for one in backlogs(world.planner)] == [12]
+    assert [one.count for one in at_once(backlogs(world.planner))] == [12]
 
 
 def test_a_rate_is_used_in_full_and_delays_nobody_else() -> None:

@@ -13,6 +13,7 @@ from titan.api.files import PublishCheckpoint
 from titan.api.jobs import ReleaseAttempt
 from titan.api.runs import SubmitRun
 from titan.api.workers import JoinWorker, RecordLaunch, SetPool, SettleLaunch
+from titan.fsm.kernel.slices import at_once
 from titan.fsm.state.records import ENDING
 from titan.ids import RunId, WorkerId
 from titan.limits import SATURATED_MS
@@ -165,9 +166,9 @@ def decisions(world: World) -> Decisions:
     """What the autoscaler does once the queue has lasted."""
     observer = FleetObserver()
     assert world.plan() == []
-    observer.look(world.state, world.planner, now_ms=world.now_ms)
+    at_once(observer.look(world.state, world.planner, now_ms=world.now_ms))
     world.sleep(SATURATED_MS)
-    return decide(observer.look(world.state, world.planner, now_ms=world.now_ms))
+    return decide(at_once(observer.look(world.state, world.planner, now_ms=world.now_ms)))
 
 
 def launch(world: World, name: str, *, left_ms: int) -> None:

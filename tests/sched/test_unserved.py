@@ -2,6 +2,7 @@
 
 from tests.sched.world import World, job
 from titan.sched.why.explain import shortage
+from titan.sched.why.survey import whole
 from titan.sched.why.unserved import stranded, unserved
 
 
@@ -34,4 +35,6 @@ def test_grouping_equal_workers_changes_no_cause() -> None:
     found = dict(stranded(world.state, world.planner))
     assert [ready.job for ready in found] == ["j20", "j30"]
     for ready, cause in found.items():
-        assert cause == shortage(world.planner, world.planner.queue.lane_of(ready).need, kinds=())
+        assert cause == shortage(
+            world.planner.queue.lane_of(ready).need, sample=whole(world.planner.fleet)
+        )

@@ -17,6 +17,7 @@ class Command(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag
     growth: ClassVar[Growth] = Growth.NEW
     client_may: ClassVar[bool] = False
     is_long: ClassVar[bool] = False  # it gets a log entry of its own, which is applied in slices
+    weight: ClassVar[int] = 1  # applying it takes about as long as writing so many keys
     since: ClassVar[int] = 1  # the `VERSION` that brought it
     message_at: ClassVar[int | None] = None  # of a message in its result list, which is not hashed
 

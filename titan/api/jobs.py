@@ -18,6 +18,7 @@ class AssignAttempt(Command, frozen=True, kw_only=True, tag="attempt.assign"):
     """The planner gives a ready job to a worker. The state machine checks it again and draws the id."""
 
     rules = LEADER_ONLY
+    weight = 8
     run: RunId
     job: JobId
     worker: WorkerId
@@ -31,6 +32,7 @@ class FinishAttempt(Command, frozen=True, kw_only=True, tag="attempt.finish"):
     """A worker reports how an attempt ended. Accepted once, only while the attempt is live."""
 
     rules = LEADER_ONLY
+    weight = 8
     attempt: AttemptId
     exit_code: int  # as a shell reports it: 128 + n for signal n; -1 when it never started
     cause: str = (

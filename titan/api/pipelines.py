@@ -21,6 +21,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
 
     _audit = Audit("pipeline", "{cmd.name}", "version {result}")
     rules = Rules(Can.SAVE_PIPELINES, named("name"), _audit, caller="owner")
+    weight = 32
     since: ClassVar[int] = 2
 
     name: str
@@ -56,6 +57,7 @@ class SubmitSaved(ClientCommand, frozen=True, kw_only=True, tag="pipeline.submit
 
     _audit = Audit("run", lambda cmd, run: run or cmd.run, "pipeline {cmd.name}", when=had_effect)
     rules = Rules(Can.START_RUNS, named("name"), _audit, caller="owner")
+    weight = 32
     since: ClassVar[int] = 2
 
     run: RunId

@@ -48,6 +48,7 @@ class SubmitRun(ClientCommand, frozen=True, kw_only=True, tag="run.submit"):
 
     _audit = Audit("run", "{cmd.run}", _describe_run, when=had_effect)
     rules = Rules(Can.START_RUNS, RUN, _audit, caller="owner")
+    weight = 20
     run: RunId
     name: str
     jobs: tuple[JobSpec, ...]

@@ -22,6 +22,7 @@ class SetSchedule(ClientCommand, frozen=True, kw_only=True, tag="schedule.set"):
         "schedule", "{cmd.name}", "{cmd.pipeline} at {cmd.spec.cron} {cmd.spec.timezone}"
     )
     rules = Rules(Can.SAVE_PIPELINES, named("name", "pipeline"), _audit, caller="owner")
+    weight = 8
     since: ClassVar[int] = 2
     expressions_in: ClassVar[tuple[str, ...]] = ("parameters",)  # see `newer_expressions.py`
 

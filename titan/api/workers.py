@@ -22,6 +22,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
 
     growth = Growth.NONE
     rules = LEADER_ONLY
+    weight = 32
     worker: WorkerId
     incarnation: int
     name: str = ""
@@ -49,6 +50,7 @@ class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
 
     growth = Growth.NONE
     rules = LEADER_ONLY
+    weight = 32
     worker: WorkerId
     incarnation: int
     cause: str = "silent"  # silent | left
@@ -64,6 +66,7 @@ class DisconnectWorker(Command, frozen=True, kw_only=True, tag="worker.disconnec
     passed; the leader repeats this command when one is due. Its other attempts are reassigned at once."""
 
     rules = LEADER_ONLY
+    weight = 32
     since: ClassVar[int] = 7
     worker: WorkerId
     incarnation: int
@@ -88,6 +91,7 @@ class DescribeWorker(Command, frozen=True, kw_only=True, tag="worker.describe"):
     """
 
     rules = LEADER_ONLY
+    weight = 16
     since: ClassVar[int] = 2
 
     worker: WorkerId

@@ -27,6 +27,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     incarnation: int = 0
     rtt_budget_ms: int = 15
     stall_ms: int = 0  # measured: the length of recent stalls, which timeouts must outlast
+    patience_ms: int = 0  # the shortest election timeout, where a change of leader is expensive
     snapshot_entries: int = 50_000  # take one when the log is longer than this
     snapshot_log_bytes: int = 64 * limits.MIB  # or larger than this: it is in memory too
     snapshot_log_bytes_min: int = 8 * limits.MIB  # or than half a snapshot, but not below this
@@ -46,7 +47,7 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def election_min_s(self) -> float:
         """Silence that a follower bears at least; also how long it stays loyal to a leader."""
-        return max(self.rtt_budget_ms * 10, self.stall_ms * 1.5) / 1000
+        return max(self.rtt_budget_ms * 10, self.stall_ms * 1.5, self.patience_ms) / 1000
 
     @property
     def election_max_s(self) -> float:
@@ -71,6 +72,10 @@ class RaftConfig(msgspec.Struct, frozen=True, kw_only=True):
     def with_stalls(self, stall_ms: int) -> RaftConfig:
         """Return these settings with timeouts that outlast stalls of this length."""
         return msgspec.structs.replace(self, stall_ms=stall_ms)
+
+    def with_patience(self, patience_ms: int) -> RaftConfig:
+        """Return these settings with an election timeout of at least this length."""
+        return msgspec.structs.replace(self, patience_ms=patience_ms)
 
     def validate(self) -> None:
         """Raise `InvalidSpec` with every problem."""

@@ -148,6 +148,11 @@ class RaftNode:
         self._wake()
         return waiter
 
+    def set_patience(self, patience_ms: int) -> None:
+        """Set the shortest election timeout, once open. A dead leader is still replaced at once."""
+        if self._is_running and (core := self._replica.core).times.patience_ms != patience_ms:
+            core.set_times(core.times.with_patience(patience_ms))
+
     def hurry(self) -> None:
         """See `api.Raft.hurry`."""
         if self._is_scheduled and not self._is_in_round:

@@ -150,7 +150,8 @@ class Replica:
         """Timeouts suit the farthest voter. Safety depends on none of them."""
         known = (self._round_trips_s.get(peer, 0.0) for peer in self.members.voting_peers)
         times = self.config.at_distance(max(known, default=0.0))
-        self.core.set_times(times.with_stalls(self.core.times.stall_ms))
+        before = self.core.times
+        self.core.set_times(times.with_stalls(before.stall_ms).with_patience(before.patience_ms))
 
     def close(self) -> None:
         """Sync and close the files; whoever waits is refused."""

@@ -20,6 +20,7 @@ from titan import limits
 from titan.api.cluster import OpenEpoch
 from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, decode_entry
 from titan.api.files import PublishCheckpoint
+from titan.api.schedules import FireSchedule
 from titan.errors import Fatal
 from titan.fsm.archive import restoring, segments
 from titan.fsm.backups import handlers as backups
@@ -199,10 +200,10 @@ class Machine:
             assert index > self.state.index, f"entry {index} after entry {self.state.index}"
             entry = _decode(index, payload)
             # Other tasks must neither see the effects of other commands early, nor run in legacy mode.
-            is_long = (
-                len(entry.proposals) == 1
-                and entry.proposals[0].command.is_long
-                and self.state.version >= Since.PORTABLE_APPLY
+            is_long = self.state.version >= Since.PORTABLE_APPLY and (
+                _are_firings(entry)
+                if len(entry.proposals) != 1
+                else entry.proposals[0].command.is_long
             )
             events: list[AnyEvent] = []
             self._begun = _Begun(
@@ -231,11 +232,14 @@ class Machine:
         answers: list[bytes] = []
         is_legacy = state.version < Since.PORTABLE_APPLY
         take = _take_legacy if is_legacy else _take
+        may_pause = len(entry.proposals) > 1 and _are_firings(entry)
         for proposal in entry.proposals:
             outcome, answer = yield from take(state, proposal, at)
             outcomes.append(outcome)
             answers.append(answer)
-            if isinstance(outcome, Applied):
+            if isinstance(outcome, Applied) and may_pause:
+                yield outcome.events
+            elif isinstance(outcome, Applied):
                 events.extend(outcome.events)  # type: ignore[arg-type]
         yield None
         next_due_ms = state.next_due_ms
@@ -258,6 +262,11 @@ class Machine:
         """Replace the whole state. Raises `Fatal` and keeps the old one when the blocks are not a state."""
         self.state = snapshot.decode(blocks)
         self._frozen = self._begun = None
+
+
+def _are_firings(entry: Entry) -> bool:
+    """Return whether it only fires schedules. No client waits for those, so each can be a slice."""
+    return all(type(proposal.command) is FireSchedule for proposal in entry.proposals)
 
 
 def _decode(index: int, payload: bytes) -> Entry:

@@ -26,6 +26,7 @@ from titan.master.peers.identity import keep_joining, save_identity
 from titan.master.process.config import MasterConfig
 from titan.master.process.gc_tuning import LONE_PAUSE_MAX_S, keep_garbage_small
 from titan.master.process.public_url import PublicUrl
+from titan.master.process.slices import next_turn, share_turns
 from titan.master.providers.local import LocalProvider, end_launched
 from titan.master.providers.strays import Strays
 from titan.master.state import secure_start
@@ -87,6 +88,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
     """Open everything; answers the side tasks, by name, that must run as long as the master does."""
     config, member = master.config, master.member
     security, connections = master.security, master.connections
+    share_turns()
     if member.identity.original:
         await original.check_it_is_gone(member.identity)
         member.identity.original = ()
@@ -146,6 +148,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
         tasks["garbage"] = keep_garbage_small(
             pause_max_s=lambda: _pause_max_s(master),
             is_follower=lambda: not master.leads(),
+            next_turn=next_turn,
             measures_first=not config.is_temporary,
         )
     return tasks

@@ -297,7 +297,7 @@ class Feed:
             holds = (*load.held.values(), *load.proposed.values())
             turns.charge_all(holds, load.id, slots=load.slots)
 
-    def advance_turns(self, turns: Turns) -> None:
+    def advance_turns(self, turns: Turns, *, effort: float) -> None:
         """A plan begins. Accounts are closed once nothing has waited for a while."""
         if self.uncharged:
             self._charge_some(turns)
@@ -306,5 +306,5 @@ class Feed:
             self._last_run = RunId("")
             return
         turns.advance(self.now_ms)
-        self._queue.fair_race.restart()
+        self._queue.fair_race.restart(effort=effort)
         self._throttle.advance(self.now_ms)

@@ -180,7 +180,7 @@ def _most_urgent(specs: Sequence[JobSpec]) -> Iterable[JobSpec]:
 
 def _elsewhere(planner: Planner, need: Need) -> WorkerLoad | None:
     """The least loaded worker with room now that nobody waits for."""
-    pool = planner.fleet.pool(need.shape)
+    pool = planner.fleet.pool_for(need)
     found = pool.pick(need, below=FULL, queued=False, veto=_is_awaited)
     pool.restore()
     return found

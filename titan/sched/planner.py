@@ -284,11 +284,11 @@ class Planner:
 
     # --- what the leader asks ------------------------------------------------------------------
 
-    def plan(self, *, now_ms: int, limit: int) -> list[AssignAttempt]:
+    def plan(self, *, now_ms: int, limit: int, effort: float = 1.0) -> list[AssignAttempt]:
         """At most `limit` proposals, most urgent first. Each counts as made until it is `settled`.
 
-        It also stops after `PLAN_WORK_MAX` of searching. While `is_behind` afterwards, call it again in
-        the next turn of the event loop.
+        It also stops after `effort` times `PLAN_WORK_MAX` of searching. While `is_behind` afterwards,
+        call it again in the next turn of the event loop.
         """
         self._now_ms = self._feed.now_ms = self.fleet.clock.now_ms = now_ms
         self.fleet.work.done = 0
@@ -298,9 +298,13 @@ class Planner:
         self.quota_reservations.advance(now_ms)
         self.reservations.advance(now_ms)
         if self.queue.turns is not None:
-            self._feed.advance_turns(self.queue.turns)
+            # A plan that continues the last one finds few ranks changed.
+            self._feed.advance_turns(
+                self.queue.turns, effort=effort / 4 if self._has_more else effort
+            )
         self.paths.advance()
-        self._feed.take_in()
+        if not self._feed.uncharged:
+            self._feed.take_in()
         for name, deferred in self.services.advance(now_ms):
             if (found := self._state.job(name, deferred)) is not None:
                 self._feed.enqueue(self._state.runs[name], found)
@@ -310,8 +314,8 @@ class Planner:
         self.fleet.end_rests(now_ms)
         proposals = self._place_heirs(limit) if self.kept.heirs else []
         self._has_more = False
-        stale = 0
-        work_max = self.fleet.work.done + self._work_max
+        stale, is_large = 0, len(self.fleet.loads) > limits.WORKERS_PER_TURN
+        work_max = self.fleet.work.done + self._work_max * effort
         while len(proposals) < limit:
             if self.fleet.freed:
                 self._placement.done()  # workers that were set aside may have room now
@@ -322,6 +326,9 @@ class Planner:
             if stale > INTAKE_PER_PLAN_MAX or self.fleet.work.done >= work_max:
                 self._has_more = True
                 break
+            if self.queue.turns is not None and self.queue.fair_race.rank_surplus():
+                self.fleet.work.done += DECISION
+                continue
             lane = self.queue.best()
             if lane is None:
                 break
@@ -329,6 +336,8 @@ class Planner:
             if job is None:
                 self.reservations.head_left(lane)
                 stale += 1  # one of many that were withdrawn or throttled at once
+                continue
+            if is_large and self.fleet.pool_for(lane.need, in_slices=True).unread:
                 continue
             proposal = self._place_head(lane, *job)
             if proposal is not None:

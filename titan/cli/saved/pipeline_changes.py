@@ -201,9 +201,9 @@ async def _staged(client: AsyncClient, command: ApplyPipelineChanges) -> ApplyPi
 
 
 def _parts(
-    groups: Iterable[tuple[Step, ...]], *, bytes_max: int = COMMAND_BYTES_MAX
+    groups: Iterable[tuple[Step, ...]], *, bytes_max: int = STAGED_PART_BYTES
 ) -> Iterator[tuple[Step, ...]]:
-    """Join the groups into parts of about one log entry."""
+    """Join the groups into parts of about `bytes_max`."""
     part: list[Step] = []
     taken = 0
     for group in groups:

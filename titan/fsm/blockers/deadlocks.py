@@ -61,8 +61,7 @@ def find_deadlocks(
     while starts and steps_left > 0:
         state = current()
         graph = WaitGraph(state)
-        pause_at = graph.next_pause()
-        while starts and graph.steps_left > pause_at:
+        while starts and not graph.is_due_to_pause():
             node = starts.popleft()
             if node.type != KEY or (node.scope, node.name) in state.concurrency_keys:
                 graph.explore(node)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator
 from itertools import islice
+from operator import length_hint
 from typing import Final, NamedTuple
 
 from titan import limits
@@ -42,6 +43,7 @@ ROOM: Final = "room"  # on any worker, for jobs like the one that it names
 SERVED: Final = "served"  # the jobs of a run that are no services
 _QUOTA: Final = "quota"
 _QUOTA_WITH_LOANS: Final = "service quota"  # a service cannot use what waiting tasks have lent
+_WORKERS_PER_STEP: Final = 4
 _JOBS_PER_STEP: Final = (
     64  # filtering the jobs of a run is this much cheaper than following an edge
 )
@@ -72,11 +74,17 @@ class WaitGraph:
         self.steps_left: int = limits.CIRCLE_STEPS_MAX
         self.edges: dict[Node, list[Node]] = {}
         self.blockers: dict[Node, Blocker] = {}
+        self._workers_read = 0
         self._rooms: dict[Hashable, Node] = {}
 
-    def next_pause(self) -> int:
-        """Return the `steps_left` at which a master should explore from no further node for now."""
-        return max(0, self.steps_left - limits.CIRCLE_STEPS_PER_TURN)
+    @property
+    def work(self) -> int:
+        """The steps taken, with the workers that were read. Only pauses depend on it, never results."""
+        return limits.CIRCLE_STEPS_MAX - self.steps_left + self._workers_read // _WORKERS_PER_STEP
+
+    def is_due_to_pause(self, *, since: int = 0) -> bool:
+        """Return whether a master should explore from no further node, if it began at this `work`."""
+        return self.steps_left <= 0 or self.work - since >= limits.CIRCLE_STEPS_PER_TURN
 
     def explore(self, start: Node) -> None:
         """Add what is reachable from the node, as far as the steps last."""
@@ -130,7 +138,10 @@ class WaitGraph:
         if (job := run.jobs.get(JobId(node.name))) is None:
             return ()
         if node.type == ROOM:
-            return [Node(JOB, one.run, one.job) for one in holders_of_room(state, run, job) or ()]
+            workers = iter(state.workers.values())
+            holders = holders_of_room(state, run, job, among=workers)
+            self._workers_read += len(state.workers) - length_hint(workers)
+            return [Node(JOB, one.run, one.job) for one in holders or ()]
         if (blocker := first_blocker(state, run, job)) is None:
             return [Node(SERVED, run.id)] if _serves(run, job) else ()
         self.blockers[node] = blocker
@@ -302,7 +313,9 @@ def is_permanent(state: State, attempt: Attempt) -> bool:
     )
 
 
-def holders_of_room(state: State, run: Run, job: Job) -> list[Attempt] | None:
+def holders_of_room(
+    state: State, run: Run, job: Job, *, among: Iterable[Worker]
+) -> list[Attempt] | None:
     """Return the attempts of which one must end before enough workers can take the job; None if none
     must."""
     tags = job.demand.requirement
@@ -312,9 +325,12 @@ def holders_of_room(state: State, run: Run, job: Job) -> list[Attempt] | None:
         return None
     found: list[Attempt] = []
     nodes = job.nodes
-    for worker in state.workers.values():
+    needed = set(tags) - {DEFAULT_CAPABILITY}
+    for worker in among:
+        if not needed.issubset(worker.capabilities):
+            continue
         is_absent = worker.is_gone and state.now_ms - worker.expired_ms >= DEADLOCK_ABSENCE_MS
-        if is_absent or not _offers(worker.capabilities, tags) or not accepts(worker, run, job):
+        if is_absent or not accepts(worker, run, job):
             continue
         if not _fits(worker, job.demand, beside=()):
             continue

@@ -6,18 +6,20 @@ Asked every second by whoever looks, so nothing here goes through all jobs of a 
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterator
-from itertools import chain, islice
+from collections.abc import Callable, Iterator
 from typing import Final
 
+from titan import limits
 from titan.api.fleet import Overview
 from titan.api.jobs import JobView
 from titan.api.states import JobState
+from titan.api.workers import WorkerView
 from titan.fsm.jobs.reasons import Reasons
-from titan.fsm.queries.views import job_view, run_view, worker_view
+from titan.fsm.kernel.slices import Sliced
+from titan.fsm.queries.views import job_view, worker_view
 from titan.fsm.state.model import Job, Run, State, Worker
-from titan.ids import RunId
-from titan.limits import OVERVIEW_JOBS_MAX, OVERVIEW_RUNS_MAX, OVERVIEW_WORKERS_MAX
+from titan.ids import RunId, WorkerId
+from titan.limits import OVERVIEW_JOBS_MAX, OVERVIEW_WORKERS_MAX
 
 _LOOKED_THROUGH_MAX: Final = 2_000  # jobs of a run; of a larger one only those on workers are told
 _HELD_MAX: Final = 4  # jobs named of a worker
@@ -38,19 +40,27 @@ _FIRST: Final = {
 }
 
 
-def overview(state: State) -> Overview:
-    """Build the overview, except for the part about a single run."""
-    online = [worker for worker in state.workers.values() if worker.online]
-    return Overview(
-        workers_online=len(online),
-        slots=sum(worker.slots for worker in online),
-        busy=sum(min(worker.slots, worker.busy) for worker in online),
-        runs=tuple(run_view(state, run) for run in islice(_runs(state), OVERVIEW_RUNS_MAX)),
-        workers=tuple(
-            worker_view(state, worker, held_max=_HELD_MAX)
-            for worker in heapq.nsmallest(OVERVIEW_WORKERS_MAX, state.workers.values(), key=_rank)
-        ),
-    )
+def of_workers(current: Callable[[], State]) -> Sliced[Overview]:
+    """Build the overview without its runs. The state may change between slices."""
+    workers, size = list(current().workers.values()), limits.WORKERS_PER_TURN
+    online = slots = busy = 0
+    first: list[tuple[bool, int, WorkerId]] = []
+    for count, worker in enumerate(workers, start=1):
+        if worker.online:
+            online, slots = online + 1, slots + worker.slots
+            busy += min(worker.slots, worker.busy)
+        first.append(_rank(worker))
+        if count % size == 0:
+            first = sorted(first)[:OVERVIEW_WORKERS_MAX]
+            yield ()
+    views, state = list[WorkerView](), current()
+    for count, (_, _, name) in enumerate(sorted(first)[:OVERVIEW_WORKERS_MAX], start=1):
+        if name in state.workers:
+            views.append(worker_view(state, state.workers[name], held_max=_HELD_MAX))
+        if count % size == 0:
+            yield ()
+            state = current()
+    return Overview(workers_online=online, slots=slots, busy=busy, runs=(), workers=tuple(views))
 
 
 def jobs_of(state: State, name: RunId) -> tuple[JobView, ...]:
@@ -65,18 +75,11 @@ def jobs_of(state: State, name: RunId) -> tuple[JobView, ...]:
     return tuple(job_view(run, job, reasons=reasons) for job in first)
 
 
-def _runs(state: State) -> Iterator[Run]:
-    """Return the live runs and then the finished ones, each newest first."""
-    live = (run for run in reversed(state.runs.values()) if not run.ended_ms)
-    over = (run for run in reversed(state.runs.values()) if run.ended_ms)
-    return chain(live, over)
-
-
 def _on_workers(state: State, run: Run) -> Iterator[Job]:
     for attempt in state.attempts.values():
         if attempt.run == run.id:
             yield run.jobs[attempt.job]
 
 
-def _rank(worker: Worker) -> tuple[bool, int, str]:
+def _rank(worker: Worker) -> tuple[bool, int, WorkerId]:
     return worker.online and worker.mode == "open", -len(worker.live), worker.id

@@ -17,6 +17,7 @@ from titan.errors import AccessDenied, NotFound, Unavailable
 from titan.fsm.cluster.namespaces import namespace_views
 from titan.fsm.state.model import State
 from titan.ids import DEFAULT_NAMESPACE, RunId
+from titan.master.process.gc_tuning import copy_of
 from titan.master.process.slices import in_slices
 from titan.security.permissions import VIEW, Principal, need, role_of
 from titan.spec.namespaces import ALL, VARIABLE, checked_namespace
@@ -93,7 +94,7 @@ def viewable(state: State, by: Principal, *, wanted: tuple[str, ...]) -> tuple[s
 async def open_to(state: State, by: Principal) -> list[NamespaceView]:
     """Return the namespaces in which the caller has rights, also those that nobody has used yet."""
     live = Counter[str]()
-    async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
+    async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
         live.update(run.namespace for run in runs if not run.ended_ms)
     found = {view.name: view for view in namespace_views(state, live=live)}
     for name in sorted(by.namespaces.keys() - found.keys() - {ALL}):

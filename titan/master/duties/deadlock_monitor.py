@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -17,7 +16,7 @@ from titan.fsm.blockers.graph import KEY, Node, WaitGraph, node_of
 from titan.fsm.channels.telling import key_of, wanted_for_run
 from titan.fsm.kernel.outcomes import Applied
 from titan.master.leader.services import LeaderService
-from titan.master.process.slices import runs_where, suspects_of
+from titan.master.process.slices import next_turn, runs_where, suspects_of
 from titan.spec.notify import DEADLOCK
 from titan.spec.version_gates import Since
 
@@ -49,7 +48,7 @@ class DeadlockMonitor(LeaderService):
         runs = await runs_where(self.term.state, attrgetter("suspended"))
         attempts = self.term.state.attempts.values()
         starts = await suspects_of(lambda: self.term.state, among=runs, attempts=attempts)
-        await asyncio.sleep(0)
+        await next_turn()
         now_ms, before = self.now_ms(), self._seen
         found = {node_of(one.view.run, one.view.job): one for one in self._search(starts)}
         self._seen = {node: before.get(node, _Seen(now_ms, one)) for node, one in found.items()}
@@ -75,9 +74,9 @@ class DeadlockMonitor(LeaderService):
         graph = WaitGraph(state)
         for node in self._seen:
             graph.explore(node)
-        pause_at = graph.next_pause()
+        began = graph.work
         for _ in starts:
-            if graph.steps_left <= pause_at:
+            if graph.is_due_to_pause(since=began):
                 break
             self._next_suspect = (self._next_suspect + 1) % len(starts)
             node = starts[self._next_suspect]

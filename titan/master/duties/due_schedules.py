@@ -9,7 +9,6 @@ of the others, which may have been added or changed.
 
 from __future__ import annotations
 
-import asyncio
 import heapq
 import logging
 from collections import deque
@@ -37,7 +36,7 @@ from titan.limits import (
     SCHEDULES_SWEPT_PER_TICK,
 )
 from titan.master.leader.services import LeaderService
-from titan.master.process.slices import in_slices
+from titan.master.process.slices import in_slices, next_turn
 from titan.spec.cron import Calendar, shared_calendar
 from titan.spec.namespaces import spelt
 from titan.spec.timetable import date_at, interval_to
@@ -154,7 +153,7 @@ class CronScheduler(LeaderService):
             if len(batch) >= FIRINGS_PER_ENTRY_MAX or jobs >= FIRED_JOBS_PER_ENTRY_MAX:
                 break
             if count % _DATED_PER_TURN == 0 or schedule.name in self._scans:
-                await asyncio.sleep(0)
+                await next_turn()
         return batch
 
     def _dated(self, state: State, schedule: Schedule, command: FireSchedule) -> FireSchedule:

@@ -26,6 +26,7 @@ from titan.master.history.index import Family, Index, Where
 from titan.master.history.retention import policy_of
 from titan.master.history.writing import SegmentWriter
 from titan.master.leader.services import LeaderService
+from titan.master.process.slices import next_turn
 from titan.master.storage.shares import Counts, jobs_in
 from titan.spec.namespaces import namespace_of, plain, qualified
 
@@ -166,7 +167,7 @@ class Archiver(LeaderService):
             return []
         for run in due_runs(state, now_ms=now_ms):
             if run is None:
-                await asyncio.sleep(0)
+                await next_turn()
             else:
                 due.append(run)
         busy = self.writer.in_use()

@@ -6,7 +6,6 @@ are read in slices, during which they may progress.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import heapq
 import sys
@@ -70,7 +69,8 @@ from titan.master.history import audit, deleted, index
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
-from titan.master.process.slices import deadlocks_of, in_slices
+from titan.master.process.gc_tuning import copy_of
+from titan.master.process.slices import deadlocks_of, in_slices, next_turn
 from titan.spec.namespaces import qualified
 
 T = TypeVar("T")
@@ -295,7 +295,7 @@ class Reading:
         # A run that enters or leaves the archive meanwhile would be counted twice, or not at all.
         for size in (limits.RUNS_PER_TURN, limits.RUNS_PER_TURN, sys.maxsize):
             segments, found = self._segments(), list[Run]()
-            async for part in in_slices(list(newest_first(replica.state)), size=size):
+            async for part in in_slices(copy_of(newest_first(replica.state)), size=size):
                 if own := [run for run in part if run.namespace == self.namespace]:
                     found += select(seen_from(replica.state, self.namespace), own)
                 if len(found) >= enough and part[-1].created_ms < found[enough - 1].created_ms:
@@ -327,7 +327,7 @@ class Reading:
         """Answer from the runs in memory and these archived ones, without holding up the event loop."""
         if older is not None:
             await self._store.catch_up(self.namespace)
-        runs: Iterable[Run] = list(newest_first(self._store.replica.state))
+        runs: Iterable[Run] = copy_of(newest_first(self._store.replica.state))
         if older is not None:
             found = (await self._ask(older, empty=list[Found]())).value
             keyed = (
@@ -550,7 +550,7 @@ class Reading:
 
     async def _summaries(self, query: ListPipelineSummaries) -> Any:
         live, most = Counter[str](), limits.HISTORY_GRID_RUNS_MAX
-        async for runs in self._own(list(self._store.replica.state.runs.values())):
+        async for runs in self._own(copy_of(self._store.replica.state.runs.values())):
             live.update(run.name for run in runs)
 
         def work(found: Index) -> list[Found]:
@@ -808,7 +808,7 @@ async def _plan_repair(query: PlanRepair, *, current: Callable[[], State]) -> Re
     while names:
         gone += repairs.forgotten(state, query.repair, names=names)
         if names:
-            await asyncio.sleep(0)
+            await next_turn()
             state = current()
     return repairs.plan_repair(state, query, gone=gone)
 

@@ -28,6 +28,7 @@ from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
 from titan.master.history.writing import SegmentWriter
 from titan.master.leader.services import LeaderService
+from titan.master.process.slices import next_turn
 from titan.master.storage.shares import Counts, fair_shares, jobs_in
 from titan.spec.namespaces import qualified
 from titan.spec.versions import known_to
@@ -94,7 +95,7 @@ class RetentionEnforcer(LeaderService):
             elif one is not None:
                 found[one.limit].append((one.run.id, one.run.ended_ms))
             if time.perf_counter() >= until_s:
-                await asyncio.sleep(0)
+                await next_turn()
                 slices, until_s = slices + 1, time.perf_counter() + _SLICE_S
         while archived and policy == policy_of(state):
             await self.term.propose(archived.pop())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -17,7 +16,8 @@ from titan.fsm.state.model import Run
 from titan.master.history import deleted
 from titan.master.history.index import Found, Index
 from titan.master.history.store import SegmentStore
-from titan.master.process.slices import in_slices
+from titan.master.process.gc_tuning import copy_of
+from titan.master.process.slices import in_slices, next_turn
 
 _SLICE_S: Final = 0.002  # of measuring, before the event loop gets a turn
 
@@ -67,7 +67,7 @@ async def usage_report(store: SegmentStore, query: GetUsage, *, now_ms: int) -> 
     sums, names = _Sums(_groups(query), _period(query)), set(query.namespaces)
     await store.catch_up(None)
     state, pause = store.replica.state, _Pauses()
-    runs = list(state.runs.values())
+    runs = copy_of(state.runs.values())
     incomplete = deleted.of_usage(state, query.namespaces, since_ms=query.since_ms)
     for one in await _add_archived(store, sums, names):
         run, meter = (await store.load(one)).run, Meter()
@@ -129,5 +129,5 @@ class _Pauses:
     async def between(self, steps: Iterable[None]) -> None:
         for _ in steps:
             if time.monotonic() >= self._next_s:
-                await asyncio.sleep(0)
+                await next_turn()
                 self._next_s = time.monotonic() + _SLICE_S

@@ -49,6 +49,7 @@ from titan.master.history.deleted import start_of
 from titan.master.http.api import Api
 from titan.master.http.derived import reads
 from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.process.slices import next_turn
 from titan.spec.cron import shared_calendar
 
 
@@ -202,7 +203,7 @@ async def get_timeline(api: Api, call: Call) -> Timeline:
     past = await api.history.answer(GetTimeline(since_ms=now_ms - back_ms, step_ms=step_ms))
     schedules, after = api.page(ListSchedules(limit=LIST_PAGE_MAX))
     while after is not None:
-        await asyncio.sleep(0)
+        await next_turn()
         more, after = api.page(ListSchedules(limit=LIST_PAGE_MAX, after=after))
         schedules += more
     ahead = range(now_ms, now_ms + back_ms // 4, step_ms)

@@ -5,7 +5,6 @@ Folding reads every job of a run, so it yields to the event loop and is cached u
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import islice
 
@@ -15,6 +14,7 @@ from titan.fsm.activity.history import job_history
 from titan.fsm.state.model import Run
 from titan.ids import JobId, RunId
 from titan.limits import FOLDED_RUNS_KEPT, GRID_JOBS_MAX
+from titan.master.process.slices import next_turn
 
 _Fill = Callable[[Run], Awaitable[Run | Cells]]
 
@@ -54,7 +54,7 @@ class Folds:
                 cells = whole
             else:
                 for _ in fold(whole, cells):
-                    await asyncio.sleep(0)
+                    await next_turn()
         self._kept[run.id] = stamp, cells
         if len(self._kept) > FOLDED_RUNS_KEPT:
             del self._kept[next(iter(self._kept))]

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
 
@@ -33,6 +33,7 @@ from titan.errors import (
 from titan.limits import WHO_CHARS_MAX
 from titan.master.http.api import KeyReused
 from titan.master.process.public_url import NOWHERE, PublicUrl
+from titan.master.process.slices import next_turn
 from titan.master.process.trusted_proxies import NOBODY, TrustedProxies
 
 log = logging.getLogger(__name__)
@@ -43,6 +44,7 @@ WHO_HEADER: Final = "X-Titan-Who"  # who the caller claims to be, in URL encodin
 HOOK: Final = "/api/v1/hooks/{trigger}"
 SAFE_METHODS: Final = ("GET", "HEAD", "OPTIONS")
 _PORT: Final = re.compile(r":\d*$")  # of a Host header; not a part of "[::1]"
+_BYTES_PER_TURN: Final = 256 * 1024
 _POLICY: Final = (
     "default-src 'self'; script-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; "
     "connect-src 'self' {masters}; frame-src 'self' {masters}; object-src 'none'; "
@@ -118,6 +120,8 @@ class Guard:
         if not response.prepared:
             for name, value in self.headers(request).items():
                 response.headers.setdefault(name, value)
+            if isinstance(response, web.Response):
+                _send_in_slices(response)
         return response
 
     def _check(self, request: web.Request) -> None:
@@ -213,6 +217,21 @@ def refused(error: TitanError) -> web.Response:
 def json_response(value: Any, *, status: int = 200) -> web.Response:
     """`value` as JSON."""
     return web.Response(body=_encode(value), status=status, content_type="application/json")
+
+
+def _send_in_slices(response: web.Response) -> None:
+    """Let a large body be encrypted and sent over several turns of the event loop."""
+    body = response.body
+    if not isinstance(body, bytes | bytearray) or len(body) <= _BYTES_PER_TURN:
+        return
+
+    async def parts() -> AsyncIterator[bytes]:
+        for start in range(0, len(body), _BYTES_PER_TURN):
+            await next_turn()
+            yield bytes(body[start : start + _BYTES_PER_TURN])
+
+    response.headers["Content-Length"] = str(len(body))
+    response.body = parts()
 
 
 def _defect(error: Exception) -> TitanError:

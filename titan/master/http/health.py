@@ -34,7 +34,7 @@ from titan.master.metrics.figures import (
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
 from titan.master.peers.forwarding import LeaderForwarding
-from titan.master.process.slices import deadlocks_of, in_slices, totals_of
+from titan.master.process.slices import deadlocks_of, in_slices, next_turn, totals_of
 from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
@@ -115,9 +115,10 @@ class Operations:
             by = await despite_outage(self.forwarding, lambda: viewer(request))
             is_current = self.forwarding.is_current
             text = _text({"titan_state_is_current": int(is_current), **self._own_rows()})
+            body = bytearray(text.encode())
             if is_current:
-                text += await self._of_cluster(by)
-            return web.Response(text=text, headers={"Content-Type": "text/plain; version=0.0.4"})
+                await self._of_cluster(by, body)
+            return web.Response(body=body, headers={"Content-Type": "text/plain; version=0.0.4"})
 
         return [
             ("/healthz", self._healthz),
@@ -163,7 +164,8 @@ class Operations:
             **self.lag.rows(),
         }
 
-    async def _of_cluster(self, by: Principal) -> str:
+    async def _of_cluster(self, by: Principal, body: bytearray) -> None:
+        """Append the figures of the replicated state, which take megabytes in a large site."""
         may_see = functools.cache(lambda namespace: bool(by.within(namespace).rights))
 
         def visible(text: str) -> str:
@@ -174,9 +176,13 @@ class Operations:
         runs, attempts = totals.with_suspended, state.attempts.values()
         for deadlock in await deadlocks_of(lambda: state, among=runs, attempts=attempts):
             totals.deadlocks[state.runs[deadlock.run].namespace] += 1
-        texts = [visible(self._of_state(totals) + await attention_text(self.leadership.current))]
+        body += visible(self._of_state(totals)).encode()
+        await next_turn()
+        body += visible(await attention_text(self.leadership.current)).encode()
+        await next_turn()
         series = in_slices(self.jobs.pipeline_series(), size=limits.METRIC_SERIES_PER_TURN)
-        return "".join(texts + [visible("".join(lines)) async for lines in series])
+        async for lines in series:
+            body += visible("".join(lines)).encode()
 
     def _of_state(self, totals: Totals) -> str:
         state, term = self.replica.state, self.leadership.current

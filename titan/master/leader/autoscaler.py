@@ -6,7 +6,7 @@ Lives for one leadership; what it remembers is in `FleetObserver` and costs noth
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from titan.api.base import Command
@@ -58,6 +58,7 @@ class Autoscaler:
             )
         )
         self._next_look_ms = 0
+        self._slices: Iterator[object] = iter(())  # the rest of the current look
         self.decisions: Decisions | None = None  # the last ones, for `why`
 
     @property
@@ -70,7 +71,12 @@ class Autoscaler:
         self._lookout.observe(events)
 
     def look(self, planner: Planner) -> None:
-        """Act on how things stand; called often, looks now and then."""
+        """Act on how things stand; called often, looks now and then, one slice in each call."""
+        if next(self._slices, None) is None:
+            self._slices = self._look(planner)
+            next(self._slices, None)
+
+    def _look(self, planner: Planner) -> Iterator[object]:
         now_ms = self._now_ms()
         if 0 < self._next_look_ms - now_ms <= PERIOD_S * 1000:
             return
@@ -81,7 +87,8 @@ class Autoscaler:
         if not state.pools and not any(worker.ephemeral for worker in state.workers.values()):
             self.decisions = None
             return
-        self.decisions = decide(self._lookout.look(state, planner, now_ms=now_ms))
+        self.decisions = decide((yield from self._lookout.look(state, planner, now_ms=now_ms)))
+        self._next_look_ms += self._now_ms() - now_ms  # A long look still leaves a whole pause.
         for launch in self.decisions.launches:
             self._record(launch)
         for retirement in self.decisions.retirements:

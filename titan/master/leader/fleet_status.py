@@ -7,7 +7,6 @@ began. Hints for people: nothing is decided by what stands here.
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable, Mapping
 from functools import partial
 from itertools import chain, islice
@@ -18,15 +17,17 @@ from msgspec.structs import replace
 
 from titan import limits
 from titan.api.fleet import AttemptUsage, CardView, FleetStatus, Overview, WorkerHealth
+from titan.fsm.activity.scan import still_kept
 from titan.fsm.activity.summaries import newest_first
 from titan.fsm.activity.totals import Totals
-from titan.fsm.namespaces.reading import among, seen_from
+from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.queries import overview, views
 from titan.fsm.state.model import Run, State
 from titan.ids import DEFAULT_NAMESPACE, RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
+from titan.master.process.gc_tuning import copy_of
 from titan.master.process.shared_answers import SharedAnswers
-from titan.master.process.slices import in_slices, totals_of
+from titan.master.process.slices import in_slices, in_turns, totals_of
 from titan.sched.planner import Planner
 from titan.sched.why.queue_stats import depths, queues, teams
 from titan.spec.worker_policy import WorkerPolicy
@@ -120,10 +121,7 @@ class FleetWatch:
                 seen = seen_from(state, namespace)
                 known = (name for name in part if name in state.workers and name in self._heard)
                 workers += (self._with_jobs(seen, name) for name in known)
-            # A small fleet is read in one step, so that the figures agree with each other.
-            size = 1 if len(state.workers) > limits.WORKERS_PER_TURN else sys.maxsize
-            parts = in_slices(depths(state, planner(), namespace=namespace), size=size)
-            named = [depth async for part in parts for depth in part]
+            named = await in_turns(depths(state, planner(), namespace=namespace), per_turn=1)
             self._last[key] = FleetStatus(
                 leader=self._address,
                 now_ms=self._now_ms(),
@@ -174,11 +172,13 @@ class FleetWatch:
 
 async def _overview(state: State, namespace: str) -> Overview:
     live, ended = list[Run](), list[Run]()
-    async for runs in in_slices(list(newest_first(state)), size=limits.RUNS_PER_TURN):
+    async for runs in in_slices(copy_of(newest_first(state)), size=limits.RUNS_PER_TURN):
         if len(live) >= limits.OVERVIEW_RUNS_MAX:
             break
         for run in runs:
             if run.namespace == namespace:
                 (ended if run.ended_ms else live).append(run)
     shown = (live + ended)[: limits.OVERVIEW_RUNS_MAX]
-    return overview.overview(among(seen_from(state, namespace), shown[::-1]))
+    whole = await in_turns(overview.of_workers(lambda: seen_from(state, namespace)), per_turn=1)
+    seen = seen_from(state, namespace)
+    return replace(whole, runs=tuple(views.run_view(seen, run) for run in still_kept(state, shown)))

@@ -46,6 +46,7 @@ from titan.master.leader.fleet_status import FleetWatch
 from titan.master.leader.service_load import ServiceLoad
 from titan.master.leader.services import LeaderService, running
 from titan.master.leader.worker_sessions import TokenOf, TraceOf, WorkerSessions
+from titan.master.process.slices import in_turns, next_turn
 from titan.master.providers.registry import Providers
 from titan.master.state.proposer import Answer, Proposer, Settled
 from titan.master.state.replica import Replica
@@ -53,6 +54,7 @@ from titan.sched.explain_types import Why
 from titan.sched.lookahead import foresee
 from titan.sched.planner import Planner
 from titan.sched.why import explain
+from titan.sched.why.survey import Sample, survey
 from titan.sched.workers.liveness import Leases, online_workers
 from titan.spec.version_gates import Since
 from titan.wire.messages import Retract
@@ -61,7 +63,9 @@ log = logging.getLogger(__name__)
 
 PLAN_LIMIT: Final = 128  # assignments proposed at once, 15 ms; the rest follows in the next turn
 LARGE_FLEET: Final = 1000  # with more workers, heartbeats take a large part of each turn
-LARGE_FLEET_PLAN_LIMIT: Final = 32
+MANY_LANES: Final = 64  # with more, each placement costs several times as much
+LARGE_PLAN_LIMIT: Final = 16  # in both cases
+LARGE_PLAN_EFFORT: Final = 0.3
 PLAN_WAIT_S: Final = 2 * RESULTS_WAIT_S  # a busy worker tells of the next results by then
 WATCH_PERIOD_S: Final = 0.05  # how often leases, rests and overdue timers are looked at
 DISCONNECTED_CHECK_MS: Final = 2000  # a disconnected worker's jobs may be cancelled meanwhile
@@ -154,13 +158,14 @@ class Leadership:
         stop_listening = self._replica.listen(lambda _, events: planner.observe(events))
         try:
             for _ in planner.load():
-                await asyncio.sleep(0)
+                await next_turn()
         finally:
             stop_listening()
         return planner
 
     async def _keep_watch(self) -> None:
         assert self.planner is not None
+        scaling: asyncio.Future[None] | None = None
         while True:
             is_idle = not self.state.attempts and self.planner.wake_at_ms is None
             await asyncio.sleep(aligned_s(2 * WATCH_PERIOD_S) if is_idle else WATCH_PERIOD_S)
@@ -170,7 +175,11 @@ class Leadership:
             self._retract()
             self._displace()
             self._advance_if_overdue()
-            self._scale()
+            if len(self.state.workers) <= LARGE_FLEET:
+                self._scale()
+            elif scaling is None or scaling.done():
+                scaling = next_turn()
+                scaling.add_done_callback(lambda _: self._scale())
             for woken, is_dormant in self._resting.items():
                 if not is_dormant():
                     woken.set()
@@ -215,8 +224,10 @@ class Leadership:
         return await self.submit(command)
 
     async def propose_together(self, commands: Iterable[Command]) -> None:
-        """Propose the commands in one turn of the loop, so that they share an entry, and wait for all."""
-        await asyncio.gather(*map(self.propose, commands))
+        """Propose the commands so that they share an entry, and wait for all."""
+        if not self.is_on:
+            raise NotLeader
+        await asyncio.gather(*self._proposer.submit_together(list(commands)))
 
     # --- events (flow 5) ----------------------------------------------------------------------
 
@@ -264,7 +275,10 @@ class Leadership:
             return
         if not self.planner.may_wait:
             self._plan_scheduled = True
-            self._loop.call_soon(self._plan)
+            if len(self.state.workers) > LARGE_FLEET:
+                next_turn().add_done_callback(lambda _: self._plan())
+            else:
+                self._loop.call_soon(self._plan)
         elif self._plan_timer is None:
             self._plan_timer = self._loop.call_later(PLAN_WAIT_S, self._plan)
 
@@ -276,8 +290,11 @@ class Leadership:
         if not self.is_on or self.planner is None:
             return
         self._wake_tasks()
-        limit = LARGE_FLEET_PLAN_LIMIT if len(self.state.workers) > LARGE_FLEET else PLAN_LIMIT
-        for command in self.planner.plan(now_ms=self._now_ms(), limit=limit):
+        is_large = (
+            len(self.state.workers) > LARGE_FLEET or len(self.planner.queue.lanes) > MANY_LANES
+        )
+        limit, effort = (LARGE_PLAN_LIMIT, LARGE_PLAN_EFFORT) if is_large else (PLAN_LIMIT, 1)
+        for command in self.planner.plan(now_ms=self._now_ms(), limit=limit, effort=effort):
             self._assign(command)
         if self.planner.is_behind:
             self._schedule_plan()
@@ -354,11 +371,17 @@ class Leadership:
         """Whether it was told to give way to more urgent work."""
         return self.planner is not None and self.planner.has_displaced(attempt)
 
-    def why(self, run: RunId, job: JobId, *, state: State | None = None) -> Why:
+    async def sample_for(self, run: RunId, job: JobId) -> Sample | None:
+        """Return the workers that `why` needs for a queued job, which takes turns in a large fleet."""
+        planner, found = self._need_planner(), self.state.job(run, job)
+        if found is None or (queued := planner.queue.find(found.seq)) is None:
+            return None
+        return await in_turns(survey(self.state, planner.fleet, queued[1]), per_turn=1)
+
+    def why(self, run: RunId, job: JobId, *, state: State, sample: Sample | None) -> Why:
         """Why the job waits: asks the planner. The run and the job exist, in `state` if archived."""
         if self.planner is None:
             raise NotLeader
-        state = state or self.state
         found = state.runs[run]
         answer = explain.why(
             state,
@@ -367,6 +390,7 @@ class Leadership:
             found.jobs[job],
             now_ms=self._now_ms(),
             standings=self.autoscaler.standings,
+            sample=sample,
         )
         attempt = self.state.attempts.get(found.jobs[job].live)
         beat = self.fleet.waits.get(attempt.worker) if attempt else None
@@ -395,8 +419,7 @@ class Leadership:
         return self.planner
 
     def _scale(self) -> None:
-        assert self.planner is not None
-        if self.is_on:
+        if self.is_on and self.planner is not None:
             self.autoscaler.look(self.planner)
 
     # --- workers (flow 12) --------------------------------------------------------------------

@@ -118,7 +118,7 @@ class ClusterProblems:
         """For the attention list, each since a leader first saw it."""
         return [_finding(one, since_ms=self._began_ms(one)) for one in self.look()]
 
-    def machines(self) -> dict[str, tuple[OwnTrouble, ...]]:
+    def machines(self, *, only_troubled: bool = False) -> dict[str, tuple[OwnTrouble, ...]]:
         """The current masters and the online workers, each with what it reports."""
         status, known = self.status(), self.state().workers
         told = {self.address: self.own()} | {
@@ -126,7 +126,7 @@ class ClusterProblems:
         }
         found = {one: told.get(one, ()) for one in (*status.voters, *status.learners)}
         for name, health in self.workers().items():
-            if name in known and known[name].online:
+            if (health.troubles or not only_troubled) and name in known and known[name].online:
                 found[name] = health.troubles
         return found
 

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
+from titan import limits
 from titan.api.workers import AcknowledgeRoutes
 from titan.fsm.replicas.routes import is_recorded
 from titan.fsm.state.model import State
@@ -13,6 +14,7 @@ from titan.ids import AttemptId
 from titan.limits import PROXY_LISTENERS_MAX
 from titan.master.discovery.routes import route_of
 from titan.master.leader.services import LeaderService
+from titan.master.process.slices import in_slices
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 from titan.wire.messages.discovery import ServiceKey, ServiceRoutes, WatchServices
@@ -39,11 +41,7 @@ class RoutePublisher(LeaderService):
         """Compare the routes if the state has changed, and now and then for the peers."""
         state, sessions = self.term.state, self.term.sessions
         stale = (sessions.get(name) for name, holder in state.route_holders.items() if holder.stale)
-        watchers = [
-            (session, session.watch or WatchServices())
-            for session in sessions.watchers | dict.fromkeys(filter(None, stale))
-            if session.is_open
-        ]
+        watchers = sessions.watchers | dict.fromkeys(filter(None, stale))
         if not watchers:
             self._ticks = 0
             return
@@ -51,8 +49,14 @@ class RoutePublisher(LeaderService):
         if self._ticks % _PEERS_EVERY_TICKS == 0:
             is_due, self._peers = True, self._find_peers()
         self._ticks += 1
+        async for part in in_slices(watchers, size=limits.WORKERS_PER_TURN):
+            self._publish([session for session in part if session.is_open], is_due=is_due)
+
+    def _publish(self, watchers: list[WorkerSession], *, is_due: bool) -> None:
+        state = self.term.state
         route = cache(partial(route_of, state))
-        for session, watch in watchers:
+        for session in watchers:
+            watch = session.watch or WatchServices()
             counts = {one.attempt: count for one, count in watch.connections if count}
             self.term.service_load.report(session.worker, counts)
             self._acknowledge(session, watch)

@@ -114,6 +114,7 @@ _STALE_EPOCH: Final = (
 TokenOf = Callable[[Attempt], str]  # what the job of an attempt shows, in a safe cluster
 TraceOf = Callable[[Attempt], str]  # its `traceparent`, "" for none
 _MEASURE_EVERY: Final = 10  # heartbeats, once the worker's distance is known
+_CLOSED_PER_TURN: Final = 16
 NEVER_STARTED: Final = 126  # the exit code of what could not be run
 REPEAT_S: Final = 0.25  # until a result that the log did not take is proposed again
 
@@ -557,7 +558,9 @@ class WorkerSessions:
         quiet_ms = 0
         if every_ms := self._interval_ms(session, message):
             now_ms = int(asyncio.get_running_loop().time() * 1000)
-            quiet_ms = heartbeats.until_slot_ms(session.worker, every_ms=every_ms, now_ms=now_ms)
+            quiet_ms = heartbeats.until_slot_ms(
+                session.worker, every_ms=every_ms, now_ms=now_ms, workers=len(self)
+            )
         self._leadership.on_heartbeat(session.worker, started=message.started, quiet_ms=quiet_ms)
         session.answer_heartbeat(quiet_ms)
         if session.carried.waits:
@@ -877,12 +880,19 @@ class WorkerSessions:
         sessions, self._by_worker = list(self._by_worker.values()), {}
         for session in sessions:
             session.is_heard = session.is_open = False
-            if session.connection is not None:
-                session.connection.close(NotLeader())
+        _disconnect(deque(filter(None, (session.connection for session in sessions))))
 
     @property
     def _state(self) -> State:
         return self._leadership.state
+
+
+def _disconnect(connections: deque[Connection]) -> None:
+    """Close a few in each turn, since the next leader may need this master for its majority."""
+    for _ in range(min(len(connections), _CLOSED_PER_TURN)):
+        connections.popleft().close(NotLeader())
+    if connections:
+        asyncio.get_running_loop().call_soon(_disconnect, connections)
 
 
 def _was_taken(done: Answer) -> bool:

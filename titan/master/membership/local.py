@@ -7,6 +7,7 @@ import ssl
 from collections.abc import Sequence
 from typing import Final
 
+from titan import limits
 from titan.consensus.config import RaftConfig
 from titan.consensus.identity import Bindings
 from titan.consensus.raft import RaftNode
@@ -69,6 +70,12 @@ class LocalMember:
         )
         self.peers = Peers(self.others, hello=self._greeting, tls=tls)
         replica.listen(self.learn_cluster_id)
+        replica.listen(self._follow_fleet)
+
+    def _follow_fleet(self, _index: int, _events: Sequence[AnyEvent]) -> None:
+        """Every worker reconnects after an election, so a large fleet is worth a longer timeout."""
+        patience_ms = len(self._replica.state.workers) // limits.WORKERS_PER_PATIENCE_MS
+        self.raft.set_patience(min(patience_ms, limits.PATIENCE_MS_MAX))
 
     def cluster_id(self) -> str:
         """Empty until the first leader has named the cluster."""

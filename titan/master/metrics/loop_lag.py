@@ -13,11 +13,13 @@ import math
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import nullcontext
 from typing import Final, NamedTuple
 
 from titan.api.commands import decode_entry
 from titan.common.polling import aligned_s
 from titan.consensus.api import Freeze, ReplicatedMachine
+from titan.master.process.gc_tuning import without_cycles
 from titan.master.state.replica import AppliedEntry, Replica
 
 log = logging.getLogger(__name__)
@@ -79,7 +81,8 @@ class _TimedFreeze:
 
     def step(self) -> bool:
         started = time.perf_counter()
-        is_last = self._freeze.step()
+        with without_cycles():
+            is_last = self._freeze.step()
         self._did(started)
         return is_last
 
@@ -178,7 +181,8 @@ class LagMeter(ReplicatedMachine):
     def advance(self, index: int, payload: bytes) -> bool:
         """Apply a part of a long entry by the replica, timed."""
         started = time.perf_counter()
-        is_ready = self._replica.advance(index, payload)
+        with without_cycles() if self._replica.is_applying else nullcontext():
+            is_ready = self._replica.advance(index, payload)
         took_ms = self._did("apply", started, index=index, payload=payload)
         self.apply_max_ms = max(self.apply_max_ms, took_ms)
         return is_ready

@@ -78,7 +78,7 @@ class AlertMonitor(LeaderService):
     def _note_reporters(self) -> None:
         """The name of a disk or a certificate does not tell which processes have it."""
         now: dict[str, set[str]] = {}
-        for machine, troubles in self.problems.machines().items():
+        for machine, troubles in self.problems.machines(only_troubled=True).items():
             for one in troubles:
                 now.setdefault(key_of(one.kind, one.about[:NOTICE_CHARS_MAX]), set()).add(machine)
         known = self.term.state.troubles

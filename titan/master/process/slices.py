@@ -1,10 +1,15 @@
-"""Divides long loops into slices, so that consensus and heartbeats run between them."""
+"""Divides long loops into slices, so that consensus and heartbeats run between them.
+
+All sliced work of a master shares one queue, so a turn of the event loop runs one slice however many
+readers and services are at work.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Generator, Iterable
+from contextvars import ContextVar
 from itertools import islice
 from typing import Final, TypeVar, cast
 
@@ -14,12 +19,45 @@ from titan.fsm.activity.scan import still_kept
 from titan.fsm.activity.totals import Totals
 from titan.fsm.blockers.deadlocks import find_deadlocks
 from titan.fsm.blockers.graph import Node, suspects
-from titan.fsm.kernel.slices import Sliced
 from titan.fsm.state.model import Attempt, Run, State
+from titan.master.process.gc_tuning import copy_of
 
 T = TypeVar("T")
 R = TypeVar("R")
 _SLICES_PER_TURN: Final = 50
+
+
+class _TurnQueue:
+    """Releases one waiter in each turn of the event loop, in order of arrival."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._waiters = deque[asyncio.Future[None]]()
+
+    def join(self) -> asyncio.Future[None]:
+        if not self._waiters:
+            self._loop.call_soon(self._release)
+        self._waiters.append(self._loop.create_future())
+        return self._waiters[-1]
+
+    def _release(self) -> None:
+        if not (waiter := self._waiters.popleft()).cancelled():
+            waiter.set_result(None)
+        if self._waiters:
+            self._loop.call_soon(self._release)
+
+
+_queue: Final = ContextVar[_TurnQueue]("turn queue")
+
+
+def share_turns() -> None:
+    """Give the current task, and all tasks and connections that it starts, one queue for their slices."""
+    _queue.set(_TurnQueue())
+
+
+def next_turn() -> asyncio.Future[None]:
+    """Return a future that is done in a later turn of the event loop, in which no other slice runs."""
+    return (_queue.get(None) or _TurnQueue()).join()
 
 
 async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
@@ -31,18 +69,18 @@ async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
     while part := list(islice(rest, size)):
         yield part
         if len(part) == size:
-            await asyncio.sleep(0)
+            await next_turn()
 
 
-async def in_turns(work: Sliced[T]) -> T:
+async def in_turns(work: Generator[object, None, T], *, per_turn: int = _SLICES_PER_TURN) -> T:
     """Run read-only work with a turn of the event loop after every few slices."""
     while True:
         try:
-            for _ in range(_SLICES_PER_TURN):
+            for _ in range(per_turn):
                 next(work)
         except StopIteration as end:
             return cast("T", end.value)
-        await asyncio.sleep(0)
+        await next_turn()
 
 
 async def search_table(table: dict[str, R], find: Callable[[dict[str, R]], Iterable[T]]) -> list[T]:
@@ -56,7 +94,7 @@ async def search_table(table: dict[str, R], find: Callable[[dict[str, R]], Itera
 async def runs_where(state: State, is_wanted: Callable[[Run], object]) -> list[Run]:
     """Return the runs of the whole state that meet a condition, oldest first, searching in slices."""
     found: list[Run] = []
-    async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
+    async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
         found += filter(is_wanted, runs)
     return still_kept(state, found)
 
@@ -64,7 +102,7 @@ async def runs_where(state: State, is_wanted: Callable[[Run], object]) -> list[R
 async def totals_of(state: State) -> Totals:
     """Count the runs and attempts in slices."""
     totals = Totals()
-    async for runs in in_slices(list(state.runs.values()), size=limits.RUNS_PER_TURN):
+    async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
         totals.add_runs(runs)
     async for attempts in in_slices(list(state.attempts), size=limits.RUNS_PER_TURN):
         totals.add_attempts(state, filter(None, map(state.attempts.get, attempts)))

@@ -35,6 +35,7 @@ from titan.errors import (
     ProtocolError,
     ReplyTooLarge,
     TimedOut,
+    Unavailable,
     UserError,
 )
 from titan.fsm.backups.views import list_backup_plans
@@ -273,8 +274,12 @@ class Reads:
         is_ended_service = view.id in run.services and run.jobs[view.id].state.is_over
         if is_ended_service and deployed and deployed.current:  # a failed deploy is newer
             view = await reading.answer(GetJob(job=view.id, run=deployed.current))
+        term = self.leadership.need()
+        sample = await term.sample_for(view.run, view.id)
         state = reading.whole
-        why = self.leadership.need().why(view.run, view.id, state=state)
+        if state.job(view.run, view.id) is None:
+            raise Unavailable("the run changed while the job was being explained")
+        why = term.why(view.run, view.id, state=state, sample=sample)
         return JobExplained(index=state.index, why=_encode(why))
 
     async def fleet(self, message: AskFleet) -> FleetStatus:

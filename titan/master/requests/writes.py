@@ -261,7 +261,7 @@ class Writes:
             token=message.token if self.replica.state.version >= Since.JOB_TOKENS else "",
             trace=self._trace_of(message, command) if message.trace else "",
             namespace="" if is_plain else self._namespace_of(message),
-            is_long=command.is_long,
+            kind=type(command),
         )
         # A task's calls may be those of an earlier attempt, and may be lent its slot.
         if isinstance(command, SubmitRun) or (isinstance(command, AddJobs) and not message.attempt):

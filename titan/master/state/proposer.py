@@ -1,7 +1,8 @@
 """Group commit: many commands, one entry. The only way into the log.
 
 Commands gather while an entry is in flight and leave together when it is applied (flow 2), so a busy
-master shares each round of the log among all who wait and an idle one adds no delay.
+master shares each round of the log among all who wait and an idle one adds no delay. An entry is
+bounded by its bytes and by the weight of its commands, because every master applies it in one step.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -62,7 +63,7 @@ def write_done(settled: Settled) -> WriteDone:
 class _Waiting(NamedTuple):
     proposal: bytes
     answer: Answer
-    is_long: bool = False  # see `Command.is_long`
+    weight: int = 1
 
 
 class Proposer:
@@ -92,7 +93,7 @@ class Proposer:
         self._loop = asyncio.get_running_loop()
         self._epoch = 0
         self._waiting: list[_Waiting] = []
-        self._waiting_bytes = 0
+        self._waiting_bytes = self._waiting_weight = 0
         self._in_flight: list[list[_Waiting]] = []
         self._flush_scheduled = False
         self._open_listeners: list[Callable[[], None]] = []
@@ -120,14 +121,24 @@ class Proposer:
     def close_epoch(self) -> None:
         """Refuse waiting and future proposals, because the leadership has ended."""
         self._epoch = 0
-        waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
+        waiting, self._waiting = self._waiting, []
+        self._waiting_bytes = self._waiting_weight = 0
         for one in (*waiting, *self._held_back.clear()):
             _fail(one.answer, NotLeader())
 
     def submit(self, command: Command) -> Answer:
         """Propose one of the leader's own commands. `Unavailable` while a master could not read it."""
         refuse_unreadable(command, version=self._version())
-        return self._enqueue(_encode((command,)), is_long=command.is_long)
+        return self._enqueue(_encode((command,)), weight=_weight_of(type(command)))
+
+    def submit_together(self, commands: Sequence[Command]) -> list[Answer]:
+        """Propose several of the leader's own commands in an entry that has no others."""
+        for command in commands:
+            refuse_unreadable(command, version=self._version())
+        return [
+            self._enqueue(_encode((command,)), weight=0 if place else ENTRY_COMMANDS_MAX)
+            for place, command in enumerate(commands)
+        ]
 
     def submit_encoded(
         self,
@@ -141,16 +152,16 @@ class Proposer:
         token: str = "",
         trace: str = "",
         namespace: str = "",
-        is_long: bool = False,
+        kind: type[Command] = Command,
     ) -> Answer:
         """Propose a client's command, which has been checked to decode, without encoding it again."""
         fields = (msgspec.Raw(command), client, request, floor, attempt)
         optional = [who, token, trace, namespace]
         while optional and not optional[-1]:
             optional.pop()
-        return self._enqueue(_encode((*fields, *optional)), is_long=is_long)
+        return self._enqueue(_encode((*fields, *optional)), weight=_weight_of(kind))
 
-    def _enqueue(self, proposal: bytes, *, is_long: bool) -> Answer:
+    def _enqueue(self, proposal: bytes, *, weight: int) -> Answer:
         if not self._epoch:
             raise NotLeader(leader=self._raft.status.leader or None)
         if len(proposal) > ENTRY_BYTES_MAX - _ENTRY_OVERHEAD_BYTES:
@@ -162,12 +173,13 @@ class Proposer:
         if is_full or len(self._waiting) + len(self._held_back) >= PROPOSALS_WAITING_MAX:
             raise Unavailable("this master has too many requests waiting")
         answer: Answer = Promise(loop=self._loop)
-        self._wait(_Waiting(proposal, answer, is_long))
+        self._wait(_Waiting(proposal, answer, weight))
         return answer
 
     def _wait(self, one: _Waiting) -> None:
         self._waiting.append(one)
         self._waiting_bytes += len(one.proposal)
+        self._waiting_weight += one.weight
         if self._may_send() and not self._flush_scheduled:
             self._flush_scheduled = True
             self._loop.call_soon(self._flush)
@@ -175,7 +187,8 @@ class Proposer:
     def _may_send(self) -> bool:
         if not self._in_flight or self._raft.is_stalled:  # then it is refused, with the cause
             return True
-        return self._waiting_bytes >= PIPELINE_BYTES and len(self._in_flight) < IN_FLIGHT_MAX
+        is_much = self._waiting_bytes >= PIPELINE_BYTES or self._waiting_weight > ENTRY_COMMANDS_MAX
+        return is_much and len(self._in_flight) < IN_FLIGHT_MAX
 
     def _flush(self) -> None:
         self._flush_scheduled = False
@@ -190,17 +203,18 @@ class Proposer:
         for waiting in [each for each in self._waiting if each.proposal == _ADVANCE_TIME]:
             self._waiting.remove(waiting)
             self._waiting_bytes -= len(waiting.proposal)
+            self._waiting_weight -= waiting.weight
             _fail(waiting.answer, Unavailable("timers wait after a large change"))
 
     def _take_batch(self) -> list[_Waiting]:
-        size, count = _ENTRY_OVERHEAD_BYTES, 0
-        for one in self._waiting[:ENTRY_COMMANDS_MAX]:
-            if size + len(one.proposal) > ENTRY_BYTES_MAX or (one.is_long and count):
+        size, count, weight = _ENTRY_OVERHEAD_BYTES, 0, 0
+        for one in self._waiting:
+            weight += one.weight
+            if size + len(one.proposal) > ENTRY_BYTES_MAX or weight > ENTRY_COMMANDS_MAX:
                 break
             size += len(one.proposal)
+            self._waiting_weight -= one.weight
             count += 1
-            if one.is_long:
-                break
         batch, self._waiting = self._waiting[:count], self._waiting[count:]
         self._waiting_bytes -= size - _ENTRY_OVERHEAD_BYTES
         return batch
@@ -259,9 +273,13 @@ class Proposer:
 
     def _hold_back(self, one: _Waiting, run: RunId) -> None:
         if self._epoch:
-            self._held_back.add(one, run=run)
+            self._held_back.add(one._replace(weight=one.weight or 1), run=run)  # It returns alone.
         else:
             _fail(one.answer, NotLeader())
+
+
+def _weight_of(kind: type[Command]) -> int:
+    return ENTRY_COMMANDS_MAX if kind.is_long else kind.weight
 
 
 def _request_of(one: _Waiting) -> tuple[str, int] | None:

@@ -24,6 +24,7 @@ from titan.api.storage import WHOLE_CLUSTER, SetStorageBudget, StorageView, near
 from titan.common.polling import aligned_s
 from titan.errors import DiskFull, LimitExceeded, Unavailable
 from titan.ids import DEFAULT_NAMESPACE
+from titan.master.process.slices import next_turn
 from titan.master.state.replica import Replica
 from titan.master.storage.budgets import UNSET, Budgets
 from titan.master.storage.usage import Usage, measure
@@ -102,7 +103,7 @@ class StorageMonitor:
             if clock() - began_s >= slice_s:
                 paused_s = clock()
                 busy_s += paused_s - began_s
-                await asyncio.sleep(0)
+                await (asyncio.sleep(0) if self._waiting_bytes else next_turn())
                 began_s = clock()
                 others_s = began_s - paused_s if self._wanted.is_set() or self._waiting_bytes else 0
                 longest_s = _SLICE_S_MAX if self._waiting_bytes else _WANTED_SLICE_S_MAX

@@ -27,6 +27,7 @@ from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.tables import BY_NAME, BY_RUN, DERIVED
 from titan.ids import Digest
 from titan.limits import JOB_MEMORY_BYTES
+from titan.master.process.gc_tuning import copy_of
 from titan.spec.namespaces import namespace_of
 
 _STEP_OBJECTS: Final = 1024
@@ -73,7 +74,7 @@ def measure(state: State, usage: Usage) -> Iterator[None]:
     for size in _sizes([state.trust]):
         usage.add(WHOLE_CLUSTER, "users and tokens", size=2 * size)
         yield
-    for runs in _batches(list(state.runs.values())):
+    for runs in _batches(copy_of(state.runs.values())):
         for run in runs:
             if run.foreach:
                 usage.add(run.namespace, _runs_of(run), size=_instances_to_come(run))
@@ -87,9 +88,10 @@ def _grouped(state: State, name: str) -> Iterator[tuple[tuple[str, str], list[An
         yield (WHOLE_CLUSTER, noun), [rows]
         return
     visibility = TABLES[name].visibility
-    for batch in _batches(zip(list(rows), list(rows.values()), strict=True)):
+    for keys in _batches(copy_of(rows)):
         groups: defaultdict[tuple[str, str], list[Any]] = defaultdict(lambda: [{}])
-        for key, row in batch:
+        for key in filter(rows.__contains__, keys):
+            row = rows[key]
             if visibility == BY_NAME:
                 group = namespace_of(key), noun
             else:

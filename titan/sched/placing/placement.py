@@ -11,18 +11,17 @@ Each stage skips a worker that is reserved for an earlier job (`reserving/reserv
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from functools import partial
 
 from titan.fsm.state.model import State
 from titan.ids import WorkerId
 from titan.sched.demand import Need
-from titan.sched.hold import JobKey
 from titan.sched.placing.deep_prefill import DeepPrefill
 from titan.sched.ready.lane import Lane, Room
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
-from titan.sched.reserving.backfill import holds_of
 from titan.sched.reserving.reservations import Reservations
 from titan.sched.timing.durations import prefill_depth
 from titan.sched.workers import filters
@@ -106,9 +105,9 @@ class Placement:
         return partial(self._reservations.refuses, lane, head)
 
     def choose_for_service(
-        self, lane: Lane, head: ReadyJob, *, apart: Collection[JobKey], starves: Veto
+        self, lane: Lane, head: ReadyJob, *, apart: Counter[WorkerId] | None, starves: Veto
     ) -> WorkerLoad | None:
-        """The usual choice among the workers with room that have the fewest of the replicas `apart`."""
+        """The usual choice among the workers with room that have the fewest replicas by `apart`."""
         self.gave_way = {}
         is_reserved = self._veto(lane, head)
 
@@ -116,19 +115,15 @@ class Placement:
             return starves(load) or is_reserved(load)
 
         self.done()  # those set aside for another service may do for this one
-        if not apart:
+        if apart is None:
             return self._choose_for_service(lane, head, refuses)
         if not self.has_room(lane):
             return None
-        counts = {
-            load.id: sum(hold.job in apart for _, hold in holds_of(load))
-            for load in self._fleet.loads.values()
-        }
 
         def is_crowded(most: int, load: WorkerLoad) -> bool:
-            return counts[load.id] > most or refuses(load)
+            return apart[load.id] > most or refuses(load)
 
-        for most in sorted(set(counts.values())):
+        for most in sorted({0, *apart.values()}):
             load = self._choose_for_service(lane, head, partial(is_crowded, most))
             self.done()  # those set aside may do for the next round, or for another service
             if load is not None:
@@ -208,7 +203,7 @@ class Placement:
         if self._lane is not lane or self._pool is None:
             self.done()
             self._lane = lane
-            self._pool = self._fleet.pool(lane.need.shape)
+            self._pool = self._fleet.pool_for(lane.need)
         return self._pool
 
     def _is_awaited(self, load: WorkerLoad, lane: Lane, head: ReadyJob) -> bool:

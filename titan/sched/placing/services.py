@@ -6,6 +6,7 @@ nor reserves workers, and comes back when a service ends, a worker changes, or a
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
@@ -77,7 +78,7 @@ class ServicePlacement:
         load = self._placement.choose_for_service(
             lane,
             head,
-            apart=siblings(run, job),
+            apart=self._siblings_by_worker(run, job),
             starves=lambda load: self._starves(lane, run, job, load),
         )
         if load is None and lane.avoids:
@@ -89,7 +90,7 @@ class ServicePlacement:
                     self.deferred[run.id, job.id] = RUN_JOBS
                 else:  # waiting would not help: the wait-for graph will name the cycle
                     load = self._placement.choose_for_service(
-                        lane, head, apart=(), starves=lambda _: False
+                        lane, head, apart=None, starves=lambda _: False
                     )
         if load is not None:
             self._room, lane.avoids = None, {}
@@ -104,6 +105,16 @@ class ServicePlacement:
         """Whether another replica of the service is on the worker."""
         apart = siblings(run, job)
         return bool(apart) and any(hold.job in apart for _, hold in holds_of(load))
+
+    def _siblings_by_worker(self, run: Run, job: Job) -> Counter[WorkerId] | None:
+        """Count the other replicas of the service on each worker, or return None if there are none."""
+        if not (apart := siblings(run, job)):
+            return None
+        jobs = filter(None, (self._state.job(*key) for key in apart))
+        hosts = {self._state.attempts[other.live].worker for other in jobs if other.live}
+        hosts.update(self._fleet.kept, filter(None, map(self._proposed.get, apart)))
+        loads = filter(None, map(self._fleet.loads.get, hosts))
+        return Counter(load.id for load in loads for _, hold in holds_of(load) if hold.job in apart)
 
     def _may_come(self, lane: Lane) -> bool:
         """Whether a worker that could run the lane's services has yet to connect."""

@@ -10,7 +10,9 @@ the maximum and the idleness again (`titan.fsm.workers.pools`).
 
 from __future__ import annotations
 
+from collections import Counter, deque
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Final
 
 import msgspec
@@ -40,6 +42,7 @@ DETACHED: Final = "detached"
 COOLS_DOWN: Final = "cools_down"
 STARTING: Final = "starting"  # what is on its way will do
 SETTLING: Final = "settling"  # the queue may pass by itself
+_ROOMS_TRIED_MAX: Final = 2000  # by all demands together, for each pool
 POLICY: Final = "a policy that accepts it"  # cannot be the name of a resource
 
 
@@ -55,7 +58,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     ends_ms: int = 0  # of its time limit; 0: it has none
 
 
-class Situation(msgspec.Struct, frozen=True, kw_only=True):
+class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """Everything that a decision depends on."""
 
     now_ms: int
@@ -64,6 +67,11 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     pending: Mapping[str, int]  # pool → launches whose worker has not registered
     backlogs: Sequence[Backlog]  # most urgent first
     messages: Mapping[str, str] = {}  # pool → what its provider says
+
+    @cached_property
+    def staying(self) -> Counter[str]:
+        """The number of each pool's workers that are not leaving."""
+        return Counter([member.pool for member in self.members if not member.is_leaving])
 
 
 class LaunchWorkers(msgspec.Struct, frozen=True):
@@ -154,9 +162,10 @@ def _spread(active: list[Pool], seen: Situation) -> _Spread:
     """Share the queue among the pools: what is on its way is filled first, the plainest pool first."""
     found = _Spread(dict.fromkeys((pool.name for pool in active), 0), {}, [], {})
     order = sorted(active, key=lambda pool: (len(offered(pool)), len(pool.resources), pool.name))
-    coming = {
-        pool.name: [_room(pool) for _ in range(seen.pending.get(pool.name, 0))] for pool in active
-    }
+    # With many demands, each tries only the workers that were filled last.
+    kept = 1 + _ROOMS_TRIED_MAX // (1 + len(seen.backlogs))
+    coming = {pool.name: deque[Room](maxlen=kept) for pool in active}
+    empty = {pool.name: seen.pending.get(pool.name, 0) for pool in active}
     for backlog in seen.backlogs:
         able = [pool for pool in order if not pool_lacks(pool, backlog.need)]
         able = [pool for pool in able if not pool.is_detached] or able
@@ -172,18 +181,33 @@ def _spread(active: list[Pool], seen: Situation) -> _Spread:
         for pool in able:
             for room in coming[pool.name]:
                 left -= room.take(backlog.need, min(left, backlog.count))
+            left, filled = _fill(pool, backlog, coming[pool.name], left=left, most=empty[pool.name])
+            empty[pool.name] -= filled
         for pool in able:
-            ceiling = pool.workers_max - _present(seen, pool)
-            while left > 0 and found.wanted[pool.name] < ceiling:
-                room = _room(pool)
-                left -= room.take(backlog.need, min(left, backlog.count))
-                coming[pool.name].append(room)
-                found.wanted[pool.name] += 1
+            most = pool.workers_max - _present(seen, pool) - found.wanted[pool.name]
+            left, filled = _fill(pool, backlog, coming[pool.name], left=left, most=most)
+            found.wanted[pool.name] += filled
         if left and able:
             found.wanted[able[0].name] += 1  # it would use more than every maximum allows
-    for name, rooms in coming.items():
-        found.unused.setdefault(name, sum(not room.is_used for room in rooms))
+    found.unused = empty | found.unused
     return found
+
+
+def _fill(
+    pool: Pool, backlog: Backlog, rooms: deque[Room], *, left: int, most: int
+) -> tuple[int, int]:
+    """Put `left` jobs on at `most` so many empty workers, and add those to `rooms`.
+
+    Returns the number of jobs that are still left, and that of the workers.
+    """
+    if left <= 0 or most <= 0:
+        return left, 0
+    each = _room(pool).take(backlog.need, backlog.count)
+    count = min(most, -(-left // each))
+    for number in range(max(0, count - (rooms.maxlen or count)), count):
+        rooms.append(_room(pool))
+        rooms[-1].take(backlog.need, min(each, left - number * each))
+    return max(0, left - count * each), count
 
 
 def _surplus(pool: Pool, seen: Situation, plan: _Spread) -> int:
@@ -199,8 +223,7 @@ def _room(pool: Pool) -> Room:
 
 def _present(seen: Situation, pool: Pool) -> int:
     """Workers of the pool that stay, and those on their way."""
-    staying = sum(one.pool == pool.name and not one.is_leaving for one in seen.members)
-    return staying + seen.pending.get(pool.name, 0)
+    return seen.staying[pool.name] + seen.pending.get(pool.name, 0)
 
 
 def _grow(pool: Pool, seen: Situation, *, wanted: int) -> tuple[Standing, LaunchWorkers | None]:
@@ -302,4 +325,4 @@ def _shrink(
 def _spare(pool: Pool, seen: Situation) -> int:
     """How many of its workers the pool could lose. Those on their way do not count: they may fail."""
     floor = 0 if pool.is_removed else pool.workers_min
-    return sum(one.pool == pool.name and not one.is_leaving for one in seen.members) - floor
+    return seen.staying[pool.name] - floor

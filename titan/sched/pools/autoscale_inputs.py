@@ -10,7 +10,9 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from titan import limits
 from titan.fsm.kernel.events import AnyEvent, AttemptAssigned
+from titan.fsm.kernel.slices import Sliced
 from titan.fsm.state.model import Demand, State, Worker
 from titan.fsm.state.records import AWAITED, Launch
 from titan.fsm.workers.pool_views import provider_message
@@ -34,9 +36,16 @@ class FleetObserver:
             if type(event) is AttemptAssigned:
                 self._idle_since_ms.pop(event.worker, None)
 
-    def look(self, state: State, planner: Planner, *, now_ms: int) -> Situation:
-        """The situation now."""
-        online = [worker for worker in state.workers.values() if worker.online]
+    def look(self, state: State, planner: Planner, *, now_ms: int) -> Sliced[Situation]:
+        """Return the situation. Only the queue is read in slices, so workers and launches are current."""
+        waiting = self._dated((yield from backlogs(planner)), now_ms=now_ms)
+        if len(waiting) > limits.BACKLOGS_PER_TURN:
+            yield ()
+        online = [
+            worker
+            for worker in state.workers.values()
+            if (worker.ephemeral or worker.pool) and worker.online
+        ]
         pending: dict[str, int] = {}
         told: dict[str, list[Launch]] = {}
         for launch in state.launches.values():
@@ -49,7 +58,7 @@ class FleetObserver:
             pools=state.pools,
             members=self._members(online, now_ms=now_ms),
             pending=pending,
-            backlogs=self._dated(backlogs(planner), now_ms=now_ms),
+            backlogs=waiting,
             messages={
                 name: provider_message(pool, told.get(name, ()))
                 for name, pool in state.pools.items()
@@ -88,7 +97,6 @@ class FleetObserver:
                 is_leaving=worker.mode == "draining",
             )
             for worker in online
-            if worker.ephemeral or worker.pool
         ]
 
     def _dated(self, found: list[Backlog], *, now_ms: int) -> list[Backlog]:

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 
 import msgspec
 
+from titan import limits
+from titan.fsm.kernel.slices import Sliced
 from titan.sched.demand import Need
 from titan.sched.planner import Planner
 from titan.sched.workers import filters
@@ -31,11 +33,13 @@ class Backlog(msgspec.Struct, frozen=True):
         return self.count * self.need.nodes - self.with_room
 
 
-def backlogs(planner: Planner) -> list[Backlog]:
+def backlogs(planner: Planner) -> Sliced[list[Backlog]]:
     """The queue by demand, most urgent first. What a plan under way would place may be among them."""
     found: dict[object, Backlog] = {}
-    for lane, waiting in planner.wanting_workers():
-        if pinned_load(planner.fleet, lane) is not None:
+    for number, (lane, waiting) in enumerate(planner.wanting_workers(), start=1):
+        if number % limits.BACKLOGS_PER_TURN == 0:
+            yield ()
+        if not lane.size or not waiting or pinned_load(planner.fleet, lane) is not None:
             continue
         urgency = planner.queue.head(lane).urgency
         key, count = (lane.need.demand, lane.need.nodes, lane.need.traits), waiting
@@ -56,11 +60,10 @@ def _with_room(planner: Planner, need: Need) -> int:
 class Room:
     """One worker as it would be when it is empty, filled in the mind."""
 
-    __slots__ = ("free", "is_used", "slots")
+    __slots__ = ("free", "slots")
 
     def __init__(self, *, slots: int, resources: Mapping[str, int]) -> None:
         self.slots = slots
-        self.is_used = False
         self.free = with_parts(resources)
 
     def take(self, need: Need, count: int) -> int:
@@ -71,7 +74,6 @@ class Room:
         for name, amount in need.others:
             fits = min(fits, self.free.get(name, 0) // amount)
         if fits > 0:
-            self.is_used = True
             self.slots -= need.slots * fits
             for name, amount in need.others:
                 self.free[name] -= amount * fits

@@ -187,13 +187,19 @@ class ReadyQueue:
     def jobs_in(self, lanes: Iterable[Lane]) -> Iterator[ReadyJob]:
         """In no order. Of a queue that `is_long`, only among those that have waited longest."""
         wanted = dict.fromkeys(lanes)
-        oldest = islice(self._where.values(), limits.WHY_JOBS_MAX)
+        oldest = islice(self._where.values(), self._compared_max)
         return (entry for entry, lane in oldest if lane in wanted)
 
     @property
     def is_long(self) -> bool:
         """Whether a leader that looked at every job would be silent for too long."""
-        return len(self._where) > limits.WHY_JOBS_MAX
+        return len(self._where) > self._compared_max
+
+    @property
+    def _compared_max(self) -> int:
+        """Under fair share, each run costs far more to compare than its further jobs."""
+        has_many_runs = self.turns is not None and self.turns.live_runs > limits.WHY_RUNS_MAX
+        return limits.WHY_RUNS_MAX if has_many_runs else limits.WHY_JOBS_MAX
 
     def shed(self) -> bool:
         """Free some jobs of a queue that is never used again; whether more are left."""
@@ -405,14 +411,25 @@ class FairRace:
         """The lane competes, perhaps with another head."""
         self._entered[lane] = None
 
-    def restart(self) -> None:
+    def restart(self, *, effort: float) -> None:
         """Ranks may have fallen, so standings are found anew. Among many lanes, a few take turns."""
-        for lane in list(islice(self._standings, limits.TURNS_RESTARTED_MAX)):
+        for lane in list(islice(self._standings, int(limits.TURNS_RESTARTED_MAX * effort))):
             del self._standings[lane]
             self._entered[lane] = None
         if len(self._heap) > 2 * len(self._standings):
             self._heap = [(known, lane.number, lane) for lane, known in self._standings.items()]
             heapq.heapify(self._heap)
+
+    def rank_surplus(self) -> bool:
+        """Rank one lane if too many have entered for one call of `best`. Return whether it did."""
+        if is_surplus := len(self._entered) > limits.TURNS_RESTARTED_MAX:
+            self._rank_one()
+        return is_surplus
+
+    def _rank_one(self) -> None:
+        lane, _ = self._entered.popitem()
+        if lane.is_awake:
+            self._push(lane, lane.standing())
 
     def best(self) -> Lane | None:
         """None when all wait."""
@@ -421,9 +438,7 @@ class FairRace:
             if lane.is_awake:
                 return lane
         while self._entered:
-            lane, _ = self._entered.popitem()
-            if lane.is_awake:
-                self._push(lane, lane.standing())
+            self._rank_one()
         return self._top()
 
     def _top(self) -> Lane | None:

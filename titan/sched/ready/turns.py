@@ -54,10 +54,16 @@ class Turns:
         self._now_ms = self._ticked_ms = now_ms
         self._long_until_ms = 0  # when the longest job would end if it had begun again at its end
         self._count = 0
+        self._unticked: list[Account] = []  # teams
         self._of_run: dict[RunId, Account] = {}  # since the last tick
         self.charges: dict[tuple[RunId, JobId], _Charge] = {}
         self._queued: dict[WorkerId, dict[_Charge, None]] = {}  # in the order in which they start
         self._sharing: dict[tuple[WorkerId, str], dict[_Charge, None]] = {}  # by process
+
+    @property
+    def live_runs(self) -> int:
+        """The number of runs that can have ready jobs."""
+        return len(self._state.runs) - len(self._state.over) - len(self._state.under)
 
     def account_of(self, run: RunId) -> Account:
         """The account of the run's pipeline."""
@@ -187,6 +193,12 @@ class Turns:
         self.version += 1
         self._of_run.clear()
         self._tick(self.root)
+        self._unticked, ticked = self._unticked or list(self.root.children.values()), 0
+        while self._unticked and ticked < limits.TURNS_TICKED_MAX:
+            team = self._unticked.pop()
+            for parent in (*team.children.values(), team):
+                ticked += len(parent.children)
+                self._tick(parent)
 
     def _tick(self, parent: Account) -> None:
         for name, account in list(parent.children.items()):
@@ -194,7 +206,5 @@ class Turns:
                 account.book(now_ms=self._now_ms, horizon_ms=self.horizon_ms)
             elif self._now_ms - account.booked_ms > self.horizon_ms:  # not just between two jobs
                 del parent.children[name]
-            if account.children:
-                self._tick(account)
         if len(parent.children) > 1:
             parent.forgive()

@@ -16,7 +16,7 @@ from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
 from titan.fsm.volumes.placement import keys_of, may_host, obstacle, worker_for
-from titan.ids import JobId, RunId
+from titan.ids import JobId, RunId, WorkerId
 from titan.limits import VOLUME_WAITERS_QUEUED_MAX
 from titan.sched.hold import JobKey
 from titan.sched.ready.intake import Intake
@@ -34,9 +34,16 @@ def tags_of(worker: Worker) -> tuple[str, ...]:
     return (*worker.capabilities, _HOME + worker.id, *([_ANY_HOST] if may_host(worker) else []))
 
 
+def homes_of(demand: Demand) -> list[WorkerId]:
+    """Return the workers to which volumes tie the demand."""
+    return [
+        WorkerId(tag.removeprefix(_HOME)) for tag in demand.requirement if tag.startswith(_HOME)
+    ]
+
+
 def is_tied(demand: Demand) -> bool:
     """Whether no further worker could meet the demand."""
-    return any(tag.startswith(_HOME) for tag in demand.requirement)
+    return bool(homes_of(demand))
 
 
 class _Line:

@@ -9,7 +9,7 @@ leader starts without reservations.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from copy import copy
 from itertools import chain, islice
 from operator import attrgetter
@@ -360,7 +360,13 @@ class Reservations:
             :count
         ]
 
-    def usable(self, lane: Lane, *, near: WorkerLoad | None = None) -> Iterator[WorkerLoad]:
+    def usable(
+        self,
+        lane: Lane,
+        *,
+        near: WorkerLoad | None = None,
+        among: Container[WorkerLoad] | None = None,
+    ) -> Iterator[WorkerLoad]:
         """Open workers that could run the lane's head if they were idle, `near` first. The rest begins
         elsewhere at each review, so that samples differ."""
         if lane.need.nodes == 1 and (pinned := pinned_load(self._fleet, lane)) is not None:
@@ -369,7 +375,9 @@ class Reservations:
         members = self._fleet.pool(lane.need.shape).members.values()
         reviews = self._now_ms // limits.RESERVATION_REVIEW_MS
         first = reviews * limits.RESERVATION_CANDIDATES_MAX % max(1, len(members))
-        others = chain(islice(members, first, None), islice(members, first))
+        others: Iterator[WorkerLoad] = chain(islice(members, first, None), islice(members, first))
+        if among is not None:
+            others = filter(among.__contains__, others)
         needs_port = lane.is_of_services or lane.need.nodes > 1
         for load in chain([near] if near else [], (one for one in others if one is not near)):
             if load.is_closed or filters.too_small(load, lane.need) or load.id in lane.avoids:

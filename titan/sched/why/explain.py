@@ -7,7 +7,7 @@ Answers for people: codes are stable, texts are not.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -31,6 +31,7 @@ from titan.sched.why.blockers import blocked, deadlocked, unblocked
 from titan.sched.why.remedies import amounts, candidates
 from titan.sched.why.reservations import with_other_reservations, with_own_reservation
 from titan.sched.why.sharing import Sharing
+from titan.sched.why.survey import Sample, whole
 from titan.sched.why.what_if import WhatIf
 from titan.sched.workers import filters
 from titan.sched.workers.fleet import pinned_load
@@ -50,15 +51,19 @@ def why(
     *,
     now_ms: int,
     standings: Mapping[str, Standing] | None = None,
+    sample: Sample | None = None,
 ) -> Why:
-    """Why the job is not running now. `standings`: what the autoscaler says of each pool."""
+    """Why the job is not running now. `standings`: what the autoscaler says of each pool.
+
+    Without a `sample` of the workers, it reads all of them.
+    """
     found = tuple(blockers(state, run, job, now_ms=now_ms))
     if not found:
         binding = unblocked(state, planner, run, job, now_ms=now_ms)
         return _answer(run, job, _with_waiters(state, run, job, binding))
     with planner.kept.given_to((run.id, job.id)):
         answer = _blocked(state, planner, run, job, found[0], now_ms=now_ms) or _for_worker(
-            state, planner, run, job, now_ms=now_ms, standings=standings
+            state, planner, run, job, now_ms=now_ms, standings=standings, sample=sample
         )
     if answer.code == filters.TIME_LIMIT:
         found = (time_limits.BLOCKER, *found)
@@ -99,6 +104,7 @@ def _for_worker(
     *,
     now_ms: int,
     standings: Mapping[str, Standing] | None,
+    sample: Sample | None,
 ) -> Why:
     if waits := services.deferred(planner, run, job):
         return _answer(run, job, waits)
@@ -115,20 +121,20 @@ def _for_worker(
         text = "the scheduler has not evaluated it yet"
         return _answer(run, job, Binding("unread", text, Remedy(kind="nothing", text="a moment")))
     entry, lane = queued
-    need = lane.need
-    lacking = _service(state, planner, lane) if lane.is_of_services else None
+    need, sample = lane.need, sample or whole(planner.fleet)
+    lacking = _service(state, sample, lane) if lane.is_of_services else None
     if lacking is not None:
         return _answer(run, job, lacking)
     rehearsals = WhatIf(state, planner, queued=(entry, lane.key), now_ms=now_ms)
     pinned = pinned_load(planner.fleet, lane)
-    binding = _binding(planner, need, pinned=pinned, ahead=rehearsals.ahead_count)
+    binding = _binding(sample, need, pinned=pinned, ahead=rehearsals.ahead_count)
     if rehearsals.assigns(NOTHING):
         change = msgspec.structs.replace(NOTHING, proven=True)
         binding = Binding("next", "nothing blocks it: the next scheduling pass assigns it", change)
     elif binding.change is NOTHING:
         tries = candidates(
             need,
-            loads=_loads(planner),
+            loads=list(sample),
             workers=state.workers,
             pools=[state.pools[name] for name in sorted(state.pools)],
             standings=standings or {},
@@ -148,13 +154,13 @@ def _for_worker(
         job,
         binding,
         ahead=rehearsals.ahead_count,
-        workers=_verdicts(planner, need),
+        workers=_verdicts(sample, need),
         pools=_pools(state, need, standings or {}),
     )
     answer = time_limits.with_short_pools(answer)
     if own := with_own_reservation(answer, planner, lane, now_ms=now_ms):
         return own
-    answer = with_other_reservations(answer, state, planner, entry, lane)
+    answer = with_other_reservations(answer, state, planner, entry, lane, sample=sample)
     answer = services.with_kept_room(answer, state, planner, need)
     takes_turns = planner.queue.turns is not None and answer.code in ("slots", "resources")
     return (
@@ -176,23 +182,23 @@ def waiting_for_inputs(answer: Why, outage: str) -> Why:
     return msgspec.structs.replace(answer, code="object_storage", text=text)
 
 
-def binding_of_lane(state: State, planner: Planner, lane: Lane) -> tuple[str, str]:
+def binding_of_lane(
+    state: State, planner: Planner, lane: Lane, *, sample: Sample
+) -> tuple[str, str]:
     """What jobs of this lane wait for, as code and text, without a rehearsal.
 
     `next` while the lane is not parked.
     """
     if lane.parked_in is None:
         return "next", "the next scheduling pass evaluates them"
-    lacking = _service(state, planner, lane) if lane.is_of_services else None
-    found = lacking or _binding(
-        planner, lane.need, pinned=pinned_load(planner.fleet, lane), ahead=1
-    )
+    lacking = _service(state, sample, lane) if lane.is_of_services else None
+    found = lacking or _binding(sample, lane.need, pinned=pinned_load(planner.fleet, lane), ahead=1)
     return found.code, found.text
 
 
-def shortage(planner: Planner, need: Need, *, kinds: Sequence[list[WorkerLoad]]) -> str:
-    """Say what the workers, grouped into equal `kinds`, lack for a need that none of them can serve."""
-    return _binding(planner, need, pinned=None, ahead=0, kinds=kinds).text
+def shortage(need: Need, *, sample: Sample) -> str:
+    """Say what the workers lack for a need that none of them can serve."""
+    return _binding(sample, need, pinned=None, ahead=0).text
 
 
 def _without_strangers(state: State, run: Run, change: Remedy) -> Remedy:
@@ -257,13 +263,13 @@ def _possible_circle(state: State, run: Run, job: Job, binding: Binding) -> str:
 # --- waiting for a worker ------------------------------------------------------------------------
 
 
-def _service(state: State, planner: Planner, lane: Lane) -> Binding | None:
+def _service(state: State, sample: Sample, lane: Lane) -> Binding | None:
     """What only services lack: a worker young enough, their fixed port, or room for their run's jobs."""
     if lane.avoids and lane.parked_in is not None:
         return services.STARVES
     fit = [
         load
-        for load in _loads(planner)
+        for load in sample
         if not filters.closed(load)
         and not filters.is_unfit(load, lane.need)
         and not filters.too_small(load, lane.need)
@@ -280,7 +286,9 @@ def _service(state: State, planner: Planner, lane: Lane) -> Binding | None:
         return Binding("port", text, change)
     if "port" not in lacks:
         change = Remedy(kind="worker", text="newer workers")
-        return Binding("no_services", f"{len(fit)} capable worker(s), all too old", change)
+        return Binding(
+            "no_services", f"{_count(sample, fit)} capable worker(s), all too old", change
+        )
     load = fit[lacks.index("port")]
     who = f"attempt {state.ports[load.machine][lane.port]}"
     text = f"port {lane.port} is held by {who} on the machine of worker {load.id}"
@@ -288,18 +296,11 @@ def _service(state: State, planner: Planner, lane: Lane) -> Binding | None:
     return Binding("port", text, change)
 
 
-def _loads(planner: Planner) -> list[WorkerLoad]:
-    return [planner.fleet.loads[worker] for worker in sorted(planner.fleet.loads)]
+def _count(sample: Sample, loads: Iterable[WorkerLoad]) -> int:
+    return sum(map(sample.__getitem__, loads))
 
 
-def _binding(
-    planner: Planner,
-    need: Need,
-    *,
-    pinned: WorkerLoad | None,
-    ahead: int,
-    kinds: Sequence[list[WorkerLoad]] = (),
-) -> Binding:
+def _binding(sample: Sample, need: Need, *, pinned: WorkerLoad | None, ahead: int) -> Binding:
     """The filter at which the workers that come closest fail, and what they lack."""
     if pinned is not None:
         lacks = filters.lacks_room(pinned, need) or filters.lacks_slots(pinned, need)
@@ -307,12 +308,11 @@ def _binding(
             text = f"it has affinity to worker {pinned.id}, which ran its parent"
             return Binding("affinity", f"{text} and has no {resource_name(lacks)} free")
         return _behind(ahead)
-    loads = [load for alike in kinds for load in alike[: need.nodes]] or _loads(planner)
     if need.nodes > 1:
-        return _ranks(loads, need, ahead=ahead)
-    if not loads:
+        return _ranks(sample, need, ahead=ahead)
+    if not sample:
         return Binding("no_workers", "the cluster has no workers")
-    capable = [s for s in loads if not filters.lacks_tags(s.capabilities, need.requirement)]
+    capable = [s for s in sample if not filters.lacks_tags(s.capabilities, need.requirement)]
     if not capable:
         return Binding("capability", f"no worker offers {', '.join(need.requirement)}")
     refusals = {filters.policy_refuses(load, need) for load in capable}
@@ -326,7 +326,11 @@ def _binding(
     if not usable:
         is_ending = (one for one in capable if not filters.closed(one))
         short = [one for one in is_ending if filters.too_small(one, need) == filters.TIME_LIMIT]
-        return time_limits.too_short(short, need) if short else _closed(large, kinds=kinds)
+        return (
+            time_limits.too_short(short, need)
+            if short
+            else _closed(large, count=_count(sample, large))
+        )
     roomy = [load for load in usable if not filters.lacks_room(load, need)]
     if not roomy:
         return _taken(usable, need)
@@ -336,25 +340,25 @@ def _binding(
         best = max(0, *(load.slots - load.used for load in roomy))
         text = f"it needs {need.slots} slots; the most that is free on one worker is {best}"
         return Binding("slots", text)
-    return Binding("slots", f"all slots of {len(roomy)} capable worker(s) are taken")
+    return Binding("slots", f"all slots of {_count(sample, roomy)} capable worker(s) are taken")
 
 
-def _ranks(loads: list[WorkerLoad], need: Need, *, ahead: int) -> Binding:
+def _ranks(sample: Sample, need: Need, *, ahead: int) -> Binding:
     """The same for a multi-node job."""
     able = [
         load
-        for load in loads
+        for load in sample
         if load.offers_services and load.online and load.mode == "open"  # connected or not
         if not filters.is_unfit(load, need) and not filters.too_small(load, need)
     ]
-    if len(able) < need.nodes:
-        text = too_few_words(need.demand, nodes=need.nodes, found=len(able))
-        more = f"{need.nodes - len(able)} more such worker(s)"
+    if (count := _count(sample, able)) < need.nodes:
+        text = too_few_words(need.demand, nodes=need.nodes, found=count)
+        more = f"{need.nodes - count} more such worker(s)"
         return Binding("nodes", f"it {text}", Remedy(kind="worker", text=more))
-    roomy = sum(filters.trace(load, need) is None for load in able)
+    roomy = _count(sample, (load for load in able if filters.trace(load, need) is None))
     if roomy >= need.nodes:
         return _behind(ahead)
-    text = f"it needs {amounts(need)} on {need.nodes} workers at once; {roomy} of {len(able)} have room"
+    text = f"it needs {amounts(need)} on {need.nodes} workers at once; {roomy} of {count} have room"
     change = Remedy(kind="free", text=f"room on {need.nodes - roomy} more worker(s)")
     return Binding("resources" if need.others else "slots", text, change)
 
@@ -389,13 +393,11 @@ def _too_small(capable: list[WorkerLoad], need: Need) -> Binding:
     return Binding("size", text)
 
 
-def _closed(large: list[WorkerLoad], *, kinds: Sequence[list[WorkerLoad]]) -> Binding:
+def _closed(large: list[WorkerLoad], *, count: int) -> Binding:
     """What keeps the worker that is closest to taking work from doing so."""
     order = ("resting", "cordoned", "draining", "no_session", "offline")
     load = min(large, key=lambda s: order.index(filters.closed(s)))
     code = filters.closed(load)
-    sizes = {alike[0]: len(alike) for alike in kinds}
-    count = sum(sizes.get(first, 1) for first in large)
     text = f"{count} capable worker(s), none of which accepts jobs; {load.id} {_is_closed(load)}"
     return Binding(code, text)
 
@@ -417,9 +419,9 @@ def _taken(usable: list[WorkerLoad], need: Need) -> Binding:
 # --- one by one ------------------------------------------------------------------------------------
 
 
-def _verdicts(planner: Planner, need: Need) -> tuple[Verdict, ...]:
+def _verdicts(sample: Sample, need: Need) -> tuple[Verdict, ...]:
     """What the filters say of each worker, the closest first."""
-    found = [_verdict(load, need) for load in _loads(planner)]
+    found = [_verdict(load, need) for load in sample]
     found.sort(key=lambda one: (_FILTERS.index(one.filter), one.worker))
     return tuple(found[:WHY_WORKERS_MAX])
 

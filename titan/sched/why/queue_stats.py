@@ -7,7 +7,7 @@ there are jobs; the leader asks once a second at most. Never changes the planner
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable
 
 from titan.api.fleet import Depth, Queues
 from titan.api.states import JobState
@@ -22,19 +22,26 @@ from titan.sched.placing.throttle import team_of
 from titan.sched.planner import Planner
 from titan.sched.ready.lane import Lane
 from titan.sched.why.explain import binding_of_lane
+from titan.sched.why.survey import survey
 from titan.spec.sharing import written_amounts
 
 
-def depths(state: State, planner: Planner, *, namespace: str) -> Iterator[Depth]:
-    """Yield the deepest queues with jobs of the namespace. Each takes a pass over the workers."""
+def depths(state: State, planner: Planner, *, namespace: str) -> Generator[None, None, list[Depth]]:
+    """Return the deepest queues with jobs of the namespace. It yields between slices of a large fleet."""
     grouped: dict[tuple[str, ...], list[Lane]] = {}
     for lane in planner.queue.for_workers():
         if not state.namespaces or planner.queue.has_team(lane, namespace):
             grouped.setdefault(lane.need.requirement, []).append(lane)
     counted = [(sum(lane.size for lane in lanes), tags) for tags, lanes in grouped.items()]
     counted.sort(key=lambda pair: (-pair[0], pair[1]))
+    found = []
     for jobs, tags in counted[:QUEUES_TOLD_MAX]:
-        yield _depth(state, planner, tags, jobs, grouped[tags])
+        deepest = max(grouped[tags], key=lambda lane: (lane.size, -lane.number))
+        lane = planner.queue.lanes.get(deepest.key, deepest)
+        sample = yield from survey(state, planner.fleet, lane)
+        code, text = binding_of_lane(state, planner, lane, sample=sample)
+        found.append(Depth(requirement=tags, jobs=jobs, code=code, text=text))
+    return found
 
 
 def queues(state: State, planner: Planner, *, totals: Totals, named: Iterable[Depth]) -> Queues:
@@ -49,14 +56,6 @@ def queues(state: State, planner: Planner, *, totals: Totals, named: Iterable[De
         waiting=totals.jobs[JobState.WAITING],
         placed=len(state.attempts),
     )
-
-
-def _depth(
-    state: State, planner: Planner, tags: tuple[str, ...], jobs: int, lanes: list[Lane]
-) -> Depth:
-    deepest = max(lanes, key=lambda lane: (lane.size, -lane.number))
-    code, text = binding_of_lane(state, planner, planner.queue.lanes.get(deepest.key, deepest))
-    return Depth(requirement=tags, jobs=jobs, code=code, text=text)
 
 
 # What each team has and waits for. Costs what there are keys and throttled lanes.

@@ -14,6 +14,7 @@ from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.timing.estimates import Remaining
 from titan.sched.why.outlook import in_about
 from titan.sched.why.remedies import some
+from titan.sched.why.survey import Sample
 from titan.sched.workers import filters
 
 COULD_DELAY: Final = "which this job could delay"
@@ -31,12 +32,14 @@ def with_own_reservation(why: Why, planner: Planner, lane: Lane, *, now_ms: int)
 
 
 def with_other_reservations(
-    why: Why, state: State, planner: Planner, entry: ReadyJob, lane: Lane
+    why: Why, state: State, planner: Planner, entry: ReadyJob, lane: Lane, *, sample: Sample
 ) -> Why:
     """If the workers that have room are reserved for other jobs, say that instead."""
     if why.code != "behind":
         return why
-    roomy = [one for one in planner.reservations.usable(lane) if not filters.trace(one, lane.need)]
+    reserved = filter(None, map(planner.fleet.loads.get, planner.fleet.reserved))
+    usable = planner.reservations.usable(lane, among={*sample, *reserved})
+    roomy = [one for one in usable if not filters.trace(one, lane.need)]
     taken = {
         load.id: _holder(
             state, planner.reservations.by_lane[planner.fleet.reserved[load.id]].head, entry

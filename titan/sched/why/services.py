@@ -35,7 +35,7 @@ def with_kept_room(why: Why, state: State, planner: Planner, need: Need) -> Why:
     """If a worker would have room but for what a service keeps there, say that instead."""
     if why.code not in ("slots", "resources"):
         return why
-    for load in planner.fleet.loads.values():
+    for load in filter(None, map(planner.fleet.loads.get, planner.fleet.kept)):
         if not load.kept or filters.closed(load) or filters.is_unfit(load, need):
             continue
         rest = load.with_only(

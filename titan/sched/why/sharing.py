@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from functools import cache, partial
 from itertools import islice
 from typing import Final
 
 import msgspec
 
+from titan import limits
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.states import JobState
+from titan.fsm.namespaces.reading import has_run
 from titan.fsm.rules.ranks import total_demand
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.sharing.claims import claimant
@@ -81,11 +84,13 @@ class Sharing:
         fleet, queue = self._planner.fleet, self._planner.queue
         workers = fleet.pool(lane.need.shape).members.keys()
         scarce = lane.need.shape[1] if why.code == "resources" else ("slots",)
+        shares_workers = cache(
+            lambda shape: not workers.isdisjoint(fleet.pool(shape).members.keys())
+        )
         lanes = [
             other
             for other in queue.for_workers()
-            if any(map(other.need.demand.of, scarce))
-            and not workers.isdisjoint(fleet.pool(other.need.shape).members)
+            if any(map(other.need.demand.of, scarce)) and shares_workers(other.need.shape)
         ]
         ahead = self._outlook.ahead_of(entry, queue.jobs_in(lanes))
         running = [
@@ -119,12 +124,12 @@ class Sharing:
             return self._answer("quota", text, self._more_quota(), turn=(0, known_ms(left)))
         lanes = [*queue.lanes.values(), *(one for one, _ in queue.throttled_lanes())]
         jobs = queue.jobs_in(one for one in lanes if scarce in counted(one.need.demand.resources))
-        own = {run.id for run in state.runs.values() if run.namespace == name}
-        ahead = self._outlook.ahead_of(entry, (one for one in jobs if one.run in own))
+        is_own = cache(partial(has_run, state, name))
+        ahead = self._outlook.ahead_of(entry, (one for one in jobs if is_own(one.run)))
         running = [
             one
             for one, has in self._running()
-            if one.run in own and scarce in counted(has.resources)
+            if is_own(one.run) and scarce in counted(has.resources)
         ]
         turn = len(ahead), self._outlook.start_ms(entry, ahead, running=running)
         return self._answer("quota", f"{text}; {turn_words(*turn)}", self._more_quota(), turn=turn)
@@ -191,6 +196,8 @@ class Sharing:
 
     def _running(self) -> list[tuple[Attempt, Demand]]:
         """Attempts that will make room: no services, and none that has lent its slot."""
+        if self._planner.queue.is_long or len(self._state.attempts) > limits.WHY_ATTEMPTS_MAX:
+            return []  # An estimate from only some of the jobs would be wrong.
         runs = self._state.runs
         return [
             (one, runs[one.run].jobs[one.job].demand)

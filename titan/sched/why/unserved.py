@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from functools import cached_property
 from itertools import accumulate, islice
-from typing import Final
 
 from titan.fsm.sharing import quotas
 from titan.fsm.state.model import State
@@ -18,13 +17,13 @@ from titan.sched.planner import Planner
 from titan.sched.pools.autoscale import pool_lacks
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
+from titan.sched.ready.volumes import homes_of
 from titan.sched.why.explain import shortage
+from titan.sched.why.survey import Sample
 from titan.sched.why.time_limits import about
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import WorkerLoad
 from titan.spec.messages import amount_of
-
-_FIRST_TRIED: Final = 8  # one of these workers serves most demands, so the rest need no grouping
 
 
 def unserved(state: State, planner: Planner) -> dict[str, ReadyJob]:
@@ -48,7 +47,7 @@ def stranded(state: State, planner: Planner) -> Iterator[tuple[ReadyJob, str]]:
     for lane in list(islice(planner.queue.lanes.values(), ATTENTION_LANES_MAX)):
         need = lane.need
         if not workers.can_serve(need) and not _has_pool(state, need):
-            cause = shortage(planner, need, kinds=workers.kinds)
+            cause = shortage(need, sample=workers.sample_for(need))
             yield from ((job, cause) for job in planner.queue.samples(lane))
     for lane, words in _over_quota(state, planner):
         yield from ((job, f"it needs {words}") for job in planner.queue.samples(lane))
@@ -76,28 +75,24 @@ def _has_pool(state: State, need: Need) -> bool:
 
 
 class _Workers:
-    """Answers for many demands at one moment, with at most one pass over the fleet."""
+    """Answers for many demands at one moment, from one worker of each kind."""
 
     def __init__(self, planner: Planner, *, or_is: tuple[str, ...] = ()) -> None:
-        self._loads = planner.fleet.loads
+        self._fleet = planner.fleet
         self._counted = ("", "resting", *or_is)
 
     def can_serve(self, need: Need) -> bool:
-        first = islice(self._loads.values(), _FIRST_TRIED)
-        if need.nodes == 1 and any(self._could_run(load, need) for load in first):
-            return True
-        able = (alike for alike in self.kinds if self._could_run(alike[0], need))
-        return any(count >= need.nodes for count in accumulate(map(len, able)))
+        able = (n for load, n in self.sample_for(need).items() if self._could_run(load, need))
+        return any(count >= need.nodes for count in accumulate(able))
+
+    def sample_for(self, need: Need) -> Sample:
+        homes = filter(None, map(self._fleet.loads.get, homes_of(need.demand)))
+        return dict.fromkeys(homes, 1) or self._kinds
 
     @cached_property
-    def kinds(self) -> list[list[WorkerLoad]]:
-        """The workers by ID, grouped by everything that decides which jobs they could run when idle."""
-        kinds: dict[object, list[WorkerLoad]] = {}
-        for load in map(self._loads.__getitem__, sorted(self._loads)):
-            offer = load.capabilities, load.slots, load.offers_services, *load.totals.items()
-            terms = filters.closed(load), load.mode, load.policy, load.old_version, load.ends_ms
-            kinds.setdefault((offer, terms), []).append(load)
-        return list(kinds.values())
+    def _kinds(self) -> Sample:
+        counts = sorted((min(alike), len(alike)) for alike in self._fleet.kinds.values())
+        return {self._fleet.loads[worker]: count for worker, count in counts}
 
     def _could_run(self, load: WorkerLoad, need: Need) -> bool:
         is_counted = filters.closed(load) in self._counted

@@ -36,7 +36,7 @@ class WhatIf:
         rivals = queue.jobs_in(queue.for_workers())
         ahead = Outlook(state, planner, now_ms=now_ms).ahead_of(self._entry, rivals)
         self.ahead_count = len(ahead)
-        size = self.ahead_count + len(planner.fleet.loads) + 1
+        size = self.ahead_count + 4 * len(planner.fleet.loads) + len(state.attempts) + 1
         self.tries_left = 0 if queue.is_long else min(REHEARSALS_MAX, REHEARSED_MAX // size)
         self.ahead: list[
             tuple[ReadyJob, LaneKey]

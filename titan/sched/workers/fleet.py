@@ -8,8 +8,10 @@ of one worker costs one index entry per shape it serves.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from typing import Final
 
+from titan import limits
 from titan.fsm.state.model import Demand, Worker
 from titan.ids import AttemptId, WorkerId
 from titan.limits import POOLS_IDLE_MAX, PREFILL_COVER_US, PREFILL_COVER_US_MAX, PREFILL_ROUND_TRIPS
@@ -18,17 +20,30 @@ from titan.sched.hold import Hold, JobKey
 from titan.sched.ready.lane import Lane, LaneKey, Room
 from titan.sched.work import COMPARISONS_PER_UNIT, Work
 from titan.sched.workers import filters
-from titan.sched.workers.worker_load import FULL, OUT_OF_USE, Clock, WorkerLoad
+from titan.sched.workers.worker_load import CPUS, FULL, OUT_OF_USE, Clock, WorkerLoad
 from titan.spec.gpu_shares import taken
 
 Veto = Callable[[WorkerLoad], bool]
 _Entry = tuple[int, WorkerId, WorkerLoad]  # with the load that it had then
+_SET_ASIDE_MAX: Final = 5
+_SCANNED_AT_ONCE: Final = 300
 
 
 class Pool:
     """The workers that offer one shape, least loaded first. Entries go stale instead of moving."""
 
-    __slots__ = ("_aside", "_heap", "_least", "_narrowed", "_work", "members", "parked", "shape")
+    __slots__ = (
+        "_aside",
+        "_heap",
+        "_least",
+        "_narrowed",
+        "_unscanned",
+        "_work",
+        "members",
+        "parked",
+        "shape",
+        "unread",
+    )
 
     def __init__(self, shape: Shape, *, work: Work) -> None:
         self.shape = shape
@@ -38,9 +53,10 @@ class Pool:
         self._heap: list[_Entry] = []
         self._aside: list[_Entry] = []
         self._narrowed: list[_Entry] | None = None  # until `restore`
-        # The smallest amounts asked for since the pool was first full. Members with less room leave
-        # the heap until they change.
-        self._least: dict[str, int] = {}
+        self._unscanned: list[_Entry] = []  # of the heap, which `_narrowed` has yet to take in
+        # No job has asked for less than these amounts. Members with less room stay out of the heap.
+        self._least: dict[str, int] | None = None
+        self.unread: list[WorkerId] = []  # that `Fleet.pool` has yet to admit or index, last first
 
     def admits(self, load: WorkerLoad) -> bool:
         """Whether the worker accepts such jobs, offers the tags and has any of each resource."""
@@ -52,19 +68,38 @@ class Pool:
         return all(load.totals.get(name, 0) > 0 for name in names)
 
     def push(self, load: WorkerLoad) -> None:
-        """Index a worker under its present load."""
+        """Index a worker under its present load, unless it has no room for any job."""
+        for name, least in self._least.items() if self._least else ():
+            if load.room_for(name) < least:
+                load.is_left_out = True
+                return
         heap = self._heap
         heapq.heappush(heap, (load.level, load.id, load))
         if self._narrowed is not None:
             heapq.heappush(self._narrowed, (load.level, load.id, load))
         if len(heap) > 2 * len(self.members) + 64:
-            self.compact()
+            self._heap = list(
+                {entry[1]: entry for entry in heap if entry[0] == entry[2].level}.values()
+            )
+            heapq.heapify(self._heap)
 
-    def compact(self) -> None:
-        """Index every member once."""
-        live = [s for s in self.members.values() if s.level != OUT_OF_USE]
-        self._heap = [(s.level, s.id, s) for s in live]
-        heapq.heapify(self._heap)
+    def expect(self, need: Need) -> bool:
+        """Prepare for such a job. Return whether it could use members that were left out of the heap."""
+        if self._least is None:
+            asked = () if need.overlap else need.others
+            self._least = {name: n for name, n in asked if name not in filters.CARD_RESOURCES}
+        if not self._least:
+            return False
+        if need.overlap:  # such a call needs no room where it can join a process
+            self._least = {}
+        elif smaller := [(name, n) for name, n in need.others if n < self._least.get(name, 0)]:
+            # Halving keeps ever smaller jobs from rebuilding the heap each time.
+            self._least |= {name: min(n, self._least[name] // 2) for name, n in smaller}
+        else:
+            return False
+        self.restore()
+        self._heap = []
+        return True
 
     def pick(self, need: Need, *, below: int, queued: bool, veto: Veto | None) -> WorkerLoad | None:
         """The least loaded member with room, under the load `below`; ties go to the lower id.
@@ -72,10 +107,11 @@ class Pool:
         `queued` lets the job wait on the worker, so free slots do not matter. Members without room
         are set aside until `restore`: jobs of equal need that follow do not look at them again.
         """
-        if self._least and self._narrowed is None:
-            self._make_visible(need)
         heap = self._heap if self._narrowed is None else self._narrowed
-        while heap:
+        while heap or self._unscanned:
+            if self._unscanned and (not heap or heap[0][0] >= below):
+                self._narrow(need, into=heap)
+                continue
             level, _, load = heap[0]
             if level != load.level:
                 heapq.heappop(heap)
@@ -90,56 +126,41 @@ class Pool:
             self._work.done += 2
             if self._narrowed is None:
                 self._aside.append(entry)
-                if len(self._aside) > 4 + len(self.members) // 64:
-                    heap = self._narrowed = self._narrow(need)
+                if len(self._aside) > _SET_ASIDE_MAX:
+                    self._unscanned = list(heap)
+                    heap = self._narrowed = []
         return None
 
     def restrict(self, loads: Sequence[WorkerLoad]) -> None:
         """Let `pick` look at only these workers, until `restore`."""
         members = [load for load in loads if load.id in self.members and not load.is_closed]
+        self._unscanned = []
         self._narrowed = sorted((load.level, load.id, load) for load in members)
 
-    def _narrow(self, need: Need) -> list[_Entry]:
-        """Return a heap of the entries with enough free resources. In a full fleet, this scan is far
-        cheaper than taking every member off the heap and putting it back."""
-        self._work.done += 6 * len(self._heap) // COMPARISONS_PER_UNIT  # each is a cache miss
+    def _narrow(self, need: Need, *, into: list[_Entry]) -> None:
+        """Move the next entries with enough free resources into a heap.
+
+        In a full fleet, this scan is far cheaper than taking every member off the heap and putting it
+        back. A large pool is scanned only until one fits, which is then nearly the least loaded.
+        """
+        entries = self._unscanned[:_SCANNED_AT_ONCE]
+        del self._unscanned[:_SCANNED_AT_ONCE]
+        self._work.done += 2 * len(entries) // COMPARISONS_PER_UNIT
         amounts = {name: n for name, n in need.others if name not in filters.CARD_RESOURCES}
-        if not self._least and not need.overlap:
-            self._least = dict(amounts)
-        self._heap, self._aside = self._keep_useful(self._heap), self._keep_useful(self._aside)
-        heapq.heapify(self._heap)
-        entries = list(self._heap)
+        cpus = amounts.pop(CPUS, 0)
         for name, amount in amounts.items():
-            entries = [entry for entry in entries if entry[2].room_for(name) >= amount]
-        heapq.heapify(entries)
-        return entries
-
-    def _keep_useful(self, entries: list[_Entry]) -> list[_Entry]:
-        useful = []
-        for entry in entries:
-            load = entry[2]
-            for name, least in self._least.items():
-                if load.room_for(name) < least:
-                    load.is_left_out = True
-                    break
-            else:
-                useful.append(entry)
-        return useful
-
-    def _make_visible(self, need: Need) -> None:
-        """Bring back the members that left the heap if the job could use them."""
-        smaller = {name: n for name, n in need.others if n < self._least.get(name, 0)}
-        if smaller or need.overlap:  # such a call needs no room where it can join a process
-            self._least = {} if need.overlap else self._least | smaller
-            self._work.done += 6 * len(self.members) // COMPARISONS_PER_UNIT
-            self.compact()
+            entries = [entry for entry in entries if entry[2].free[name] >= amount]
+        if cpus:
+            entries = [entry for entry in entries if entry[2].room_for(CPUS) >= cpus]
+        into += entries
+        heapq.heapify(into)
 
     def restore(self) -> None:
         """Bring back what `pick` set aside."""
         for entry in self._aside:
             heapq.heappush(self._heap, entry)
         self._aside.clear()
-        self._narrowed = None
+        self._narrowed, self._unscanned = None, []
 
 
 class Fleet:
@@ -163,6 +184,8 @@ class Fleet:
         # By kind, the workers that take work and have a shared process with room; and the reverse.
         self.joinable: dict[str, dict[WorkerId, None]] = {}
         self._joinable_on: dict[WorkerId, tuple[str, ...]] = {}
+        # The workers, grouped by everything that decides which jobs they could run when idle.
+        self.kinds: dict[Hashable, dict[WorkerId, WorkerLoad]] = {}
         self._pools: dict[Shape, Pool] = {}
         self._pools_of: dict[WorkerId, list[Pool]] = {}
         self._serial = 0
@@ -219,6 +242,7 @@ class Fleet:
                 del pool.members[worker]
             self.crowded.pop(worker, None)
             self._index_processes(worker, ())
+            self._index_kind(load, None)
             self.roomy.pop(worker, None)
             self.resting.pop(worker, None)
             self.freed.pop(worker, None)
@@ -396,7 +420,9 @@ class Fleet:
         self._reindex(load)
 
     def _reindex(self, load: WorkerLoad) -> None:
-        level = OUT_OF_USE if filters.closed(load) else load.measure()
+        if (closed := filters.closed(load)) != load.closed_as:
+            self._index_kind(load, closed)
+        level = OUT_OF_USE if closed else load.measure()
         if load.shared.open or self._joinable_on:
             self._index_processes(load.id, () if level == OUT_OF_USE else tuple(load.shared.open))
         if load.session and load.used > load.slots:
@@ -416,6 +442,15 @@ class Fleet:
         else:
             self.has_lost_workers = True
 
+    def _index_kind(self, load: WorkerLoad, closed: str | None) -> None:
+        if load.closed_as is not None:
+            del self.kinds[kind := (load.offer, load.closed_as)][load.id]
+            if not self.kinds[kind]:
+                del self.kinds[kind]
+        load.closed_as = closed
+        if closed is not None:
+            self.kinds.setdefault((load.offer, closed), {})[load.id] = load
+
     def _index_processes(self, worker: WorkerId, kinds: tuple[str, ...]) -> None:
         if kinds == self._joinable_on.get(worker, ()):
             return
@@ -430,15 +465,35 @@ class Fleet:
     # --- pools --------------------------------------------------------------------------------
 
     def pool(self, shape: Shape) -> Pool:
-        """The index for a shape, made from all workers the first time it is asked for."""
-        pool = self._pools.get(shape)
-        if pool is None:
-            pool = self._pools[shape] = Pool(shape, work=self.work)
-            self.work.done += len(self.loads)
-            for load in self.loads.values():
-                self._join(pool, load)
-            pool.compact()
+        """Return the workers that offer a shape. To `pick` one, use `pool_for`."""
+        pool = self._begin_pool(shape)
+        self._read(pool, count=len(pool.unread))
         return pool
+
+    def pool_for(self, need: Need, *, in_slices: bool = False) -> Pool:
+        """Return the index for such a job. With `in_slices`, call it again while some are `unread`."""
+        pool = self._begin_pool(need.shape)
+        if pool.expect(need):
+            pool.unread = list(reversed(self.loads))
+        if pool.unread:
+            self._read(pool, count=limits.WORKERS_PER_TURN if in_slices else len(pool.unread))
+        return pool
+
+    def _begin_pool(self, shape: Shape) -> Pool:
+        if (pool := self._pools.get(shape)) is None:
+            pool = self._pools[shape] = Pool(shape, work=self.work)
+            pool.unread = list(reversed(self.loads))
+        return pool
+
+    def _read(self, pool: Pool, *, count: int) -> None:
+        for _ in range(min(count, len(pool.unread))):
+            self.work.done += 2
+            if (load := self.loads.get(pool.unread.pop())) is None:
+                continue
+            if load.id not in pool.members:
+                self._join(pool, load)
+            if load.id in pool.members and not load.is_closed:
+                pool.push(load)
 
     def _join(self, pool: Pool, load: WorkerLoad) -> None:
         if pool.admits(load):
@@ -448,7 +503,7 @@ class Fleet:
 
     def idle_for(self, need: Need) -> WorkerLoad | None:
         """The least loaded worker that could start such a job at once, and is not reserved."""
-        pool = self.pool(need.shape)
+        pool = self.pool_for(need)
         found = pool.pick(
             need, below=FULL, queued=False, veto=lambda load: load.id in self.reserved
         )

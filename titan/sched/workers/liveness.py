@@ -33,6 +33,7 @@ class LeaseConfig(msgspec.Struct, frozen=True, kw_only=True):
     return_ms: int = 200  # for which each returning worker holds up the expiry of the others
     crowd_ms_max: int = 120_000  # by which returning workers can delay an expiry in total
     crowd_ms_per_worker: int = 120  # raises that bound for a fleet that takes longer to admit
+    checked_max: int = 1000  # leases in one call of `expired`; the next calls take the rest
 
 
 class Leases:
@@ -47,14 +48,13 @@ class Leases:
     ) -> None:
         """Every worker named gets the grace period, whether it is connected or not."""
         self._config = config or LeaseConfig()
-        self._deadline_ms: dict[WorkerId, int] = {}
-        self._heap: list[tuple[int, WorkerId]] = []
+        due_ms = now_ms + self._config.grace_ms
+        self._deadline_ms = dict.fromkeys(workers, due_ms)
+        self._heap = [(due_ms, worker) for worker in sorted(self._deadline_ms)]
         self._asked_ms = now_ms
         self._lag_ms = 0  # in total; deadlines are kept on a clock that leaves it out
         self._recovery_ms = 0
         self._crowd_until_ms = 0
-        for worker in workers:
-            self._extend(worker, until_ms=now_ms + self._config.grace_ms)
 
     def opened(self, worker: WorkerId, *, now_ms: int) -> None:
         """The worker registered on a connection to this leader."""
@@ -95,7 +95,9 @@ class Leases:
         crowd_ms = max(self._config.crowd_ms_max, self.count * self._config.crowd_ms_per_worker)
         now_ms = own_ms - (crowd_ms if is_crowded else self._recovery_ms)
         overdue = []
-        while self._heap and self._heap[0][0] <= now_ms:
+        for _ in range(self._config.checked_max):
+            if not self._heap or self._heap[0][0] > now_ms:
+                break
             _, worker = heapq.heappop(self._heap)
             deadline = self._deadline_ms.get(worker)
             if deadline is None:

@@ -43,6 +43,7 @@ class WorkerLoad:
         "capabilities",
         "cards",
         "clock",
+        "closed_as",
         "count",
         "count_max",
         "cover_us",
@@ -58,6 +59,7 @@ class WorkerLoad:
         "level",
         "machine",
         "mode",
+        "offer",
         "offers_services",
         "old_version",
         "online",
@@ -100,6 +102,12 @@ class WorkerLoad:
         self.session = session
         self.machine = worker.machine
         self.offers_services = worker.ports[1] > 0
+        # Equal for workers that could run the same jobs, except those tied to one by a volume.
+        self.offer = (
+            *(worker.capabilities, len(self.capabilities), self.slots, *self.totals.items()),
+            *(self.offers_services, self.mode, self.policy, self.old_version, self.ends_ms),
+        )
+        self.closed_as: str | None = None  # under which `Fleet.kinds` lists it
         self.rests_until_ms = 0
         self.trouble = ""  # why it rests, when it has said so itself
         self.count = 0  # attempts and proposals

@@ -485,9 +485,11 @@ Display and search:
   REPAIR_NAMES_MAX: Jobs named per list in the result of a run's repair
   REVISION_NAMES_MAX: Rerun jobs named per revision
   WHY_JOBS_MAX: Queued jobs compared by `titan why`
+  WHY_RUNS_MAX: The same under fair share, once more runs than this are live
+  WHY_ATTEMPTS_MAX: Running attempts up to which `titan why` estimates a start
   WHY_WORKERS_MAX: Workers listed by `titan why`
   REHEARSALS_MAX: Remedies simulated by `titan why`
-  REHEARSED_MAX: Jobs and workers in those simulations
+  REHEARSED_MAX: Jobs in those simulations, with each worker counted as four
   CIRCLE_STEPS_MAX: Nodes and edges in one search for deadlocks
   CIRCLE_STEPS_PER_TURN: Steps after which a search for deadlocks pauses
   DEADLOCK_GRACE_MS: Time that a deadlock lasts before it is alerted or broken
@@ -522,6 +524,7 @@ Display and search:
   WORKERS_PER_TURN: Workers that a list or a new leader reads without a pause
   SHARED_ANSWER_ROWS: Runs and schedules above which overviews are shared for proportionally longer
   RUNS_PER_TURN: Runs that an overview reads without a pause
+  BACKLOGS_PER_TURN: Queues that the autoscaler reads without a pause
   METRIC_SERIES_PER_TURN: Series of pipelines that `/metrics` writes without a pause
   NAME_CANDIDATES_MAX: Candidates listed for an ambiguous name
   WHY_RUN_JOBS_MAX: Jobs explained by `titan why RUN`
@@ -550,7 +553,7 @@ Display and search:
   INSPECT_KEYS_SHOWN_MAX: Differences per table in `titan cluster inspect`
 Consensus and protocol internals:
   ENTRY_BYTES_MAX: Log entry size
-  ENTRY_COMMANDS_MAX: Commands per entry
+  ENTRY_COMMANDS_MAX: Commands per entry, with an expensive one counted as several
   ENTRY_MARGIN_BYTES: Entry space reserved for the envelope
   APPEND_BATCH_BYTES: Replication batch size
   APPEND_BATCH_ENTRIES: Entries per replication batch
@@ -559,10 +562,12 @@ Consensus and protocol internals:
   READS_WAITING_MAX: Queued linearizable reads
   PEER_WINDOW_BYTES: Unacknowledged data per peer
   STALL_TOLERATED_MS_MAX: Longest stall that election timeouts adapt to
+  WORKERS_PER_PATIENCE_MS: Workers for each millisecond of the shortest election timeout
+  PATIENCE_MS_MAX: Election timeout that a large fleet leads to
   STALL_MEMORY_S: Time for which stalls extend election timeouts
   OVERLOAD_WAIT_S: Wait of a request at an overloaded master
   OVERLOAD_WAITING_MAX: Submissions, and reads, that wait at an overloaded master
-  IDLE_HEARTBEAT_MS_MAX: Time between the heartbeats of an idle worker in a large fleet
+  IDLE_HEARTBEAT_MS_MAX: Time between the heartbeats of an idle worker in a fleet of 500 to 3,000
   RTT_BUDGET_MEASURED_MS_MAX: Round-trip budget that masters choose by themselves
   PEER_UNSENT_BYTES: Unsent data per peer
   APPLY_ROUND_S: Time slice for applying entries
@@ -688,6 +693,7 @@ Scheduler internals:
   PREEMPTION_VICTIMS_MAX: Attempts considered for preemption
   PREEMPTION_RETRY_MS: Preemption retry interval
   LINEAGE_DEPTH_MAX: Parent tasks that affect queue order
+  TURNS_TICKED_MAX: Accounts of users and pipelines that are updated in one interval
   TURNS_TICK_MS: Fair-share accounting interval
   TURNS_KEPT_MS: Shortest accounting period after contention
   TURNS_HORIZON_MS_MIN: Least time charged in advance for a slot

@@ -1,0 +1,82 @@
+"""Sliced work shares the turns of a master's event loop, and its copies cost the collector nothing."""
+
+import asyncio
+import gc
+import sys
+import weakref
+
+import aiohttp
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
+
+from titan.master.http.guard import _send_in_slices
+from titan.master.process import gc_tuning
+from titan.master.process.children import child
+from titan.master.process.slices import next_turn, share_turns
+
+
+async def test_readers_take_turns_and_no_turn_has_two_slices():
+    share_turns()
+    served = []
+
+    async def read(name):
+        for _ in range(3):
+            await next_turn()
+            served.append(name)
+
+    next_turn().cancel()  # A reader that has left holds up nobody.
+    readers = asyncio.gather(*map(read, "abcd"))
+    while not readers.done():
+        before = len(served)
+        await asyncio.sleep(0)
+        assert len(served) - before <= 1
+    assert "".join(served) == "abcd" * 3
+
+
+def test_a_large_copy_is_frozen_but_earlier_garbage_is_not():
+    class Cycle:
+        def __init__(self):
+            self.itself = self
+
+    before = gc.get_threshold()
+    gc.set_threshold(*gc_tuning.THRESHOLDS)
+    try:
+        gc.collect(1)
+        garbage = weakref.ref(Cycle())
+        copied = gc_tuning.copy_of(range(gc_tuning.LARGE_COPY_ROWS))
+        assert garbage() is None
+        assert gc.isenabled()
+        assert not any(found is copied for found in gc.get_objects())
+    finally:
+        gc.unfreeze()
+        gc.set_threshold(*before)
+
+
+@pytest.mark.parametrize("method", ["GET", "HEAD"])
+async def test_a_body_that_is_sent_in_slices_keeps_its_bytes_and_headers(method):
+    body = bytes(range(251)) * 4000
+
+    async def serve(_request):
+        response = web.Response(body=body, content_type="application/json")
+        _send_in_slices(response)
+        return response
+
+    app = web.Application()
+    app.router.add_get("/", serve)
+    async with TestServer(app) as server, aiohttp.request(method, server.make_url("/")) as answer:
+        assert (answer.content_length, answer.content_type) == (len(body), "application/json")
+        assert await answer.read() == (body if method == "GET" else b"")
+
+
+async def test_a_child_that_exits_without_reading_reports_its_output_and_code():
+    async with child((sys.executable, "-c", "print('no'); raise SystemExit(3)")) as process:
+        process.stdin.write(bytes(10**6))
+        process.stdin.close()
+        assert (await process.stdout.read(), await process.wait()) == (b"no\n", 3)
+
+
+async def test_a_child_is_killed_when_its_block_ends():
+    async with child((sys.executable, "-c", "import time; time.sleep(600)")) as running:
+        pass
+    assert running.process.returncode == -9
