@@ -110,3 +110,13 @@ def test_the_autoscaler_does_not_compare_every_demand_with_every_worker():
     decisions, calls = counted(lambda: decide(situation))
     assert decisions.standings["p"].wanted == 400 * 11 // 2 - 200
     assert calls < 400 * 200
+
+
+@pytest.mark.parametrize(("large", "demands"), [(100, 20), (300, 20), (300, 400)])
+def test_the_autoscaler_counts_on_the_room_beside_large_jobs(large, demands):
+    small = [waits(7 * large // demands, mem=mem) for mem in range(1, demands + 1)]
+    situation = seen(
+        pool(workers_max=10_000, slots=8, resources={"mem": 64_000}),
+        backlogs=[waits(large, mem=40_000), *small],
+    )
+    assert decide(situation).standings["p"].wanted == large

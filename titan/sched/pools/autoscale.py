@@ -10,7 +10,7 @@ the maximum and the idleness again (`titan.fsm.workers.pools`).
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Final
@@ -28,10 +28,11 @@ from titan.limits import (
     SATURATED_MS,
 )
 from titan.sched.demand import Need
-from titan.sched.pools.backlog import Backlog, Room, lacks
+from titan.sched.pools.backlog import Backlog, Rooms, lacks
 from titan.sched.timing.time_needs import pool_time_ms
 from titan.sched.workers.filters import TIME_LIMIT
 from titan.spec.durations import in_words
+from titan.spec.gpu_shares import with_parts
 from titan.spec.model import DEFAULT_CAPABILITY
 
 QUIET: Final = "quiet"  # as many as it needs
@@ -42,7 +43,8 @@ DETACHED: Final = "detached"
 COOLS_DOWN: Final = "cools_down"
 STARTING: Final = "starting"  # what is on its way will do
 SETTLING: Final = "settling"  # the queue may pass by itself
-_ROOMS_TRIED_MAX: Final = 2000  # by all demands together, for each pool
+_GROUPS_TRIED_MAX: Final = 4000  # of equally filled workers, by all demands together
+_GROUPS_MIN: Final = 4  # by each demand
 POLICY: Final = "a policy that accepts it"  # cannot be the name of a resource
 
 
@@ -162,16 +164,16 @@ def _spread(active: list[Pool], seen: Situation) -> _Spread:
     """Share the queue among the pools: what is on its way is filled first, the plainest pool first."""
     found = _Spread(dict.fromkeys((pool.name for pool in active), 0), {}, [], {})
     order = sorted(active, key=lambda pool: (len(offered(pool)), len(pool.resources), pool.name))
-    # With many demands, each tries only the workers that were filled last.
-    kept = 1 + _ROOMS_TRIED_MAX // (1 + len(seen.backlogs))
-    coming = {pool.name: deque[Room](maxlen=kept) for pool in active}
-    empty = {pool.name: seen.pending.get(pool.name, 0) for pool in active}
+    kept = max(_GROUPS_MIN, _GROUPS_TRIED_MAX // (1 + len(seen.backlogs)))
+    used = {pool.name: list[Rooms]() for pool in active}
+    pending = {pool.name: _empty(pool, seen.pending.get(pool.name, 0)) for pool in active}
+    allowed = {pool.name: _empty(pool, pool.workers_max - _present(seen, pool)) for pool in active}
     for backlog in seen.backlogs:
         able = [pool for pool in order if not pool_lacks(pool, backlog.need)]
         able = [pool for pool in able if not pool.is_detached] or able
         if not able:
             found.stranded.append(backlog)
-        left = max(0, backlog.places)  # one worker takes at most one rank of each job
+        left = max(0, backlog.places)
         for pool in able:
             time_ms = backlog.need.time_ms
             found.waited_for[pool.name] = min(time_ms, found.waited_for.get(pool.name, time_ms))
@@ -179,35 +181,33 @@ def _spread(active: list[Pool], seen: Situation) -> _Spread:
             found.unused |= dict.fromkeys((pool.name for pool in able), 0)  # too early to tell
             continue
         for pool in able:
-            for room in coming[pool.name]:
-                left -= room.take(backlog.need, min(left, backlog.count))
-            left, filled = _fill(pool, backlog, coming[pool.name], left=left, most=empty[pool.name])
-            empty[pool.name] -= filled
-        for pool in able:
-            most = pool.workers_max - _present(seen, pool) - found.wanted[pool.name]
-            left, filled = _fill(pool, backlog, coming[pool.name], left=left, most=most)
-            found.wanted[pool.name] += filled
+            left = _fill(used[pool.name], pending[pool.name], backlog, left=left, kept=kept)
+        for pool in able if left else ():
+            left, new = allowed[pool.name].take(backlog, left=left)
+            used[pool.name] += new
+            found.wanted[pool.name] += sum(rooms.count for rooms in new)
         if left and able:
             found.wanted[able[0].name] += 1  # it would use more than every maximum allows
-    found.unused = empty | found.unused
+    found.unused = {name: rooms.count for name, rooms in pending.items()} | found.unused
     return found
 
 
-def _fill(
-    pool: Pool, backlog: Backlog, rooms: deque[Room], *, left: int, most: int
-) -> tuple[int, int]:
-    """Put `left` jobs on at `most` so many empty workers, and add those to `rooms`.
+def _fill(used: list[Rooms], empty: Rooms, backlog: Backlog, *, left: int, kept: int) -> int:
+    """Put jobs on the used workers and then on the empty ones. Return how many are still left.
 
-    Returns the number of jobs that are still left, and that of the workers.
+    Only the `kept` groups with the most room stay in `used`, which bounds the work for many demands.
     """
-    if left <= 0 or most <= 0:
-        return left, 0
-    each = _room(pool).take(backlog.need, backlog.count)
-    count = min(most, -(-left // each))
-    for number in range(max(0, count - (rooms.maxlen or count)), count):
-        rooms.append(_room(pool))
-        rooms[-1].take(backlog.need, min(each, left - number * each))
-    return max(0, left - count * each), count
+    after: list[Rooms] = []
+    for rooms in (*used, empty):
+        if left and rooms.count:
+            left, filled = rooms.take(backlog, left=left)
+            after += filled
+        if rooms.count and rooms is not empty:
+            after.append(rooms)
+    if len(after) > kept:
+        after.sort(key=lambda rooms: rooms.count * rooms.share)
+    used[:] = after[-kept:]
+    return left
 
 
 def _surplus(pool: Pool, seen: Situation, plan: _Spread) -> int:
@@ -217,8 +217,8 @@ def _surplus(pool: Pool, seen: Situation, plan: _Spread) -> int:
     return max(0, unneeded, min(present - pool.workers_max, seen.pending.get(pool.name, 0)))
 
 
-def _room(pool: Pool) -> Room:
-    return Room(slots=pool.slots, resources=pool.resources)
+def _empty(pool: Pool, count: int) -> Rooms:
+    return Rooms(count, pool.slots, with_parts(pool.resources))
 
 
 def _present(seen: Situation, pool: Pool) -> int:

@@ -36,10 +36,11 @@ class Backlog(msgspec.Struct, frozen=True):
 def backlogs(planner: Planner) -> Sliced[list[Backlog]]:
     """The queue by demand, most urgent first. What a plan under way would place may be among them."""
     found: dict[object, Backlog] = {}
-    for number, (lane, waiting) in enumerate(planner.wanting_workers(), start=1):
+    for number, (lane, counted) in enumerate(planner.wanting_workers(), start=1):
         if number % limits.BACKLOGS_PER_TURN == 0:
             yield ()
-        if not lane.size or not waiting or pinned_load(planner.fleet, lane) is not None:
+        waiting = min(counted, lane.size)  # Jobs may have started since the first slice.
+        if not waiting or pinned_load(planner.fleet, lane) is not None:
             continue
         urgency = planner.queue.head(lane).urgency
         key, count = (lane.need.demand, lane.need.nodes, lane.need.traits), waiting
@@ -57,27 +58,36 @@ def _with_room(planner: Planner, need: Need) -> int:
     return sum(filters.trace(load, need) is None for load in planner.fleet.loads.values())
 
 
-class Room:
-    """One worker as it would be when it is empty, filled in the mind."""
+class Rooms(msgspec.Struct, eq=False):
+    """Some workers that do not exist yet, each of which would have this much free."""
 
-    __slots__ = ("free", "slots")
+    count: int
+    slots: int
+    free: Mapping[str, int]
+    empty: Rooms | None = None  # the same workers without jobs
+    share: float = 1.0  # that is free of the scarcest resource
 
-    def __init__(self, *, slots: int, resources: Mapping[str, int]) -> None:
-        self.slots = slots
-        self.free = with_parts(resources)
-
-    def take(self, need: Need, count: int) -> int:
-        """Put in as many of `count` such jobs as fit; answers how many did."""
-        fits = count
+    def take(self, backlog: Backlog, *, left: int) -> tuple[int, list[Rooms]]:
+        """Split off the workers that `left` jobs would use. Return the jobs still left, and those."""
+        need, each = backlog.need, backlog.count  # A worker takes at most one rank of each job.
         if need.slots:
-            fits = min(fits, self.slots // need.slots)
+            each = min(each, self.slots // need.slots)
         for name, amount in need.others:
-            fits = min(fits, self.free.get(name, 0) // amount)
-        if fits > 0:
-            self.slots -= need.slots * fits
-            for name, amount in need.others:
-                self.free[name] -= amount * fits
-        return max(0, fits)
+            each = min(each, self.free.get(name, 0) // amount)
+        used: list[Rooms] = []
+        while self.count > 0 and (jobs := min(each, left)) > 0:
+            count = min(self.count, left // jobs)
+            used.append(self._with(need, jobs=jobs, count=count))
+            self.count, left = self.count - count, left - count * jobs
+        return left, used
+
+    def _with(self, need: Need, *, jobs: int, count: int) -> Rooms:
+        empty, slots, free = self.empty or self, self.slots - need.slots * jobs, dict(self.free)
+        share = min(self.share, slots / max(1, empty.slots))
+        for name, amount in need.others:
+            free[name] -= amount * jobs
+            share = min(share, free[name] / empty.free[name])
+        return Rooms(count, slots, free, empty, share)
 
 
 def lacks(
