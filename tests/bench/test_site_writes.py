@@ -26,6 +26,8 @@ from titan.fsm.kernel.handlers import HANDLERS
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.machine import Machine
 from titan.ids import run_id_of
+from titan.master.state.replica import Replica
+from titan.master.state.snapshot_stream import FramedFreeze
 from titan.spec.model import ScheduleSpec, TriggerSpec
 from titan.spec.scopes import Scope
 
@@ -124,15 +126,17 @@ async def test_no_step_of_an_entry_grows_with_the_site(monkeypatch):
 
 def test_an_entry_of_firings_pauses_and_has_the_result_of_one_step(monkeypatch):
     monkeypatch.setattr(limits, "SLICES_AT_ONCE", 1)
-    sliced, whole = site_of(SMALL).machine, site_of(SMALL).machine
+    sliced, whole, parts = Replica(), site_of(SMALL).machine, []
+    sliced.restore(FramedFreeze(whole.freeze().at_once()))
+    sliced.listen(lambda _, events: parts.append(events))
     index, now_ms = whole.state.index + 1, whole.state.now_ms
     firings = tuple(
         Proposal(FireSchedule(name=name, revision=schedule.revision, nominal_ms=now_ms))
         for name, schedule in whole.state.schedules.items()
     )
     payload = encode_entry(Entry(ENTRY_FORMAT, 1, now_ms, firings))
-    parts = list(iter(lambda: sliced.advance(index, payload), None))
+    while not sliced.advance(index, payload):
+        assert not sliced.grace.is_on()  # A series of such entries must not hold up timers.
     assert len(parts) == SMALL
-    assert all(parts)
-    assert sliced.apply(index, payload) == whole.apply(index, payload)
-    assert list(sliced.freeze().at_once()) == list(whole.freeze().at_once())
+    assert sliced.apply(index, payload).result == whole.apply(index, payload)
+    assert (sliced.state.runs, sliced.state.digest) == (whole.state.runs, whole.digest)

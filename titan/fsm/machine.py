@@ -148,6 +148,7 @@ class _Begun(msgspec.Struct):
 
     index: int
     is_long: bool
+    commands: int
     slices: Generator[Sequence[Event] | None, None, Result]  # yields None before the last slice
     events: list[AnyEvent]  # so far
 
@@ -165,6 +166,11 @@ class Machine:
     def digest(self) -> bytes:
         """32 bytes, equal on every master at the same index."""
         return self.state.digest
+
+    @property
+    def is_inside_command(self) -> bool:
+        """Whether a long command is partly applied, rather than a brief entry of several firings."""
+        return self._begun is not None and self._begun.commands == 1
 
     def advance(self, index: int, payload: bytes) -> Sequence[AnyEvent] | None:
         """Apply a few slices of a long entry and return their events, or None once `apply` is quick.
@@ -207,7 +213,11 @@ class Machine:
             )
             events: list[AnyEvent] = []
             self._begun = _Begun(
-                index, is_long, self._slices(index, payload, entry, events), events
+                index,
+                is_long,
+                len(entry.proposals),
+                self._slices(index, payload, entry, events),
+                events,
             )
         assert self._begun.index == index, f"entry {self._begun.index} is not complete"
         return self._begun

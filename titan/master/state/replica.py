@@ -76,7 +76,8 @@ class Replica:
         if events is None:
             return True
         self._begun_index = index
-        self.grace.entry_paused()
+        if self._machine.is_inside_command:
+            self.grace.entry_paused()
         self._events_told += len(events)
         for listener in tuple(self._listeners) if events else ():
             listener(index, events)
