@@ -7,6 +7,7 @@ import weakref
 
 import aiohttp
 import pytest
+import uvloop
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
@@ -42,8 +43,10 @@ def test_a_large_copy_is_frozen_but_earlier_garbage_is_not():
     before = gc.get_threshold()
     gc.set_threshold(*gc_tuning.THRESHOLDS)
     try:
+        cycle = Cycle()
         gc.collect(1)
-        garbage = weakref.ref(Cycle())
+        garbage = weakref.ref(cycle)
+        del cycle
         copied = gc_tuning.copy_of(range(gc_tuning.LARGE_COPY_ROWS))
         assert garbage() is None
         assert gc.isenabled()
@@ -69,11 +72,17 @@ async def test_a_body_that_is_sent_in_slices_keeps_its_bytes_and_headers(method)
         assert await answer.read() == (body if method == "GET" else b"")
 
 
-async def test_a_child_that_exits_without_reading_reports_its_output_and_code():
-    async with child((sys.executable, "-c", "print('no'); raise SystemExit(3)")) as process:
-        process.stdin.write(bytes(10**6))
-        process.stdin.close()
-        assert (await process.stdout.read(), await process.wait()) == (b"no\n", 3)
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run])
+@pytest.mark.parametrize("read", [0, 10**6])
+def test_a_child_reports_its_output_and_code_however_much_it_reads(run, read):
+    async def ask():
+        program = f"import sys; print(len(sys.stdin.buffer.read({2 * read}))); sys.exit(3)"
+        async with child((sys.executable, "-c", program)) as process:
+            process.stdin.write(bytes(10**6))
+            process.stdin.close()
+            return int(await process.stdout.read()), await process.wait()
+
+    assert run(ask()) == (read, 3)
 
 
 async def test_a_child_is_killed_when_its_block_ends():

@@ -149,7 +149,7 @@ class RaftNode:
         return waiter
 
     def set_patience(self, patience_ms: int) -> None:
-        """Set the shortest election timeout, once open. A dead leader is still replaced at once."""
+        """Set the shortest election timeout, once open. A leader's death is still noticed at once."""
         if self._is_running and (core := self._replica.core).times.patience_ms != patience_ms:
             core.set_times(core.times.with_patience(patience_ms))
 

@@ -37,12 +37,18 @@ async def child(command: Sequence[str], *, line_bytes_max: int = 2**16) -> Async
                 ours, theirs = socket.socketpair()
                 descriptors.append(their_ends.enter_context(theirs).fileno())
                 streams.append(await asyncio.open_connection(sock=ours, limit=line_bytes_max))
-                stack.callback(streams[-1][1].transport.abort)
+                stack.callback(_abort, streams[-1][1].transport)
             process = _start(command, *descriptors)
         stack.push_async_callback(asyncio.to_thread, process.wait)
         stack.callback(process.kill)
         (_, stdin), (stdout, _) = streams
         yield Child(process, stdin, stdout)
+
+
+def _abort(transport: asyncio.WriteTransport) -> None:
+    """asyncio's own loop cannot abort a transport that has finished closing."""
+    if not transport.is_closing() or transport.get_write_buffer_size():
+        transport.abort()
 
 
 def _start(command: Sequence[str], stdin: int, stdout: int) -> subprocess.Popen[bytes]:

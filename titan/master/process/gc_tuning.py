@@ -107,7 +107,7 @@ def without_cycles() -> Iterator[None]:
     if not gc.isenabled() or gc.get_threshold()[0] != THRESHOLDS[0]:  # nobody would unfreeze it
         yield
         return
-    gc.collect(1)
+    gc.collect()
     gc.disable()
     try:
         yield
