@@ -57,7 +57,7 @@ SEGMENT_BYTES_MAX: Final = 16 * 1024
 ACCEPTS_PER_TURN: Final = 32  # a slow loop must still admit a crowd before its members give up
 HANDSHAKES_PER_TURN: Final = 2  # the same with TLS, where each caller costs about 10 ms in all
 HANDSHAKES_AT_ONCE: Final = 4  # their callers may all answer in one turn, at about 5 ms each
-_HANDSHAKE_WAIT_S: Final = 0.05  # for enough of them to end; then further ones begin anyway
+_HANDSHAKE_WAIT_S: Final = 0.1  # for enough of them to end; then further ones begin anyway
 
 _JOINS_AS: Final = {  # role of a greeting → for whom a new token would be
     ROLE_CLIENT: "admin",
