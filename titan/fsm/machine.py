@@ -168,9 +168,9 @@ class Machine:
         return self.state.digest
 
     @property
-    def is_inside_command(self) -> bool:
-        """Whether a long command is partly applied, rather than a brief entry of several firings."""
-        return self._begun is not None and self._begun.commands == 1
+    def is_between_firings(self) -> bool:
+        """Whether a brief entry of several firings is partly applied, rather than a long command."""
+        return self._begun is not None and self._begun.commands > 1
 
     def advance(self, index: int, payload: bytes) -> Sequence[AnyEvent] | None:
         """Apply a few slices of a long entry and return their events, or None once `apply` is quick.

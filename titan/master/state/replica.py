@@ -76,7 +76,7 @@ class Replica:
         if events is None:
             return True
         self._begun_index = index
-        if self._machine.is_inside_command:
+        if not self._machine.is_between_firings:
             self.grace.entry_paused()
         self._events_told += len(events)
         for listener in tuple(self._listeners) if events else ():
