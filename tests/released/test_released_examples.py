@@ -107,6 +107,9 @@ def test_a_released_example_does_what_its_readme_says(
     monkeypatch.setattr(today, "EXAMPLES", root / "examples")
     if name == "ci":  # At full size, it would run the release's unit tests, which import internals.
         root = today.small_repository(tmp_path)
+    elif name == "gpu_routing":  # Another release's example may have counted on this cluster.
+        with TitanClient(stage.masters) as client:
+            client.store.delete("gpu/models-trained")
     elif name in today.SMALLER:
         root, check = today.SMALLER[name](tmp_path), today.CHECKS[name]
         if name == "fanout":  # The README of 0.3.0 names another folder.
