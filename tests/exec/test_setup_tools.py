@@ -72,11 +72,20 @@ async def test_setups_share_caches_and_logs_without_waiting(project, tmp_path):
     assert [(await result(project.master, one)).exit_code for one in both] == [0, 0]
 
 
-@pytest.mark.parametrize("first", [": sudo ", "mkdir -p ~/tool", "mkdir ~/tool || true"])
-async def test_an_earlier_success_does_not_hide_a_failure(project, tmp_path, first):
+@pytest.mark.parametrize(
+    "command",
+    [
+        ": sudo ; test -s $SERVER || ! echo it is down",
+        "mkdir -p ~/tool; test -s $SERVER || ! echo it already exists",
+        "mkdir ~/tool || true; test -s $SERVER || ! echo it already exists",
+        "python3 -c \"import os; os.makedirs('$HOME/tool', exist_ok=True)\n"
+        "assert os.path.getsize('$SERVER'), 'it already exists'\"",
+    ],
+)
+async def test_an_earlier_success_does_not_hide_a_failure(project, tmp_path, command):
     with (tmp_path / "server").open("w") as server:  # /proc is not traced, as a server is not
-        check = f"test -s /proc/{os.getpid()}/fd/{server.fileno()} || ! echo it already exists"
-        how = {"setup": SetupSpec(run=f"{first}; {check}"), "env": {"HOME": str(tmp_path)}}
+        env = {"HOME": str(tmp_path), "SERVER": f"/proc/{os.getpid()}/fd/{server.fileno()}"}
+        how = {"setup": SetupSpec(run=command), "env": env}
         server.truncate(1)
         await project.run("true", **how)
         server.truncate(0)

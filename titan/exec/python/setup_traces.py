@@ -138,8 +138,8 @@ def take_report(
     return msgspec.structs.replace(trace, left=left, read=read)
 
 
-def take_existing_folder(report: Path, *, workspace: Path) -> bytes:
-    """Return the folder outside the workspace at which `mkdir` ended a failed command, or b""."""
+def take_existing_path(report: Path, *, workspace: Path) -> bytes:
+    """Return the path outside the workspace whose existence ended a failed command, or b""."""
     try:
         entries = _take(report).split(b"\0")[:-1]
     except OSError:

@@ -56,6 +56,7 @@ from titan.wire.messages import RunAttempt
 _SPARE: Final = "spare"  # in a setup's snapshot: the copy for the next attempt
 _REPORT: Final = ".titan-setup-trace"
 _SUDO: Final = re.compile(r"\bsudo\s")  # known in advance, so that the command need not start twice
+_EXISTS: Final = re.compile(r"\balready\b|\bexists\b|not empty", re.IGNORECASE)
 
 Command = tuple[Sequence[bytes], Mapping[bytes, bytes], Mapping[str, Any]]  # argv, env, how
 _PACKAGE: Final = "package.json"
@@ -69,6 +70,10 @@ _INSTALL_SCRIPT: Final = re.compile(
 _LOCAL_CODE: Final = re.compile(
     rb'"(?:file|link|portal|patch):|patchedDependencies|"injected"|injectWorkspacePackages'
 )
+
+
+class _AlreadyDone(BuildFailed):
+    """The last line of a failed setup of an older edition says that its result exists."""
 
 
 @dataclass(frozen=True, slots=True, weakref_slot=True)
@@ -121,15 +126,17 @@ class _Saved:
         """Tell whether this result counts although a repetition of the command has failed.
 
         Older editions promise that for an installation outside the job's folder, which Titan cannot clean.
-        `existing` is the folder at which `mkdir` ended the repetition, if it did.
+        `existing` is the path that ended the repetition by being in its way, if one did.
         """
         if order.renews_setup and self.trace.run != order.run:
             return False  # The user has asked for the repetition.
-        if Rule.REPEATABLE_SETUP.applies(order.spec.edition):
+        if _must_be_repeatable(order):
             return False
         if self.trace.has_installed or existing in self.trace.written:
             return True
-        return self.trace.is_of_earlier_release and isinstance(error, BuildFailed)
+        if self.trace.is_of_earlier_release:
+            return isinstance(error, BuildFailed)
+        return bool(self.trace.unknown) and isinstance(error, _AlreadyDone)
 
 
 class Setups:
@@ -253,7 +260,7 @@ class Setups:
                 raise
             workspace = target.workspace
             refuse_link(workspace.tmp)
-            take = partial(setup_traces.take_existing_folder, workspace=workspace.root)
+            take = partial(setup_traces.take_existing_path, workspace=workspace.root)
             existing = await target.looking(partial(take, workspace.tmp / _REPORT))
             if not earlier.stands_in(target.order, error, existing=existing):
                 if earlier.trace.written:
@@ -311,7 +318,12 @@ class Setups:
             target.workspace.provide(paths)
             if earlier is not None and earlier.trace.is_of_earlier_release:
                 self._store.discard(earlier.found)  # the command can be repeated
-            self._discard(digest)
+                earlier = None
+            # An untraced result only stands in for a failure, so one copy of it is enough.
+            has_reserve = bool(earlier and earlier.trace.unknown and trace.unknown)
+            has_reserve &= not (trace.left or target.order.renews_setup)
+            if not has_reserve:
+                self._discard(digest)
             # A saved copy of a file outside the key would hide later edits of it.
             edited = [name for name in changes.modified if keys and name not in keys]
             if trace.left:
@@ -322,10 +334,10 @@ class Setups:
                 reason = "it installed Python packages"
             elif fifos := await undisturbed(snapshots.new_fifos, cwd, before):
                 reason = f"it made a FIFO: {shown(fifos)}"
+            elif trace.unknown and (has_reserve or _must_be_repeatable(target.order)):
+                reason = trace.unknown
             else:
-                reason = trace.unknown or await self._save(
-                    target, trace, digest=digest, paths=paths
-                )
+                reason = await self._save(target, trace, digest=digest, paths=paths)
         finally:
             del self._meanwhile[digest]
         if self._has_collided(digest, trace, meanwhile):
@@ -360,7 +372,14 @@ class Setups:
             else:
                 trace, file = None, claim.path if claim else None
                 argv = setup_traces.traced(argv, python=self._python, report=report, claim=file)
-            await builder.run(argv, env=env, cwd=workspace.cwd, how=how, failure="its setup failed")
+            try:
+                await builder.run(
+                    argv, env=env, cwd=workspace.cwd, how=how, failure="its setup failed"
+                )
+            except (BuildFailed, HelperFailed) as error:
+                if _must_be_repeatable(target.order) or not _EXISTS.search(builder.last_line):
+                    raise
+                raise _AlreadyDone(str(error)) from None
         refuse_link(workspace.cwd)
         refuse_link(workspace.tmp)
         if trace is not None:
@@ -467,6 +486,10 @@ class Setups:
 
         found.users += 1
         self._spares[found.root] = asyncio.create_task(copy(), name=f"copy {found.root.name}")
+
+
+def _must_be_repeatable(order: RunAttempt) -> bool:
+    return Rule.REPEATABLE_SETUP.applies(order.spec.edition)
 
 
 def _killed(trace: Trace) -> str:
