@@ -13,11 +13,11 @@ from typing import Final, NoReturn
 
 from titan.common.singletons import singleton
 from titan.common.user_log import warn
+from titan.compat.agents import langgraph_parts
 from titan.compat.steps import adapters
 from titan.errors import Conflict
 from titan.sdk import current, step
 
-# LangGraph changes its private loop even in patch releases.
 TESTED: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "pydantic-ai": {"pydantic-ai-slim": (2, 85)},
     "langgraph": {"langgraph": (1, 3, 6), "langchain-core": (1, 9), "langgraph-checkpoint": (4, 4)},
@@ -28,10 +28,12 @@ _REMEDY: Final = "use edition 3, or install the tested version"
 
 @functools.cache
 def untested(framework: str) -> str:
-    """Describe the framework's first package that is newer than the tested one, or return ""."""
+    """Describe the framework's first package that is too new for its adapter, or return ""."""
     for package, tested in TESTED[framework].items():
         version = importlib.metadata.version(package)
-        if tuple(map(int, re.findall(r"\d+", version)))[: len(tested)] > tested:
+        numbers = tuple(map(int, re.findall(r"\d+", version)))[: len(tested)]
+        is_patch = package == "langgraph" and numbers[:2] == tested[:2]
+        if numbers > tested and not (is_patch and langgraph_parts.are_unchanged()):
             return f"{package} {version} (tested up to {'.'.join(map(str, tested))})"
     return ""
 
