@@ -394,7 +394,7 @@ STEP_RACES = {
     "releases": lambda: compensated(True, "release"),
     **{
         name: lambda name=name: compensated(True, name).replace("slow", "fast")
-        for name in ("cleanup", "rollback", "notify_release")
+        for name in ("cleanup", "restore_cwd", "notify_release", "rollback", "issue_refund")
     },
     "asks-again": asks_again,
     "batch": batch,
@@ -690,9 +690,9 @@ async def test_so_does_a_script_but_it_retries_errors_that_no_step_has_handled(t
         run = await client.submit_job(TitanJob("script", script_content=script, retries=1))
         return await run.get_output("script") if await run.wait() == "COMPLETED" else "FAILED"
 
-    retried = "batch", "alerts", "asks-again", "cleanup", "rollback", "notify_release"
+    retried = "batch", "alerts", "asks-again", "cleanup", "restore_cwd", "notify_release"
     expected = {way: ["fast", "fast "] for way in (*STEP_RACES, *retried)}
-    expected = {**expected, "undone-raises": "FAILED", "releases": "FAILED"}
+    expected |= dict.fromkeys(("undone-raises", "releases", "rollback", "issue_refund"), "FAILED")
     async with AsyncClient() as client:
         found = await asyncio.gather(*map(outcome, expected))
     assert dict(zip(expected, found, strict=True)) == expected

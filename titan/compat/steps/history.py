@@ -41,17 +41,16 @@ _LAST_ERROR: Final = "last "  # before the key of an adapter's call: see `keep_i
 _AGENT_RUN: Final = "agent "
 _OPEN: Final = "open "  # before the key of an adapter's call; no value once that has succeeded
 _STAGES: Final = {"needed": b"!", "open": b"?", "done": b""}
-_COMPENSATES: Final = re.compile(
-    r"cancel|undo|refund|compensat|roll_?back|revert|revers|revoke|void|unbook|restore",
-    re.IGNORECASE,
-)
+# Released programs depend on these lists of words, so they are final.
+_WORDS: Final = "cancel|undo|refund|compensat|roll_?back|revert|revers|revoke|void|unbook"
+_COMPENSATES: Final = re.compile(_WORDS + "|restore", re.IGNORECASE)
 # A `finally` block may have the further ones too, so they do not keep an error from being retried.
 _UNDOES: Final = re.compile(
     _COMPENSATES.pattern + "|release|delete|remove|drop|destroy|tear_?down|clean", re.IGNORECASE
 )
-# Edition 1 knows only three words, at the beginning of the name.
-_FIRST_COMPENSATES: Final = re.compile("^step '(cancel|refund)", re.IGNORECASE)
-_FIRST_UNDOES: Final = re.compile("^step '(cancel|refund|release)", re.IGNORECASE)
+# In edition 1, a retry may leave out a step that only tidies up.
+_FIRST_COMPENSATES: Final = re.compile(_WORDS, re.IGNORECASE)
+_FIRST_UNDOES: Final = re.compile(_WORDS + "|^step 'release", re.IGNORECASE)
 
 
 class OlderHistory(History):
