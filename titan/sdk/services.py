@@ -443,10 +443,11 @@ class ServicesApi(RunsApi):
             if view.status == "failed":
                 raise _failure(view)
             if view.failed_jobs:
-                warn(
-                    "failed_deploy_job",
-                    f"the services are deployed, but these jobs of run {run} have failed: "
-                    + ", ".join(view.failed_jobs),
+                raise DeployFailed(
+                    f"these jobs of run {run} have failed: {', '.join(view.failed_jobs)}\n"
+                    "no service depends on them, so the services stay deployed\n"
+                    "if a job must not decide the deploy, give it `allow_failure: true`",
+                    hint=f"titan logs {view.failed_jobs[0]} --run {run}",
                 )
             if view.waiting_for:
                 warn(
