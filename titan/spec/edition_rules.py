@@ -161,7 +161,8 @@ class Rule:
         "Pipelines",
         case="A deploy has jobs that no service depends on, or a new replica exits early",
         now="It waits for all jobs, and any failure or exit fails it",
-        before="It waits for `--timeout`, only warns of unrelated jobs, and allows five restarts",
+        before="It waits for `--timeout` and allows five restarts. If an unrelated job fails, the "
+        "deploy exits with 1 but keeps its services",
     )
     OWNED_SERVICES: Final = EditionRule(
         2,
@@ -182,8 +183,8 @@ class Rule:
     REPEATABLE_SETUP: Final = EditionRule(
         3,
         "Pipelines",
-        case="A `setup` fails when Titan runs it again. Its first run only installed files or created "
-        "folders outside the job's folder, without `sudo`",
+        case="A `setup` fails when Titan runs it again. Its first run installed files outside the "
+        "job's folder, or created the path at which it fails",
         now="The job fails",
         before="The first installation counts if all its files are unchanged, except with `--no-cache`",
     )
@@ -303,6 +304,13 @@ class Rule:
         now="It shares a process with calls that have the same",
         before="It gets a new process, unless it has `setup` or `keep_warm` and no artifacts",
     )
+    RUN_AS_KEEPS_PROCESS: Final = EditionRule(
+        3,
+        "Calls",
+        case="A call on a worker with `--run-as`, outside sandboxes and containers",
+        now="It shares a process with calls that have the same rights",
+        before="It gets a new process, unless it has `setup` or `keep_warm`",
+    )
     UPDATED_PROJECT: Final = EditionRule(
         3,
         "Calls",
@@ -386,8 +394,8 @@ class Rule:
         2,
         "Steps",
         case="The name by which a script's step counts as undoing others, until edition 3",
-        now="It contains a word such as `undo`, `rollback`, `delete` or `clean`",
-        before="It begins with `cancel`, `refund` or `release`",
+        now="It contains a compensating word, a tidying word or `release`",
+        before="It contains a compensating word, or begins with `release`",
     )
     DECLARED_UNDOING: Final = EditionRule(
         3,

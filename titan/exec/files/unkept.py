@@ -14,6 +14,7 @@ from titan.calls.variables import SCRIPT_MODULE
 from titan.exec.functions.import_path import UNDECLARED_FILE_NAME
 from titan.exec.functions.protocol import (
     COMPILES_FILE_NAME,
+    FUNCTION_TIME_FILE_NAME,
     NO_RETRY_FILE_NAME,
     NOTES_FILE_NAME,
     UNFINISHED_FILE_NAME,
@@ -39,6 +40,7 @@ _OWN_FILES: Final = re.compile(
     "|".join(
         (
             *(CALL_FILE_NAME, UNFINISHED_FILE_NAME, NOTES_FILE_NAME, NO_RETRY_FILE_NAME),
+            FUNCTION_TIME_FILE_NAME,
             *(GIVEN_INPUTS, UNDECLARED_FILE_NAME),
             *(GIVEN_ARTIFACTS, GIVEN_CHECKPOINT, SAVES, outage_marker.NAME, COMPILES_FILE_NAME),
             r"output(\.line|\.pipe)?|command|git-trace|exit-code|left-running|value-.{32,}",

@@ -20,6 +20,7 @@ def run(path: str) -> int:
     from titan.exec.functions.output import forget, notes_of, put_out
     from titan.exec.functions.protocol import (
         FAILED_MARK,
+        FUNCTION_TIME_FILE_NAME,
         NO_RETRY_FILE_NAME,
         NOTES_FILE_NAME,
         UNFINISHED_FILE_NAME,
@@ -47,16 +48,21 @@ def run(path: str) -> int:
         functions = Functions(folder)
         function = functions.find(order)
         os.environ[LOADED_VARIABLE] = str(time.clock_gettime_ns(FILE_CLOCK))
-        result = functions.call(function, order)
+        began_ns = [time.monotonic_ns()]  # Loading the arguments can import further modules.
+        result = functions.call(
+            function, order, on_loaded=lambda: began_ns.append(time.monotonic_ns())
+        )
         if unfinished and (notes := notes_of(result, target)):
-            with open(os.path.join(os.path.dirname(path), NOTES_FILE_NAME), "wb") as file:  # noqa: PTH118, PTH120
-                file.write(notes)
+            _write_beside(path, NOTES_FILE_NAME, notes)
         output, _ = put_out(result.data, target)
+        if unfinished:
+            function_us = (time.monotonic_ns() - began_ns[-1]) // 1000
+            _write_beside(path, FUNCTION_TIME_FILE_NAME, function_us.to_bytes(8, "big"))
     except BaseException as error:
         exit_code, reason, raised = _report(error, order, is_fork=os.getpid() != pid)
         output = FAILED_MARK + reason.encode() if isinstance(error, CallFailed) else raised
         if unfinished and order.rules_out_retry(error) and os.getpid() == pid:
-            open(os.path.join(os.path.dirname(path), NO_RETRY_FILE_NAME), "wb").close()  # noqa: PTH118, PTH120
+            _write_beside(path, NO_RETRY_FILE_NAME, b"")
     if output:
         with open(target, "wb") as file:
             file.write(output)
@@ -64,6 +70,11 @@ def run(path: str) -> int:
     if unfinished and not exit_code and os.getpid() == pid:
         forget(unfinished)
     return exit_code
+
+
+def _write_beside(path: str, name: str, data: bytes) -> None:
+    with open(os.path.join(os.path.dirname(path), name), "wb") as file:  # noqa: PTH118, PTH120
+        file.write(data)
 
 
 if __name__ == "__main__":

@@ -20,6 +20,15 @@ def is_shared(spec: JobSpec) -> bool:
     return spec.call is not None and fast_paths.SHARED_PROCESS.allows(spec)
 
 
+def is_shared_by_job_user(order: RunAttempt) -> bool:
+    """Tell whether a call for a reused process also gets one under `--run-as`."""
+    spec = order.spec
+    if not order.authority:  # An older leader does not say whose call it is.
+        return False
+    is_lasting = is_warm(spec) or spec.isolation != "process"
+    return is_lasting or Rule.RUN_AS_KEEPS_PROCESS.applies(spec.edition)
+
+
 def is_warm(spec: JobSpec) -> bool:
     """Whether the job is a call with `setup` or `keep_warm`."""
     return spec.call is not None and spec.call.keep_warm_ms > 0

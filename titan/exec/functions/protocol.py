@@ -86,6 +86,7 @@ ENDED_MID_CALL: Final = "the process ended in the middle of the call"
 # Beside the call file until an isolated call has returned. A result of None is an empty output, so only
 # this file tells it from a process that has exited with 0.
 UNFINISHED_FILE_NAME: Final = "unfinished"
+FUNCTION_TIME_FILE_NAME: Final = ".function-time"  # holds microseconds, in eight bytes
 NOTES_FILE_NAME: Final = "notes"  # beside it: those of an isolated call's result
 # Beside the project's copy: bytecode may be the work of calls, and not only a cache of their imports.
 COMPILES_FILE_NAME: Final = "compiles"

@@ -9,7 +9,7 @@ import logging
 import os
 import signal
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -27,6 +27,7 @@ from titan.exec.functions.protocol import (
     CALL_FAILED,
     ENDED_MID_CALL,
     FAILED_MARK,
+    FUNCTION_TIME_FILE_NAME,
     NO_RESULT,
     NO_RETRY_FILE_NAME,
     NOTES_FILE_NAME,
@@ -44,6 +45,7 @@ from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
+from titan.exec.lifecycle.start_costs import StartCosts, is_avoidable
 from titan.exec.lifecycle.warm_forks import PRELOAD, may_fork
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.sessions.manager import Sessions
@@ -57,7 +59,7 @@ from titan.spec import globs
 from titan.spec.call_marks import RAISED
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
-from titan.wire.attempt_details import BACKGROUND_KILLED, LEFT_FILES
+from titan.wire.attempt_details import BACKGROUND_KILLED, LEFT_FILES, SLOW_STARTS
 from titan.wire.log_streams import MARKS, without_marks
 
 log = logging.getLogger(__name__)
@@ -90,6 +92,7 @@ class ProcessExecutor:
     files: AttemptFiles
     sessions: Sessions
     monitor: ServiceMonitor
+    start_costs: StartCosts = field(default_factory=StartCosts)
 
     def start(self, execution: Execution) -> None:
         """Order its process from the warden."""
@@ -281,11 +284,23 @@ class ProcessExecutor:
             end = replace(end, cause=UNFINISHED, detail="`wait` for what it starts, or stop that")
         how = outcome_of(execution, end)
         if how["went_well"] and order.spec.type != "service":
-            end = with_unkept_files(execution, end)
+            end = self._with_start_cost(execution, with_unkept_files(execution, end))
         if not self.files.needs_finishing(order, workspace, **how):
             return end, None
         say = partial(_add_to_log, execution)
         return end, partial(self.files.finish, order, workspace, say=say, **how)
+
+    def _with_start_cost(self, execution: Execution, end: ProcessEnded) -> ProcessEnded:
+        order = execution.order
+        if order.spec.cache_ms or not is_avoidable(order.spec):  # A cache hit repeats the finding.
+            return end
+        if len(noted := execution.workspace.read_notes(FUNCTION_TIME_FILE_NAME)) != 8:
+            return end
+        is_slow = self.start_costs.add(
+            order.run, process_us=end.duration_us, function_us=int.from_bytes(noted)
+        )
+        has_other_news = end.finding or end.detail
+        return replace(end, finding=(SLOW_STARTS,)) if is_slow and not has_other_news else end
 
 
 def outcome_of(execution: Execution, end: ProcessEnded) -> dict[str, bool]:

@@ -828,6 +828,9 @@ Worker and SDK internals:
   PROJECT_BUILDS_MAX: Installed projects cached per worker
   SETUP_PATHS_MAX: Paths that a cached `setup` may use outside the job's folder
   SETUP_REPORT_BYTES_MAX: Size of the list of all paths that a cached `setup` uses
+  SLOW_STARTS_CALLS_MIN: Calls of one run on one worker before the warning `process_starts`
+  SLOW_STARTS_MS_MIN: Time that they must have spent starting processes for that warning
+  SLOW_STARTS_RUNS_MAX: Runs for which a worker adds up that time
   SETUPS_UNTRACEABLE_MAX: Setups that a worker remembers as untraceable
   BUILD_FAILURES_MAX: Failed builds remembered per worker
   BUILD_TEXT_CHARS_MAX: Description of a build
