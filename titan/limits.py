@@ -420,6 +420,7 @@ LEND_AFTER_LOCK_S: Final = 1.0  # whoever gets a lock and no slot holds up the o
 LEND_AGAIN_S: Final = 1.0  # until a loan or a suspension is asked for again
 LEND_AGAIN_LAST_S: Final = 60.0  # the pause doubles up to this
 LENDERS_PER_SLOT_MAX: Final = 32  # waiting processes; beyond it a worker takes only their children
+DEPENDENCIES_AT_ONCE: Final = 200  # resolved by one timer or command, in a few milliseconds
 WAITS_MAX: Final = 64  # that one task names at once
 WAIT_JOBS_MAX: Final = 16  # named of one wait; the others in their turn
 WAITS_CHARS_MAX: Final = 256 * 1024  # of all their names

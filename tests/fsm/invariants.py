@@ -80,7 +80,6 @@ def validate(state: State) -> None:
                 counted[row[2], row[3]] = row[0]
     _validate_timers(state)
     _validate_unsettled(state)
-    seqs: list[int] = []
     for run in (*state.runs.values(), *(stage.run for stage in state.stages.values())):
         _validate_run(run)
         _validate_orphans(counted, run)
@@ -91,9 +90,8 @@ def validate(state: State) -> None:
             if untold is not None:
                 _validate_waiting(run, job, untold=untold.get(job.id, ()))
             _validate_job_timers(counted, run, job)
-            seqs.append(job.seq)
-    assert len(dict.fromkeys(seqs)) == len(seqs), "two jobs share a number"
-    assert max(seqs, default=0) < state.next_job_seq, "next_job_seq was drawn already"
+    _validate_numbers(state)
+    table_invariants.validate_dependencies(state, counted)
     _validate_attempts(state)
     for worker in state.workers.values():
         _validate_worker(state, worker, counted)
@@ -125,6 +123,13 @@ def validate(state: State) -> None:
     validate_budgets(state, counted)
     assert all(run.jobs for run in state.runs.values()), "a run has no jobs"
     _validate_versions(state)
+
+
+def _validate_numbers(state: State) -> None:
+    runs = (*state.runs.values(), *(stage.run for stage in state.stages.values()))
+    seqs = [job.seq for run in runs for job in run.jobs.values()]
+    assert len(dict.fromkeys(seqs)) == len(seqs), "two jobs share a number"
+    assert max(seqs, default=0) < state.next_job_seq, "next_job_seq was drawn already"
 
 
 def _about(run: Run, job: Job, wrong: str) -> str:
@@ -163,7 +168,7 @@ def _validate_run(run: Run) -> None:
 @functools.lru_cache(maxsize=4096)  # the same jobs are checked after every entry
 def _possible_features(encoded: bytes, parents: tuple[JobId, ...]) -> tuple[int, ...]:
     spec = msgspec.structs.replace(_decode_spec(encoded), depends_on=parents)
-    versions = (commands.VERSION, Since.EXACT_FEATURES - 1)
+    versions = (commands.VERSION, Since.DEPENDENCIES - 1, Since.EXACT_FEATURES - 1)
     return tuple(features_of(spec, encoded=encoded, version=one) for one in versions)
 
 

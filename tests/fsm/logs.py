@@ -54,6 +54,7 @@ from titan.api.coordination import (
     RenewLock,
     SendSignal,
 )
+from titan.api.dependencies import AdoptDependencies, ArchivedInput, SourceOutcome, SupplyInputs
 from titan.api.effects import CommitEffects, ReportProgress, SetOutput
 from titan.api.files import (
     DeleteArtifact,
@@ -160,6 +161,7 @@ from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.limits import FINISHED_KEEP_MS
 from titan.spec.blob_index import BlobIndex
 from titan.spec.budgets import NO_LIMIT, BudgetSpec
+from titan.spec.dependencies import FUNCTION, MODULE
 from titan.spec.manifest import FileEntry, FileMetadata, Manifest, manifest_of
 from titan.spec.model import (
     CATCHUPS,
@@ -617,7 +619,7 @@ def _submit(state: State, dice: Dice) -> Command:
         run=run,
         concurrency=_concurrency(dice),
         name="n",
-        jobs=_with_overlap(_graph(dice, known, names), state, run),
+        jobs=_with_dependencies(_with_overlap(_graph(dice, known, names), state, run), state, run),
         parts=parts,
         bundle=bundle,
         budget=_limits(dice),
@@ -626,6 +628,24 @@ def _submit(state: State, dice: Dice) -> Command:
         notify=_rules(state, dice),
         is_detached=state.version >= 10 and run == RUNS[-1],
     )
+
+
+def _with_dependencies(jobs: tuple[JobSpec, ...], state: State, run: RunId) -> tuple[JobSpec, ...]:
+    """Make the detached call depend on a job of each other run."""
+    if state.version < 10 or run != RUNS[-1] or not jobs:
+        return jobs
+    sources = [(other.id, next(iter(other.jobs))) for other in state.runs.values()][:2]
+    calls = (Call(MODULE, FUNCTION, msgspec.msgpack.encode((one, {}))) for one in sources)
+    inputs = [JobSpec(id=JobId(f"in{n}"), call=call, retries=0) for n, call in enumerate(calls)]
+    parents = (*jobs[0].depends_on, *(one.id for one in inputs))
+    return msgspec.structs.replace(jobs[0], depends_on=parents), *jobs[1:], *inputs
+
+
+def _dependency(state: State, dice: Dice) -> Command:
+    if dice.random() < 0.5:
+        return AdoptDependencies(run=dice.choice([RUNS[-1], *state.runs]), jobs=("in0", "in1", "a"))
+    outcome = dice.choice([None, SourceOutcome(state=JobState.COMPLETED, created_ms=1)])
+    return SupplyInputs(inputs=(ArchivedInput(RUNS[-1], JobId("in0"), outcome),))
 
 
 def _with_overlap(jobs: tuple[JobSpec, ...], state: State, run: RunId) -> tuple[JobSpec, ...]:
@@ -950,6 +970,8 @@ def _wait(state: State, dice: Dice) -> Command:
     if left and dice.random() < 0.5:
         run, name = dice.choice(left)
         return ResumeJob(run=run, job=name)
+    if state.version >= Since.DEPENDENCIES and dice.random() < 0.15:
+        return _dependency(state, dice)
     waits = (dice.choice([Wait(), Wait(signal="g"), Wait(key="k", version=0)]),)
     if dice.random() < 0.3:
         return SuspendAttempt(waits=waits, within_ms=dice.choice([0, 500]))

@@ -7,7 +7,9 @@ from itertools import pairwise
 from titan.api.states import JobState, RankRecord
 from titan.fsm.cluster.audit import _bound
 from titan.fsm.cluster.namespaces import holdings
+from titan.fsm.kernel.timers import DEPENDENTS
 from titan.fsm.rules.ranks import first_of, peers_of
+from titan.fsm.state.dependencies import AWAITING_MS
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import BLOCKED_MS
 from titan.fsm.state.model import TABLES, Attempt, State
@@ -141,3 +143,18 @@ def validate_notes(state: State) -> None:
         numbers = [*(note.number for note in run.notes), run.last_note + 1]
         assert len(run.notes) <= RUN_NOTES_MAX, f"too many notes on {run.id}"
         assert numbers == sorted(set(numbers)), f"the notes on {run.id} are out of order"
+
+
+def validate_dependencies(state: State, counted: dict[tuple[str, tuple[str, ...]], int]) -> None:
+    """Every waiting dependency will hear of the end of its source."""
+    listed = set(state.archived_inputs)
+    for run, awaited in state.dependents.items():
+        assert awaited, f"nothing depends on run {run}"
+        for name, dependents in awaited.items():
+            listed.update(dependents.waiting)
+            if (source := state.job(run, name)) is None or source.state.is_over:
+                assert (DEPENDENTS, (run, name)) in counted, f"nobody passes on {run}/{name}"
+    for run in state.runs.values():
+        for job in run.jobs.values():
+            if job.not_before_ms == AWAITING_MS:
+                assert (run.id, job.id) in listed, f"{run.id}/{job.id} waits forever"

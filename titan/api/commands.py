@@ -22,6 +22,7 @@ from titan.api import (
     channels,
     cluster,
     coordination,
+    dependencies,
     effects,
     exec,  # noqa: A004
     files,
@@ -73,6 +74,7 @@ KINDS: Final = kinds_in(
         channels,
         cluster,
         coordination,
+        dependencies,
         effects,
         exec,
         files,

@@ -26,6 +26,7 @@ from titan.master.duties.blob_ledger import BlobLedger
 from titan.master.duties.bundle_scans import BundleScanner
 from titan.master.duties.clock_check import ClockCheck
 from titan.master.duties.deadlock_monitor import DeadlockMonitor
+from titan.master.duties.dependencies import ArchivedInputs, DependencyAdoption
 from titan.master.duties.due_schedules import CronScheduler
 from titan.master.duties.event_triggers import DateTriggers, EventTriggers
 from titan.master.duties.file_triggers import FileTriggers
@@ -322,6 +323,8 @@ class Master:
             ProblemWatch(term, peers, problems),
             AlertMonitor(term, problems),
             DeadlockMonitor(term, now_ms),
+            ArchivedInputs(term, self._segments.store),
+            DependencyAdoption(term),
             ReplicaController(term, now_ms),
             StorageEnforcer(term, peers, self.storage),
             BlobReclaimer(term, problems.is_disk_short, now_ms),

@@ -32,6 +32,7 @@ from titan.sched.planner import Planner
 from titan.sched.workers import filters
 from titan.sched.workers.worker_load import FULL, WorkerLoad
 from titan.spec import fast_paths
+from titan.spec.dependencies import is_dependency
 from titan.spec.model import JobSpec
 
 
@@ -162,7 +163,10 @@ def _start(
     planner: Planner, roots: Sequence[JobSpec], *, run: RunId, name: str
 ) -> list[AssignAttempt]:
     proposals: list[AssignAttempt] = []
-    for spec in _most_urgent([spec for spec in roots if fast_paths.LOOKAHEAD.allows(spec)]):
+    plain = [
+        spec for spec in roots if fast_paths.LOOKAHEAD.allows(spec) and not is_dependency(spec)
+    ]
+    for spec in _most_urgent(plain):
         need = need_of(demand_of(spec))
         at = _elsewhere(planner, need)
         if at is None or planner.proposed_to(run, spec.id) is not None:

@@ -200,6 +200,7 @@ class Since:
     UNRELATED_JOBS: Final = 10  # in edition 1, only a job before or after a service fails a deploy
     JOINED_INTERVALS: Final = 10  # a changed schedule continues where its last interval ended
     RESTORED_RUNS: Final = 10  # large archived runs, and those with their own budget, can return
+    DEPENDENCIES: Final = 11  # the masters hold dependencies between runs, instead of a worker
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

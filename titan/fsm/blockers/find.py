@@ -17,8 +17,10 @@ from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.replicas import exits
 from titan.fsm.rules.pauses import pause_over
 from titan.fsm.rules.ranks import total_demand
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.rules.trigger_rules import as_parent
 from titan.fsm.sharing import quotas, rates
+from titan.fsm.state.dependencies import AWAITING_MS
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import BLOCKED_MS
 from titan.fsm.state.model import Attempt, Job, Run, State, is_ready
@@ -26,6 +28,7 @@ from titan.fsm.state.sharing import UNTIL_GRANTED_MS, WHOLE_RUN, WindowId
 from titan.fsm.tasks.awaited import suspension_of
 from titan.fsm.volumes.placement import obstacle
 from titan.ids import JobId
+from titan.spec.dependencies import source_of
 from titan.spec.namespaces import plain
 
 _WORKER: Final = Blocker(BlockerKind.WORKER, Wake.CAPACITY_FREED)
@@ -160,6 +163,8 @@ def _pause(state: State, run: Run) -> Blocker | None:
 
 
 def _timer(run: Run, job: Job) -> Blocker:
+    if job.not_before_ms == AWAITING_MS:
+        return Blocker(BlockerKind.INPUTS, Wake.JOB_ENDS, str(source_of(decode_spec(job))))
     if job.not_before_ms == BLOCKED_MS:
         readers = {} if run.inputs is None else run.inputs.readers
         source = next((name for name, jobs in readers.items() if job.id in jobs), "")

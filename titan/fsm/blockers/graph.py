@@ -216,7 +216,8 @@ def _of_job(state: State, run: Run, job: Job, blocker: Blocker) -> Iterator[Node
     if kind is BlockerKind.PARENTS:
         yield from (Node(JOB, run.id, name) for name in unfinished_parents(run, job))
     elif kind is BlockerKind.INPUTS and blocker.holder:
-        yield Node(JOB, run.id, blocker.holder)
+        other, _, source = blocker.holder.rpartition("/")
+        yield Node(JOB, other or run.id, source)
     elif kind is BlockerKind.SUBRUN:
         yield Node(RUN, blocker.holder)
     elif kind is BlockerKind.CONCURRENCY and key_blocker(state, run, WHOLE_RUN):

@@ -14,7 +14,7 @@ from titan.fsm.coordination import locks
 from titan.fsm.files import blobs, checkpoints
 from titan.fsm.gates import handlers as gates
 from titan.fsm.graph import subrun_links
-from titan.fsm.jobs import eviction, fail_fast, lifecycle, payments, retention
+from titan.fsm.jobs import dependencies, eviction, fail_fast, lifecycle, payments, retention
 from titan.fsm.kernel import timers, trigger_outbox
 from titan.fsm.kernel.events import KeyChanged, WorkerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -236,6 +236,7 @@ _FIRE: Final[dict[str, Callable[[Turn, Key], None]]] = {
     timers.BLOB: _blob_lapses,
     timers.CHECKPOINT: _checkpoint_expires,
     timers.ASK: conditions.ask,
+    timers.DEPENDENTS: dependencies.pass_on,
     timers.FORGET: _runs_forgotten,
     timers.EVICT: eviction.evict,
     timers.RATE: rates.expire,

@@ -13,6 +13,7 @@ from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.expressions.filling import carry_failures
 from titan.fsm.files import artifacts, checkpoints
+from titan.fsm.graph import dependents
 from titan.fsm.inputs import progress
 from titan.fsm.jobs import dead_letters
 from titan.fsm.kernel.events import JobChanged, JobReady, JobsChanged, JobsReady, JobWithdrawn
@@ -168,6 +169,8 @@ def tell_ready(turn: Turn, run: Run, names: Sequence[JobId]) -> None:
 
 def tell_changed(turn: Turn, run: Run, names: Sequence[JobId], *, to: JobState) -> None:
     """These jobs are in this state now."""
+    if run.id in turn.state.dependents and to.is_over:
+        dependents.jobs_ended(turn, run.id, names)
     if len(names) > EVENTS_EACH_MAX:
         turn.events.append(JobsChanged(run.id, to, tuple(names)))
     else:

@@ -18,7 +18,7 @@ from titan.fsm.channels import telling
 from titan.fsm.dates import ledger, superseded
 from titan.fsm.expressions.filling import renew_demand
 from titan.fsm.files import checkpoints
-from titan.fsm.graph import propagation, subrun_links
+from titan.fsm.graph import dependents, propagation, subrun_links
 from titan.fsm.inputs import dated, sources
 from titan.fsm.jobs import dead_letters, retention, usage
 from titan.fsm.jobs.bulk import tell_changed, tell_ready
@@ -124,6 +124,8 @@ def end(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str = "") -> No
         dead_letters.enter(turn.state, run, job)
     if job.unpaid:
         debits.job_ended(run, job)
+    if run.id in turn.state.dependents:
+        dependents.jobs_ended(turn, run.id, [job.id])
     _move(turn, run, job, to=to)
 
 

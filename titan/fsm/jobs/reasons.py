@@ -25,6 +25,7 @@ from titan.fsm.rules.retry_policy import asks_first, policy_of
 from titan.fsm.rules.worker_policies import allows, traits_of
 from titan.fsm.sharing import quotas, rates
 from titan.fsm.sharing.waiting import key_wait
+from titan.fsm.state.dependencies import AWAITING_MS
 from titan.fsm.state.model import Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.records import APPROVE
 from titan.fsm.tasks.awaited import listed, waits_of
@@ -121,6 +122,8 @@ class Reasons:
                 return held_words(state, run)
             case BlockerKind.CONCURRENCY:
                 return key_wait(state, run, job).text
+            case BlockerKind.INPUTS if job.not_before_ms == AWAITING_MS:
+                return f"waiting for the input {blocker.holder}"
             case BlockerKind.INPUTS:
                 return why_blocked(run, job)
             case BlockerKind.DELAY | BlockerKind.RETRY:

@@ -439,8 +439,11 @@ def _ended_first(state: State) -> list[RunId]:
 
 
 def _is_called(state: State, root: Run) -> bool:
-    """Return whether one of the run's sub-runs is about to be ended, which may take several entries."""
+    """Return whether a sub-run is about to be ended, or a result to be passed on to another run. Both
+    may take several entries."""
     family = state.families.get(root.id, ())
+    if state.dependents and any(name in state.dependents for name in (root.id, *family)):
+        return True
     return any(name in state.kin or name in state.unsettled for name in family)
 
 

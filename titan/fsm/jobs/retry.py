@@ -134,6 +134,14 @@ def begin(
     return work
 
 
+def reopen_alone(turn: Turn, run: Run, job: Job) -> None:
+    """Reopen a job without parents. The same operation must reassess its children."""
+    reopened = BulkReopen(turn, run)
+    reopened.add(job, waiting_for=0)
+    reopened.done()
+    lifecycle.unblock_all(turn, run, [job])
+
+
 def begin_blocked(turn: Turn, run: Run, job: Job, *, keeps_files: bool = False) -> Retrying:
     """Reopen a job that is not to start, so that its descendants are reopened too. The caller ends it
     once `go_on_with_retry` is done."""

@@ -23,6 +23,7 @@ EVICT: Final = "evict"  # `on_limit` ends a run or a job; key: run, job or ""
 RATE: Final = "rate"  # the window of a rate may be empty; key: namespace, name, period
 GATE: Final = "gate"  # a gate has waited too long; key: run, job
 SUBRUN_LINK: Final = "kin"  # a sub-run ended or lost its parent; key: the sub-run
+DEPENDENTS: Final = "dependents"  # a job has ended that other runs wait for; key: run, job
 ASK: Final = "ask"  # a job whose trigger holds asks what it asks first; key: run, job
 JOB: Final = "job"  # a delay or a back-off ends; key: run, job
 QUEUE: Final = "queue"  # a ready job was not assigned in time; key: run, job
@@ -143,6 +144,11 @@ def _kin_ms(state: State, key: tuple[str, ...]) -> int:
     return kin.due_ms if kin else 0
 
 
+def _dependents_ms(state: State, key: tuple[str, ...]) -> int:
+    dependents = state.dependents.get(RunId(key[0]), {}).get(JobId(key[1]))
+    return dependents.due_ms if dependents else 0
+
+
 def _kv_ms(state: State, key: tuple[str, ...]) -> int:
     item = state.kv.get(key[0])
     return item.expires_ms if item else 0
@@ -228,6 +234,7 @@ _AWAITED_MS: Final[dict[str, Callable[[State, tuple[str, ...]], int]]] = {
     RATE: _rate_ms,
     GATE: _gate_ms,
     ASK: _job_ms,
+    DEPENDENTS: _dependents_ms,
     JOB: _job_ms,
     SUBRUN_LINK: _kin_ms,
     QUEUE: _queue_ms,

@@ -27,7 +27,7 @@ from titan.api.states import JobState, RunState
 from titan.fsm.budgets import debits
 from titan.fsm.dates.superseded import why_closed
 from titan.fsm.gates import handlers as gates
-from titan.fsm.graph import marks, revisions
+from titan.fsm.graph import dependents, marks, revisions
 from titan.fsm.graph.validation import why_not_asked, why_not_graph
 from titan.fsm.jobs import edges, foreach
 from titan.fsm.kernel.handlers import Budget
@@ -176,6 +176,8 @@ class Draft:
                 return refusal
         if not failed:
             return Rejected("nothing_failed", f"no job of run {self.run.id} has failed")
+        if self.run.is_detached:
+            failed += dependents.to_rerun_with_call(self.run)
         self.failed = failed
         return None
 

@@ -10,7 +10,7 @@ from collections.abc import Container, Sequence
 from msgspec.structs import replace
 
 from titan.api.states import JobState, Mark
-from titan.fsm.graph import marks, propagation
+from titan.fsm.graph import dependents, marks, propagation
 from titan.fsm.inputs import added_jobs
 from titan.fsm.jobs import cancel, lifecycle
 from titan.fsm.jobs import retry as reruns
@@ -59,6 +59,8 @@ def go_on(turn: Turn, run: Run, work: Mutating, *, steps: int) -> bool:
                     lifecycle.refresh_run(
                         turn, run
                     )  # so that it ends anew, and triggers hear of it
+            elif _precedes_dependency(run, job, work):
+                reruns.reopen_alone(turn, run, job)
             else:
                 work.part = _begin(turn, run, job, fate=fate)
         else:
@@ -98,6 +100,17 @@ def _next(work: Mutating) -> tuple[str, JobId]:
     if work.at < len(work.todo):
         return work.todo[work.at]
     return "rerun", work.failed[work.at - len(work.todo)]
+
+
+def _precedes_dependency(run: Run, job: Job, work: Mutating) -> bool:
+    """Return whether this job and the next are failed inputs of a detached call.
+
+    Only the last input then reassesses the call, which takes as long as the call has inputs.
+    """
+    if not len(work.todo) < work.at < len(work.todo) + len(work.failed):
+        return False
+    both = job, run.jobs[_next(work)[1]]
+    return all(one.state.is_over and dependents.detached_call_of(run, one) for one in both)
 
 
 def _is_blocked(turn: Turn, run: Run, job: Job, work: Mutating, *, fate: str) -> bool:

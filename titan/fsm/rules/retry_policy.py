@@ -55,7 +55,9 @@ class ServicePolicy(msgspec.Struct, frozen=True, gc=False):
     update: str = "start_first"
 
 
-_ASKS_FIRST = Feature.CONDITIONAL | Feature.CACHED | Feature.KEYED | Feature.EXPRESSIONS
+_ASKS_FIRST = (
+    Feature.CONDITIONAL | Feature.CACHED | Feature.KEYED | Feature.EXPRESSIONS | Feature.DEPENDENCY
+)
 _encoder = msgspec.msgpack.Encoder()
 _policy_decoder = msgspec.msgpack.Decoder(Policy)
 _service_decoder = msgspec.msgpack.Decoder(ServicePolicy)

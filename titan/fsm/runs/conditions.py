@@ -22,7 +22,7 @@ from titan.fsm.expressions.filling import data_for, source_of
 from titan.fsm.files import artifacts
 from titan.fsm.graph import marks
 from titan.fsm.inputs import scans, sources
-from titan.fsm.jobs import cache, foreach, lifecycle, recompute
+from titan.fsm.jobs import cache, dependencies, foreach, lifecycle, recompute
 from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.mutations import foreach_lists
@@ -31,6 +31,7 @@ from titan.fsm.rules.declared_versions import rules_of
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.rules.trigger_rules import assess
 from titan.fsm.sharing import claims
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, inputs_of
 from titan.ids import JobId, RunId
 from titan.limits import ERROR_TEXT_BYTES_MAX
@@ -63,6 +64,9 @@ def ask(turn: Turn, key: tuple[str, ...]) -> None:
 
 
 def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
+    if job.features & Feature.DEPENDENCY:
+        dependencies.look(turn, run, job)
+        return
     if spec.result_from:
         _take_result_from(turn, run, job, spec)
         return

@@ -19,6 +19,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.rules.admission import make_jobs
 from titan.fsm.rules.job_kinds import asks_for_worker
 from titan.fsm.rules.retry_policy import asks_first, may_be_timed, policy_of
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, StagedRun, State, TimedRoot
 from titan.ids import RunId
 from titan.limits import JOBS_PER_RUN_MAX, STAGE_PARTS_AHEAD_MAX, STAGE_TTL_MS, STAGED_BYTES_MAX
@@ -100,6 +101,16 @@ def build(state: State, stage: StagedRun, new: Sequence[Job]) -> None:
     """Add checked jobs to the run under construction."""
     grow(state, stage.run, new)
     note_roots(stage, new)
+
+
+def put_call_first(run: Run) -> None:
+    """Make a detached call the first job of its run again, after its dependencies were staged."""
+    *inputs, call = run.jobs.values()
+    if all(job.features & Feature.DEPENDENCY and not job.parents for job in inputs):
+        numbers = [job.seq for job in run.jobs.values()]
+        run.jobs = {job.id: job for job in (call, *inputs)}
+        for job, seq in zip(run.jobs.values(), numbers, strict=True):
+            job.seq = seq
 
 
 def note_roots(stage: StagedRun, new: Sequence[Job]) -> None:

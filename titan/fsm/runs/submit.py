@@ -164,6 +164,8 @@ def launch(
     """
     run = stage.run
     stages.build(turn.state, stage, last)
+    if run.is_detached and stage.next_part and turn.state.version >= Since.DEPENDENCIES:
+        stages.put_call_first(run)
     run.created_ms = turn.at.now_ms
     run.revision = turn.at.index
     run.rules = max(run.rules, rules_of(turn.state, run))

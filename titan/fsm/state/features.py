@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from titan.spec.dependencies import is_dependency
 from titan.spec.edition_rules import Rule
 from titan.spec.fast_paths import NEW_WORKER, OLD_WORKER, WORKER_7
 from titan.spec.model import JobSpec
@@ -37,6 +38,7 @@ class Feature:
     TRANSIENT: Final = 1 << 15
     USES: Final = 1 << 16  # it names services in `uses`
     ON_FAILURE: Final = 1 << 17  # `allow_failure` or `fail_fast`
+    DEPENDENCY: Final = 1 << 18  # it stands for a job of another run, and needs no worker
     VOLUME: Final = 1 << 20  # a persistent one
     NEEDS_WORKER_7: Final = 1 << 28  # a worker of an earlier version must not run it
     NEEDS_WORKER_8: Final = 1 << 29
@@ -91,6 +93,8 @@ def features_of(spec: JobSpec, *, encoded: bytes, version: int) -> int:
         found |= Feature.NEEDS_WORKER_10
     if spec.uses and version >= Since.WITHHELD_PORTS:
         found |= Feature.USES
+    if version >= Since.DEPENDENCIES and spec.call is not None and is_dependency(spec):
+        found |= Feature.DEPENDENCY
     if version < Since.EXACT_FEATURES:
         for pattern, bits in _VERSION_6_MATCHES:
             found |= bits if pattern in encoded else 0

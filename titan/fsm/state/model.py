@@ -19,6 +19,7 @@ from titan.api.states import AttemptRecord, JobState, Mark, RankRecord, RunState
 from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.calls import CallRecord
 from titan.fsm.state.channels import Channel, Notice, Trouble
+from titan.fsm.state.dependencies import Dependents
 from titan.fsm.state.features import UNKNOWN
 from titan.fsm.state.inputs import PendingScan, ReplacedCode, RunInputs
 from titan.fsm.state.objects import Garbage, ObjectStore
@@ -504,6 +505,10 @@ class State(msgspec.Struct, kw_only=True):
     ledgers: Annotated[dict[str, Ledger], Table(CUSTOM, BY_NAME)] = {}  # by pipeline
     # sub-runs to look at (`graph/subrun_links.py`)
     kin: Annotated[dict[RunId, SubrunLink], Table(ROWS, BY_RUN)] = {}
+    # by the run and job that they wait for (`jobs/dependencies.py`)
+    dependents: Annotated[dict[RunId, dict[JobId, Dependents]], Table(ROWS, HIDDEN)] = {}
+    # dependencies whose sources the leader has to read from the archive, oldest first
+    archived_inputs: Annotated[dict[tuple[RunId, JobId], None], Table(ROWS, HIDDEN)] = {}
     pools: Annotated[dict[str, Pool], Table(ROWS, SHARED)] = {}
     launches: Annotated[dict[str, Launch], Table(ROWS, SHARED)] = {}  # oldest first
     retention: Retention = Retention()

@@ -75,6 +75,7 @@ Runs:
   FAILED_STEP_FILES_MAX: Files that a failed step can leave; with more, a retry that replays it fails
   FAILED_STEP_EFFECTS_BYTES_MAX: Recorded changes of a step that has failed
   STEP_TEXT_BYTES_MAX: Step name, key and function
+  DEPENDENCIES_AT_ONCE: Dependencies between runs that the masters resolve in one step
   WAITS_MAX: Simultaneous waits reported per task
   SUSPENDED_MS_MAX: Suspension before a job resumes and waits again
   PROGRESS_NOTE_BYTES_MAX: Progress message
