@@ -205,6 +205,7 @@ HISTORY_RELATED_RUNS_MAX: Final = 20_000  # archived runs for the dates of one r
 HISTORY_LOADED_JOBS_MAX: Final = 250_000  # of archived runs that one answer holds in memory
 HISTORY_SEGMENT_RUNS: Final = 500  # top-level runs: a million runs are 2,000 records in the state
 HISTORY_SEGMENT_JOBS: Final = 5000  # which one entry removes from the state, or one larger run
+HISTORY_EXPIRING_RUNS_MAX: Final = 100_000  # successes of a pipeline deleted in a minute
 HISTORY_SEGMENT_BYTES: Final = 16 * MIB  # before compression; it is written from memory
 HISTORY_BLOCK_BYTES: Final = 128 * KIB  # decompressed to read one run
 FORGET_JOBS_PER_ENTRY: Final = 2000  # jobs forgotten at a time, or one run when it has more

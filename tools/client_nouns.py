@@ -115,7 +115,11 @@ _OWN_NAMES: Final[dict[str, dict[str, str]]] = {  # by flat method
     ),
     "rotate_authority": {"keep_s": "keep_old_for"},
     "_set_namespace_retention": {"keep_s": "for_", "history_s": "records_for"},
-    "_set_retention": {"keep_s": "for_", "history_s": "records_for"},
+    "_set_retention": {
+        "completed_s": "completed_for",
+        "keep_s": "for_",
+        "history_s": "records_for",
+    },
     "use_storage": {"secret": "secret_name"},
 }
 _SET_RETURNS: Final = {  # `set` reads back what it has written

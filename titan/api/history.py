@@ -97,7 +97,10 @@ class StageRestore(Command, frozen=True, kw_only=True, tag="archive.stage"):
 
 
 class RestoreRun(Command, frozen=True, kw_only=True, tag="archive.restore"):
-    """Move a top-level run and its sub-runs back into the state. `replace` has the other runs."""
+    """Move a top-level run and its sub-runs back into the state. `replace` has the other runs.
+
+    From version 11, `records` may continue with further top-level runs of the segment.
+    """
 
     rules = LEADER_ONLY
     growth = Growth.NONE

@@ -16,11 +16,12 @@ from titan.errors import UserError
 from titan.ids import RunId
 from titan.spec.byte_sizes import parse_size
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since8
+from titan.spec.versions import Since8, Since11
 
 
 def _describe(cmd: SetPipelineRetention, _: object) -> str:
     fields = {"runs": cmd.runs_max, "for ms": cmd.keep_ms, "bytes": cmd.bytes_max}
+    fields["completed for ms"] = cmd.completed_ms
     return ", ".join(f"{name} {value}" for name, value in fields.items() if value is not None)
 
 
@@ -34,6 +35,7 @@ class SetPipelineRetention(ClientCommand, frozen=True, kw_only=True, tag="retent
     runs_max: int | None = None
     keep_ms: int | None = None
     bytes_max: int | None = None
+    completed_ms: Since11[int | None] = None
 
 
 class ExpireRuns(Command, frozen=True, kw_only=True, tag="retention.expire"):
@@ -53,6 +55,7 @@ class PipelineRetention(msgspec.Struct, frozen=True, kw_only=True):
     runs_max: int = 0
     keep_ms: int = 0  # replaces the cluster's, so it can be longer
     bytes_max: int = 0
+    completed_ms: Since11[int] = 0  # a further age limit, for completed runs only
 
 
 class ListPipelineRetention(Query, frozen=True, kw_only=True, tag="retention.pipelines"):

@@ -22,6 +22,7 @@ from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import OBJECT_PROBE_S
 from titan.sdk.fleet import FleetApi
+from titan.spec.version_gates import Since
 from titan.wire.messages import BucketProbed, GetStorage, ProbeBucket, ReadDone
 
 
@@ -84,17 +85,26 @@ class StorageApi(FleetApi):
         runs: int | None = None,
         keep_s: float | None = None,
         size: int | str | None = None,
+        completed_s: float | None = None,
     ) -> None:
         """Limits the finished runs of a pipeline. None leaves a limit unchanged, and 0 removes it.
 
         - `runs`: how many of the newest runs to keep.
         - `keep_s`: seconds to keep a run, which may be longer than the cluster keeps others.
         - `size`: the total size of their files, in bytes or as a size such as `"50GB"`.
+        - `completed_s`: seconds after which completed runs are deleted, while the others stay.
         """
         keep_ms = None if keep_s is None else round(keep_s * 1000)
+        completed_ms = None if completed_s is None else round(completed_s * 1000)
+        if completed_ms is not None:
+            await self._need_version(Since.SUCCESS_RETENTION, what="a limit for completed runs")
         await self._write(
             SetPipelineRetention(
-                name=name, runs_max=runs, keep_ms=keep_ms, bytes_max=size_limit(size)
+                name=name,
+                runs_max=runs,
+                keep_ms=keep_ms,
+                bytes_max=size_limit(size),
+                completed_ms=completed_ms,
             )
         )
 
@@ -118,6 +128,7 @@ class StorageApi(FleetApi):
         pipeline: str = "",
         history_s: float | None = None,
         reset: bool = False,
+        completed_s: float | None = None,
     ) -> Retention | PipelineRetention:
         """Updates and returns the retention policy. Omitted settings are unchanged; 0 removes a limit.
 
@@ -128,8 +139,11 @@ class StorageApi(FleetApi):
         - `pipeline`: sets `runs`, `keep_s` and `size` for this pipeline alone.
         - `history_s`: how long to keep a run's record; `keep_s` and `size` then limit only its files.
         - `reset`: start from the default policy, in which no count deletes a run.
+        - `completed_s`: with `pipeline`, how long to keep its completed runs at most.
         """
         if not pipeline:
+            if completed_s is not None:
+                raise UserError("completed_for applies to one pipeline or task", hint="name it")
             self._refuse_in_namespace("these limits would delete runs", instead="pipeline='NAME'")
             return await self._limit_cluster(
                 runs=runs,
@@ -144,7 +158,9 @@ class StorageApi(FleetApi):
             raise UserError("records_for and reset apply to the cluster, not to one pipeline")
         if jobs is not None or files_s is not None:
             raise UserError("jobs and files_for apply to the cluster, not to one pipeline")
-        await self.set_pipeline_retention(pipeline, runs=runs, keep_s=keep_s, size=size)
+        await self.set_pipeline_retention(
+            pipeline, runs=runs, keep_s=keep_s, size=size, completed_s=completed_s
+        )
         return await self._get_retention(pipeline=pipeline)
 
     async def storage_locations(self) -> list[StorageLocation]:

@@ -398,14 +398,20 @@ class TitanClient(ClientBase):
         runs: int | None = None,
         keep_s: float | None = None,
         size: int | str | None = None,
+        completed_s: float | None = None,
     ) -> None:
         """Limits the finished runs of a pipeline. None leaves a limit unchanged, and 0 removes it.
 
         - `runs`: how many of the newest runs to keep.
         - `keep_s`: seconds to keep a run, which may be longer than the cluster keeps others.
         - `size`: the total size of their files, in bytes or as a size such as `"50GB"`.
+        - `completed_s`: seconds after which completed runs are deleted, while the others stay.
         """
-        self._call(self._there().set_pipeline_retention(name, runs=runs, keep_s=keep_s, size=size))
+        self._call(
+            self._there().set_pipeline_retention(
+                name, runs=runs, keep_s=keep_s, size=size, completed_s=completed_s
+            )
+        )
 
     def storage_locations(self) -> list[StorageLocation]:
         """Returns where blobs are stored: the masters, then each bucket."""

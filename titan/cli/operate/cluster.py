@@ -248,7 +248,7 @@ def retention() -> None:
 @click.pass_context
 def get_retention(ctx: click.Context, /, *, pipeline: str | None) -> None:
     """Show how long finished runs and files are kept."""
-    unset = dict.fromkeys(("runs", "jobs", "keep_s", "size", "files_s", "history_s"))
+    unset = dict.fromkeys(("runs", "jobs", "keep_s", "size", "files_s", "history_s", "completed_s"))
     ctx.invoke(set_retention, name="", pipeline=pipeline, reset=False, **unset)
 
 
@@ -262,6 +262,8 @@ def get_retention(ctx: click.Context, /, *, pipeline: str | None) -> None:
               help="How long to keep a run after it finishes.")  # fmt: skip
 @click.option("--records-for", "history_s", metavar="DURATION", callback=_seconds,
               help="How long to keep records; --for and --size then limit only files.")  # fmt: skip
+@click.option("--completed-for", "completed_s", metavar="DURATION", callback=_seconds,
+              help="With --pipeline: delete completed runs sooner than the others.")  # fmt: skip
 @click.option("--reset", is_flag=True, help="Start from the default policy.")
 @click.option("--size", metavar="SIZE",
               help="Maximum total size of the files of finished runs; 0 for no limit.")  # fmt: skip
@@ -273,6 +275,7 @@ def get_retention(ctx: click.Context, /, *, pipeline: str | None) -> None:
 def set_retention(
     *, runs: int | None, jobs: int | None, keep_s: float | None, size: str | None,
     files_s: float | None, pipeline: str | None, history_s: float | None, reset: bool, name: str,
+    completed_s: float | None,
 ) -> None:  # fmt: skip
     """Set retention for the finished runs and files of all namespaces, or of one.
 
@@ -287,7 +290,12 @@ def set_retention(
       titan cluster retention set --runs 1000 --jobs 100000 --for 7d
       titan cluster retention set research --runs 50000 --for 90d
       titan cluster retention set --pipeline train --runs 20 --size 500GB
+      titan cluster retention set --pipeline send_mail --completed-for 1d
     """
+    if pipeline is None and completed_s is not None:
+        raise UserError(
+            "--completed-for applies to one pipeline or task", hint="add --pipeline NAME"
+        )
     if pipeline is not None and {jobs, files_s} != {None}:
         raise UserError("--jobs and --files-for apply to the cluster, not to one pipeline")
     if pipeline is not None and (reset or history_s is not None):
@@ -299,7 +307,7 @@ def set_retention(
         and click.get_current_context().get_parameter_source("name") is ParameterSource.COMMANDLINE
     ):
         raise UserError("the namespace is empty", hint="leave it out for the whole cluster")
-    is_change = reset or {runs, jobs, keep_s, size, files_s, history_s} != {None}
+    is_change = reset or {runs, jobs, keep_s, size, files_s, history_s, completed_s} != {None}
     is_released = aliases.IMPLIED_KEY in click.get_current_context().meta
     if is_change and pipeline is None and not name:
         check_whole_cluster(
@@ -320,7 +328,9 @@ def set_retention(
         client: AsyncClient,
     ) -> tuple[Retention, list[PipelineRetention], list[NamespaceView]]:
         if is_change and pipeline is not None:
-            await client.set_pipeline_retention(pipeline, runs=runs, keep_s=keep_s, size=size)
+            await client.set_pipeline_retention(
+                pipeline, runs=runs, keep_s=keep_s, size=size, completed_s=completed_s
+            )
         elif is_change and name:
             await client._set_namespace_retention(
                 name,
@@ -411,6 +421,13 @@ def _check_bytes(size: str) -> None:
     output.say(f"warning: {text}", err=True)
 
 
+def _ages_of(own: PipelineRetention) -> str:
+    ages = [in_words(own.keep_ms)] if own.keep_ms else []
+    if own.completed_ms:
+        ages.append(f"{in_words(own.completed_ms)} if completed")
+    return ", ".join(ages) or "-"
+
+
 def _print(policy: Retention, pipelines: list[PipelineRetention], *, archived: int) -> None:
     counts = [
         *([] if policy.archives_runs else [f"the latest {policy.runs_max}"]),
@@ -434,7 +451,7 @@ def _print(policy: Retention, pipelines: list[PipelineRetention], *, archived: i
         (
             one.name,
             str(one.runs_max or "-"),
-            in_words(one.keep_ms) if one.keep_ms else "-",
+            _ages_of(one),
             format_size(one.bytes_max) if one.bytes_max else "-",
         )
         for one in pipelines

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import zlib
-from collections import defaultdict
-from collections.abc import Sequence
-from typing import cast
+from bisect import bisect_right, insort
+from collections import defaultdict, deque
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar, cast
 
 import msgspec
 
@@ -27,6 +28,8 @@ from titan.ids import RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
+
+K = TypeVar("K")
 
 
 def packed(records: Sequence[Record]) -> bytes:
@@ -85,27 +88,53 @@ def stage_restore(state: State, cmd: StageRestore, at: Stamp) -> Outcome:
 
 @handles(RestoreRun)
 def restore_run(state: State, cmd: RestoreRun, at: Stamp) -> Outcome:
-    """Restore an archived run to its old position among the runs."""
+    """Restore archived runs to their old positions among the runs."""
     try:
-        family = _unpacked(
+        restored = _unpacked(
             b"".join([*list(state.restore_parts.values())[: cmd.parts], cmd.records])
         )
     except (zlib.error, msgspec.MsgspecError, ValueError):
         return Rejected("invalid", "the records of the run are damaged")
-    if refusal := segments.why_not_replaced(state, cmd.replace) or _why_not(state, cmd, family):
+    is_batch = state.version >= Since.BATCH_RESTORES
+    families = _families(restored) if is_batch and restored else [restored]
+    refusals = (_why_not(state, cmd, family) for family in families)
+    if refusal := (
+        segments.why_not_replaced(state, cmd.replace)
+        or next(filter(None, refusals), None)
+        or _why_no_room(state, restored)
+    ):
         return refusal
-    turn, root = Turn(state, at), family[0].run
-    root.replaced_by = root.replaced_by or cmd.replaced_by
-    for rows in family:
-        _take(state, rows)
-        if rows.run is not root:
-            state.families.setdefault(root.id, {})[rows.run.id] = None
-        retention.run_is_over(turn, rows.run)
-    _reopen_budgets(state, [rows.run for rows in family])
+    turn, first = Turn(state, at), restored[0].run
+    first.replaced_by = first.replaced_by or cmd.replaced_by
+    for family in families:
+        root = family[0].run
+        for rows in family:
+            _take(state, rows)
+            if rows.run is not root:
+                state.families.setdefault(root.id, {})[rows.run.id] = None
+            elif is_batch:
+                retention.shelve_unordered(state, root)
+            if not is_batch:
+                _sort_dead_letters(state, rows.run)
+                retention.run_is_over(turn, rows.run)
+        _reopen_budgets(state, [rows.run for rows in family])
     state.restore_parts = {}
-    _put_in_order(state, since_ms=root.created_ms)
+    if is_batch:
+        _merge_runs(turn, [rows.run for rows in restored])
+    else:
+        _put_in_order(state, since_ms=first.created_ms)
     segments.replace_with_remainders(turn, cmd.replace)
     return turn.done()
+
+
+def _families(restored: list[Rows]) -> list[list[Rows]]:
+    """Split the runs, in which each top-level run precedes its sub-runs."""
+    families: list[list[Rows]] = []
+    for rows in restored:
+        if not families or rows.run.root != families[-1][0].run.id:
+            families.append([])
+        families[-1].append(rows)
+    return families
 
 
 def _why_not(state: State, cmd: RestoreRun, family: list[Rows]) -> Rejected | None:
@@ -118,7 +147,11 @@ def _why_not(state: State, cmd: RestoreRun, family: list[Rows]) -> Rejected | No
         return Rejected("archived", "another run has its id")
     if why := why_not_restored(state, [rows.run for rows in family], is_revision=cmd.is_revision):
         return Rejected("archived", why)
-    size = sum(log_packs.size_of(log) for one in family for log in one.logs.values())
+    return None
+
+
+def _why_no_room(state: State, restored: list[Rows]) -> Rejected | None:
+    size = sum(log_packs.size_of(log) for one in restored for log in one.logs.values())
     if state.log_tail_bytes + size > limits.LOG_TAIL_BYTES_MAX:
         return Rejected("archived", "the masters have no room for its logs at the moment")
     return None
@@ -138,6 +171,46 @@ def _take(state: State, rows: Rows) -> None:
         state.history_bytes += rows.revisions.size
     blob_refs.hold(state, segments.files_of(state, run))
     log_packs.take_back(state, run.id, logs=rows.logs, packs=rows.packs)
+
+
+def _merge_runs(turn: Turn, restored: list[Run]) -> None:
+    """Move runs from the ends of the ordered tables to their places, without sorting the others."""
+    state, runs = turn.state, cast("dict[RunId, Run]", read_only(turn.state.runs))
+    moved = _merge(runs, count=len(restored), key=lambda name: segments.key_of(runs[name]))
+    for key in dict.fromkeys(key for run in restored for key in lookups.keys_of(run)):
+        named = state.named_runs[key]
+        _move_to_end(named, list(filter(named.__contains__, moved)))
+    roots = sum(run.id in state.over for run in restored)
+    _merge(state.over, count=roots, key=lambda name: runs[name].ended_ms)
+    if letters := {(run.id, job.id): None for run in restored for job in dead_jobs(run)}:
+        state.dead.update(letters)
+        _merge(
+            state.dead, count=len(letters), key=lambda dead: runs[dead[0]].jobs[dead[1]].ended_ms
+        )
+    for run in restored:
+        retention.run_is_over(turn, run)
+
+
+def _merge(table: dict[K, Any], *, count: int, key: Callable[[K], Any]) -> list[K]:
+    """Merge the last `count` rows into the sorted ones before them, and return the keys that moved."""
+    names = list(table)
+    new = sorted(names[-count:], key=key)
+    moved = names[bisect_right(names, key(new[0]), hi=len(names) - count, key=key) : -count]
+    for name in new:
+        insort(moved, name, key=key)
+    _move_to_end(table, moved)
+    return moved
+
+
+def _move_to_end(table: dict[K, Any], names: list[K]) -> None:
+    # A backlog may be among them, so this runs no Python code for each row.
+    deque(map(table.__setitem__, names, map(table.pop, names)), maxlen=0)
+
+
+# Up to version 10, each restore sorts the tables anew.
+
+
+def _sort_dead_letters(state: State, run: Run) -> None:
     if dead := dead_jobs(run):
         runs = read_only(state.runs)
         letters = [*((run.id, job.id) for job in dead), *state.dead]

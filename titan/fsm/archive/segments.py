@@ -2,6 +2,8 @@
 
 One command removes the runs and records their segment, so a run is always in exactly one of the two. The
 record holds a reference to the segment's blob, and to the runs' files until those expire.
+
+Every change replaces the table. Readers can therefore keep it, and detect a change by its identity.
 """
 
 from __future__ import annotations
@@ -212,7 +214,7 @@ def expire_files(state: State, cmd: ExpireFiles, at: Stamp) -> Outcome:
                 blob_refs.release(turn, files.held)
                 cut = cuts.of_files(cmd.limit, group=name, ended_ms=files.ended_ms)
                 cuts.note(state, segment.namespace, cut)
-        state.segments[cmd.segment] = replace(segment, files=left)
+        state.segments = state.segments | {cmd.segment: replace(segment, files=left)}
         if not cmd.spares_cache:
             cached_results.drop_copies(
                 turn, lambda copy: copy.segment == cmd.segment and copy.group in cmd.pipelines
@@ -229,5 +231,5 @@ def _why_not_new(state: State, digests: list[Digest]) -> Rejected | None:
 
 
 def _add(state: State, segment: Segment) -> None:
-    state.segments[segment.digest] = segment
+    state.segments = state.segments | {segment.digest: segment}
     blob_refs.hold(state, blob_refs.of_segment(segment))

@@ -28,6 +28,7 @@ from titan.api.retention import (
     SetNamespaceRetention,
     SetPipelineRetention,
 )
+from titan.api.states import RunState
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.files import artifacts, blob_refs, checkpoints, log_packs
@@ -65,6 +66,7 @@ _BOUNDS = {
     "runs_max": (0, FINISHED_RUNS_CAP),
     "jobs_max": (0, FINISHED_JOBS_MAX),
     "keep_ms": (0, DURATION_MS_MAX),
+    "completed_ms": (0, DURATION_MS_MAX),
     "lease_ms": (BLOB_LEASE_MS_MIN, DURATION_MS_MAX),
     "bytes_max": (0, STORAGE_BYTES_MAX),
     "history_ms": (0, DURATION_MS_MAX),
@@ -264,6 +266,12 @@ def pipeline_of(run: Run) -> str:
     return qualified(run.namespace, run.pipeline or run.name)
 
 
+def success_age_ms(state: State, run: Run) -> int:
+    """Return the age at which the run is deleted because it has completed, or 0."""
+    own = state.pipeline_retention.get(pipeline_of(run))
+    return own.completed_ms if own is not None and run.state is RunState.COMPLETED else 0
+
+
 def kept_longer(state: State) -> dict[str, None]:
     """Return the pipelines and namespaces whose runs do not expire by the cluster's age limit."""
     rules, policy = state.pipeline_retention.items(), state.retention
@@ -298,6 +306,11 @@ def run_is_over(turn: Turn, run: Run) -> None:
         _put_in_order(state, run)
     signals.run_is_over(state, run.id)
     _look_again(turn, by_ms=run.ended_ms + state.retention.keep_ms)
+
+
+def shelve_unordered(state: State, run: Run) -> None:
+    """Append a top-level run to `State.over`. The caller restores the order."""
+    _shelve(state, run, state.over)
 
 
 def _shelve(state: State, run: Run, shelf: dict[RunId, int]) -> bool:
@@ -416,6 +429,7 @@ def remove_segment(
     turn: Turn, segment: Segment, *, why: Sequence[HistoryCut], remainders: Sequence[Remainder] = ()
 ) -> None:
     """Delete a segment's runs, except those that are in a remainder or in memory by now."""
+    turn.state.segments = turn.state.segments.copy()  # Readers keep the old table.
     del turn.state.segments[segment.digest]
     for cut in why:
         cuts.note(turn.state, segment.namespace, cut)

@@ -52,7 +52,7 @@ def index_services(state: State, run: Run) -> None:
         known[name] = known.pop(name, None)
 
 
-def _keys(run: Run) -> list[tuple[str, str, str]]:
+def keys_of(run: Run) -> list[tuple[str, str, str]]:
     keys = [(run.namespace, run.name, "")]
     if run.date:
         keys.append((run.namespace, run.name, run.date))
@@ -63,13 +63,13 @@ def _keys(run: Run) -> list[tuple[str, str, str]]:
 
 def remember_run(index: NamedRuns, run: Run) -> None:
     """Index a run that has been put at the end of its table."""
-    for key in _keys(run):
+    for key in keys_of(run):
         index.setdefault(key, {})[run.id] = None
 
 
 def forget_run(index: NamedRuns, run: Run) -> None:
     """Remove a run from the index."""
-    for key in _keys(run):
+    for key in keys_of(run):
         del index[key][run.id]
         if not index[key]:
             del index[key]

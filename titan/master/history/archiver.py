@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from functools import reduce
 from typing import NamedTuple
@@ -14,11 +14,12 @@ from titan import limits
 from titan.api.cluster import Retention
 from titan.api.history import ExpireFiles, ExpireResults, Segment
 from titan.api.retention import HistoryCut, PipelineRetention
+from titan.api.states import RunState
 from titan.errors import Conflict, TitanError
 from titan.fsm.activity.attention import open_failures
 from titan.fsm.archive.segments import family_of
 from titan.fsm.jobs.cuts import of_run, of_segment, with_cut
-from titan.fsm.jobs.retention import ages_in, has_own_ages, kept_longer, pipeline_of
+from titan.fsm.jobs.retention import ages_in, has_own_ages, kept_longer, pipeline_of, success_age_ms
 from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
 from titan.master.history import index
@@ -64,21 +65,42 @@ def _late_ms(keep_ms: float) -> float:
     return keep_ms + min(slack_ms, limits.HISTORY_SLACK_MS)
 
 
-def due_runs(state: State, *, now_ms: int) -> Iterator[Run | None]:
-    """The top-level runs that are to leave memory, oldest first, and None between steps.
+def _surplus_calls(state: State, *, most: int) -> Generator[None, None, dict[RunId, Run]]:
+    """Choose among the detached calls that fill more than half of the limit, yielding between steps.
 
+    Failures and other calls share that half: the kind with more calls loses its oldest.
+    """
+    kinds = deque[Run](), deque[Run]()
+    for at, name in enumerate(list(state.over) if most > 0 else ()):
+        if at % limits.RUNS_PER_TURN == 0:
+            yield None
+        if name in state.over and (run := state.runs[name]).is_detached:
+            kinds[run.state is RunState.FAILED].append(run)
+    count = min(most, sum(map(len, kinds)) - limits.FINISHED_RUNS_MAX // 2)
+    return {run.id: run for run in (max(kinds, key=len).popleft() for _ in range(count))}
+
+
+def due_runs(state: State, *, now_ms: int) -> Iterator[Run | None]:
+    """The top-level runs that are to leave memory, and None between steps.
+
+    Surplus calls go first, so that a busy task displaces no pipeline. The others go oldest first.
     Runs that only serve from memory stay for `keep_ms`: service revisions, and failures that need
     attention. With the runs that their pipeline keeps longer, they may fill half of the limits.
     Beyond that, the kind with the most runs loses its oldest.
     """
     policy, longer, (runs, jobs) = state.retention, kept_longer(state), _excess(state)
-    failed = {run.id for each in open_failures(state, now_ms=now_ms) for run in each}
+    calls = yield from _surplus_calls(state, most=runs)
+    for call in calls.values():
+        if family_of(state, call.id):
+            runs, jobs = runs - 1, jobs - jobs_in(state, call.id)
+            yield call
+    failed: set[RunId] | None = None
     spared, spared_jobs = defaultdict[str, deque[tuple[Run, int]]](deque), 0
     least_ms = _least_old_ms(state) if now_ms >= policy.grace_until_ms else math.inf
     for at, name in enumerate(list(state.over)):
         if at % _STEP == 0:
             yield None
-        if (family := family_of(state, name)) is None:
+        if name in calls or (family := family_of(state, name)) is None:
             continue
         run, size = family[0], jobs_in(state, name)
         is_old = now_ms - run.ended_ms >= max(least_ms, _old_ms(state, run.namespace))
@@ -86,7 +108,10 @@ def due_runs(state: State, *, now_ms: int) -> Iterator[Run | None]:
             if now_ms - run.ended_ms < least_ms:
                 return
             continue
-        kind = "" if is_old else "revision" if run.rollout else "failure" * (name in failed)
+        if failed is None:
+            failed = {one.id for each in open_failures(state, now_ms=now_ms) for one in each}
+        failure = "failed call" if run.is_detached else "failure"
+        kind = "" if is_old else "revision" if run.rollout else failure * (name in failed)
         if kind := kind or "longer" * (pipeline_of(run) in longer):
             spared[kind].append((run, size))
             spared_jobs += size
@@ -102,23 +127,33 @@ def due_runs(state: State, *, now_ms: int) -> Iterator[Run | None]:
         yield run
 
 
+class _Shelf(NamedTuple):
+    """What the runs of a segment have in common, so that they expire or are repaired together."""
+
+    namespace: str
+    success_age_ms: int
+    has_failed_calls: bool
+
+
 def batches(state: State, due: list[Run], *, now_ms: int, may_wait: bool) -> list[list[RunId]]:
     """The runs of each segment to write now. The others wait, so that segments are few and large."""
-    waiting: defaultdict[str, list[Run]] = defaultdict(list)
-    jobs, found = Counter[str](), []
+    waiting: defaultdict[_Shelf, list[Run]] = defaultdict(list)
+    jobs, found = Counter[_Shelf](), []
     for run in (run for run in due if run.id in state.over):
-        waiting[run.namespace].append(run)
-        jobs[run.namespace] += jobs_in(state, run.id)
-        if _is_a_batch(len(waiting[run.namespace]), jobs[run.namespace]):
-            found.append(waiting.pop(run.namespace))
-            del jobs[run.namespace]
-    for name in sorted(waiting, key=jobs.__getitem__, reverse=True):
-        keep_ms = ages_in(state, name).keep_ms
+        is_failed_call = run.is_detached and run.state is RunState.FAILED
+        shelf = _Shelf(run.namespace, success_age_ms(state, run), is_failed_call)
+        waiting[shelf].append(run)
+        jobs[shelf] += jobs_in(state, run.id)
+        if _is_a_batch(len(waiting[shelf]), jobs[shelf]):
+            found.append(waiting.pop(shelf))
+            del jobs[shelf]
+    for shelf in sorted(waiting, key=jobs.__getitem__, reverse=True):
+        keep_ms = ages_in(state, shelf.namespace).keep_ms
         late_ms = now_ms - (_late_ms(keep_ms) if may_wait else keep_ms)
         is_much = _is_a_batch(sum(map(len, waiting.values())), jobs.total(), times=2)
-        if is_much or waiting[name][0].ended_ms <= late_ms:
-            found.append(waiting.pop(name))
-            del jobs[name]
+        if is_much or min(run.ended_ms for run in waiting[shelf]) <= late_ms:
+            found.append(waiting.pop(shelf))
+            del jobs[shelf]
     return [[run.id for run in runs] for runs in found]
 
 
@@ -279,6 +314,12 @@ class Limits:
         if own.runs_max:
             room = max(0, own.runs_max - self.by_pipeline[own.name])
             yield from ((one, "pipeline.runs") for one in found.families(where)[room:])
+        if own.completed_ms:
+            name, until_ms = plain(own.name), self.now_ms - own.completed_ms
+            for digest in found.oldest_successes(namespace_of(own.name), name, until_ms=until_ms):
+                successes = found.families(index.successes_in(digest, name))
+                old = self._too_old(successes, keep_ms=own.completed_ms)
+                yield from ((family, "pipeline.age") for family in old)
         for segment in self.segments if own.keep_ms else ():
             is_own = segment.namespace == namespace_of(own.name)
             if is_own and self._is_due(segment.first_ms, segment.first_ms, keep_ms=own.keep_ms):

@@ -14,13 +14,14 @@ import shutil
 import sqlite3
 import zlib
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from titan import limits
 from titan.api.activity import SearchRuns
 from titan.api.history import Segment
 from titan.api.names import SHORT_ID_CHARS
@@ -38,7 +39,7 @@ from titan.master.history.summaries import ANY, COLUMN, LABEL, MARK, OTHER, TEXT
 from titan.spec.dates import ranges_of
 from titan.spec.shown_values import as_text, masked, shortened
 
-_VERSION: Final = 5  # an index of another version is rebuilt
+_VERSION: Final = 6  # an index of another version is rebuilt
 _SCHEMA: Final = f"""
 CREATE TABLE segments (segment INTEGER PRIMARY KEY, digest TEXT UNIQUE, sample BLOB);
 CREATE TABLE runs (
@@ -58,12 +59,14 @@ CREATE INDEX by_name ON runs (namespace, name, created_ms, seq, state, segment, 
 CREATE INDEX by_agent ON runs (agent, namespace, created_ms, segment) WHERE agent != '';
 CREATE INDEX by_date ON runs (namespace, name, date, from_ms, to_ms) WHERE date != '';
 CREATE INDEX by_root ON runs (root) WHERE root != id;
+CREATE INDEX by_success ON runs (namespace, name, ended_ms) WHERE state = 'COMPLETED' AND root = id;
 CREATE INDEX by_value ON tags (value);
 CREATE INDEX by_label ON tags (key) WHERE kind = 0;
 {summaries.SCHEMA}
 PRAGMA user_version = {_VERSION};
 """
 DEAD, TOLERANT, SERVICE = "has dead jobs", "has tolerated failures", "revision of "
+_DIGEST: Final = "SELECT digest FROM segments WHERE segments.segment = runs.segment"
 _INT_MAX: Final = 2**63 - 1
 _ALL_DAY: Final = (-_INT_MAX, _INT_MAX)
 
@@ -133,6 +136,7 @@ class Index:
         self._opened: CheckedFile | None = None
         self._numbers: dict[Digest, int] = {}
         self._hidden = ""
+        self._limited: tuple[object, set[Digest]] | None = None  # the last `limit_to`
         self._sifted: tuple[Sieve, list[Part]] | None = None  # a page and its total share it
 
     @property
@@ -167,6 +171,7 @@ class Index:
     def close(self) -> None:
         """The next use opens it again."""
         file, self._opened, self._numbers = self._opened, None, {}
+        self._limited = None
         if file is not None:
             with contextlib.suppress(sqlite3.Error):
                 file.close()
@@ -204,7 +209,7 @@ class Index:
             db.executemany("INSERT INTO heads VALUES (?, ?)", heads)
             db.executemany("INSERT INTO tags VALUES (?, ?, ?, ?)", tags)
             summaries.add(db, number)
-        self._numbers[digest] = number
+        self._numbers[digest], self._limited = number, None
 
     def remove(self, digest: Digest) -> None:
         """All runs of a segment."""
@@ -216,14 +221,18 @@ class Index:
                 db.execute(f"DELETE FROM {table} WHERE n IN ({own})", number)
             db.execute("DELETE FROM segments WHERE segment = ?", number)
         self._numbers.pop(digest, None)
+        self._limited = None
 
     # --- queries ------------------------------------------------------------------------------
 
-    def limit_to(self, segments: Iterable[Digest]) -> set[Digest]:
-        """The following queries see only these. Returns those of them that it lacks."""
-        known, wanted, self._sifted = self.segments(), set(segments), None
-        self._hidden = ", ".join(str(self._numbers[one]) for one in known - wanted)
-        return wanted - known
+    def limit_to(self, segments: Mapping[Digest, Segment]) -> set[Digest]:
+        """The following queries see only these, which must not change. Returns those that it lacks."""
+        self._sifted = None
+        if self._limited is None or self._limited[0] is not segments:
+            known = self.segments()
+            self._hidden = ", ".join(str(self._numbers[one]) for one in known.difference(segments))
+            self._limited = segments, segments.keys() - known
+        return self._limited[1]
 
     def _select(self, columns: str, where: Where, rest: str = "") -> list[Any]:
         sql = f"SELECT {columns} FROM runs WHERE {where.sql} AND +segment NOT IN ({self._hidden})"
@@ -319,12 +328,21 @@ class Index:
 
     def families(self, where: Where) -> list[Family]:
         """Those that match, the last to end first."""
-        digests = {number: digest for digest, number in self._numbers.items()}
         member = "json_array(name, max(ended_ms, created_ms, coalesce(last_ms, 0)))"
         others = f"group_concat(CASE WHEN id != root OR name != pipeline THEN {member} END)"
-        columns = f"segment, root, count(*), namespace, pipeline, ended_ms, sum(jobs), {others}"
-        rows = self._select(columns, where, "GROUP BY 1, 2 ORDER BY 6 DESC, 2 DESC")
-        return [Family(digests[segment], *rest) for segment, *rest in rows]
+        columns = f"({_DIGEST}), root, count(*), namespace, pipeline, ended_ms, sum(jobs), {others}"
+        rows = self._select(columns, where, "GROUP BY segment, 2 ORDER BY 6 DESC, 2 DESC")
+        return [Family(*row) for row in rows]
+
+    def oldest_successes(self, namespace: str, name: str, *, until_ms: int) -> list[Digest]:
+        """Return the segments with the first top-level runs of a name that had completed by then."""
+        rows = (
+            "SELECT segment FROM runs INDEXED BY by_success WHERE state = 'COMPLETED' AND root = id "
+            "AND namespace = ? AND name = ? AND ended_ms <= ? ORDER BY ended_ms LIMIT ?"
+        )
+        values = namespace, name, until_ms, limits.HISTORY_EXPIRING_RUNS_MAX
+        found = summaries.at_once(self.db, "digest", f"segments WHERE segment IN ({rows})", values)
+        return [digest for (digest,) in found]
 
 
 def _bounded(number: int) -> int:
@@ -435,13 +453,20 @@ def rivals_of(run: Run) -> Where:
 def with_files(segments: Iterable[Segment]) -> Where:
     """The runs whose files have not expired."""
     parts = json.dumps([one.digest + name for one in segments for name in one.files])
-    digest = "SELECT digest FROM segments WHERE segments.segment = runs.segment"
-    return Where(f"({digest}) || pipeline IN (SELECT value FROM json_each(?))", (parts,))
+    return Where(f"({_DIGEST}) || pipeline IN (SELECT value FROM json_each(?))", (parts,))
 
 
 def of_segment(digest: Digest) -> Where:
     """The runs of a segment."""
     return Where("segment = (SELECT segment FROM segments WHERE digest = ?)", (digest,))
+
+
+def successes_in(digest: Digest, name: str) -> Where:
+    """The completed top-level runs of a name in a segment, with their sub-runs."""
+    roots = of_segment(digest) & Where("root = id AND +state = 'COMPLETED' AND +name = ?", (name,))
+    return of_segment(digest) & Where(
+        f"+root IN (SELECT id FROM runs WHERE {roots.sql})", roots.values
+    )
 
 
 def abbreviated(namespace: str, text: str) -> Where:

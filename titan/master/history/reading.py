@@ -35,6 +35,7 @@ from titan.api.budgets import GetAgentRun, ListAgentRuns
 from titan.api.calls import GetCall
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.files import GetOutputs
+from titan.api.history import Segment
 from titan.api.jobs import GetJob, GetOutput
 from titan.api.mutations import CountDead, ListDead
 from titan.api.names import MatchName
@@ -64,7 +65,7 @@ from titan.fsm.queries.repairs import latest_version, may_match, runs_for_plan, 
 from titan.fsm.queries.views import NEEDED_RUNS, SCANS, listed_runs, read, run_view, worker_view
 from titan.fsm.rules.durations import is_good
 from titan.fsm.state.model import Run, State
-from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
+from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId, strip_v1_prefix
 from titan.master.history import audit, deleted, index
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
@@ -131,8 +132,7 @@ class Reading:
     @property
     def has_archive(self) -> bool:
         """Whether the namespace has a segment."""
-        segments = self._store.replica.state.segments
-        return any(one.namespace == self.namespace for one in segments.values())
+        return self._store.has_archive(self.namespace)
 
     def archived(self, run: str) -> Archived | None:
         """The run, if `include` has loaded it."""
@@ -294,20 +294,21 @@ class Reading:
         select(self.state, [])  # refuses invalid filters
         # A run that enters or leaves the archive meanwhile would be counted twice, or not at all.
         for size in (limits.RUNS_PER_TURN, limits.RUNS_PER_TURN, sys.maxsize):
-            segments, found = self._segments(), list[Run]()
+            segments, found = replica.state.segments, list[Run]()
             async for part in in_slices(copy_of(newest_first(replica.state)), size=size):
                 if own := [run for run in part if run.namespace == self.namespace]:
                     found += select(seen_from(replica.state, self.namespace), own)
                 if len(found) >= enough and part[-1].created_ms < found[enough - 1].created_ms:
                     break
-            if segments == self._segments():
+            if self._has_same_archive(segments):
                 break
             await self._store.catch_up(self.namespace)
         return found
 
-    def _segments(self) -> list[str]:
-        segments = self._store.replica.state.segments
-        return [key for key, segment in segments.items() if segment.namespace == self.namespace]
+    def _has_same_archive(self, before: dict[Digest, Segment]) -> bool:
+        now = self._store.replica.state.segments
+        changed = () if now is before else now.keys() ^ before.keys()
+        return all((now.get(key) or before[key]).namespace != self.namespace for key in changed)
 
     async def _deadlocks(self, _query: ListDeadlocks) -> list[DeadlockView]:
         runs = await self._search_memory(_where(attrgetter("suspended")))

@@ -23,6 +23,7 @@ from titan.fsm.jobs.retention import (
     keeps_records,
     kept_longer,
     pipeline_of,
+    success_age_ms,
 )
 from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
@@ -258,6 +259,8 @@ def _own_limit(state: State, run: Run, *, newer: int, now_ms: int) -> str:
         return "pipeline.runs"
     if now_ms < state.retention.grace_until_ms:
         return ""
+    if own is not None and 0 < success_age_ms(state, run) <= age_ms:
+        return "pipeline.age"
     if own is not None and own.keep_ms:
         return "pipeline.age" * (own.keep_ms <= age_ms)
     is_own = has_own_ages(state, run.namespace)

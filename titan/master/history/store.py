@@ -13,6 +13,8 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from functools import partial
+from itertools import islice
+from operator import attrgetter
 from pathlib import Path
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -54,6 +56,14 @@ class Seen(NamedTuple, Generic[T]):
     gap: str
 
 
+class _Survey(NamedTuple):
+    """What one pass over a table of segments has found. The state replaces that table to change it."""
+
+    segments: Mapping[Digest, Segment]
+    namespaces: set[str]
+    unindexed: set[Digest]
+
+
 class SegmentStore:
     """`run` is a side task of the master."""
 
@@ -72,6 +82,7 @@ class SegmentStore:
         self._turn = asyncio.Lock()  # first come, first served
         self._thread = threading.Lock()  # a cancelled caller leaves its thread running
         self._indexed: set[Digest] = set()
+        self._surveyed: _Survey | None = None
         self._is_open = False
         self._unreadable: dict[Digest, str] = {}
         self._broken = ""  # why the index cannot be used
@@ -115,9 +126,20 @@ class SegmentStore:
                     await self._advanced.wait()
 
     def _lacking(self, namespace: str | None) -> Iterator[Digest]:
+        known, _, unindexed = self._survey()
+        new = (digest for digest in unindexed if digest not in self._unreadable)
+        return (digest for digest in new if namespace in (None, known[digest].namespace))
+
+    def has_archive(self, namespace: str) -> bool:
+        """Return whether the namespace has a segment."""
+        return namespace in self._survey().namespaces
+
+    def _survey(self) -> _Survey:
         known = self.replica.state.segments
-        new = known.keys() - self._indexed - self._unreadable.keys()
-        return (one for one in new if namespace in (None, known[one].namespace))
+        if self._surveyed is None or self._surveyed.segments is not known:
+            namespaces = set(map(attrgetter("namespace"), known.values()))
+            self._surveyed = _Survey(known, namespaces, known.keys() - self._indexed)
+        return self._surveyed
 
     async def ask(
         self, work: Callable[[Index], T], *, namespace: str | Set[str] | None, empty: T
@@ -126,7 +148,7 @@ class SegmentStore:
 
         It takes its turn before it first waits: no later change of the state reaches the index earlier.
         """
-        known, until_s = dict(self.replica.state.segments), time.monotonic() + limits.HISTORY_WAIT_S
+        known, until_s = self.replica.state.segments, time.monotonic() + limits.HISTORY_WAIT_S
 
         def query(index: Index) -> tuple[set[Digest], T] | None:
             return (index.limit_to(known), work(index)) if index.verify(until_s=until_s) else None
@@ -167,7 +189,7 @@ class SegmentStore:
             try:
                 return await asyncio.to_thread(locked)
             except (*DAMAGED, OSError) as error:
-                self._indexed, self._is_open = set(), False
+                self._indexed, self._is_open, self._surveyed = set(), False, None
                 self._wanted.set()
                 log.warning("the history index failed and is reopened or rebuilt: %s", error)
                 raise Unavailable(f"this master's index of it has failed: {error}") from None
@@ -290,19 +312,25 @@ class SegmentStore:
     async def _follow(self, *, retries: bool) -> None:
         if not self._is_open:
             self._indexed, self._is_open = await self._call(Index.segments), True
-        known = self.replica.state.segments
+            self._surveyed = None
+        known, _, unindexed = self._survey()
         self._unreadable = {
             one: why for one, why in self._unreadable.items() if self._is_named(one)
         }
-        for digest in reversed(list(known)):
+        due = unindexed | self._unreadable.keys()
+        for digest in list(islice(filter(due.__contains__, reversed(known)), len(due))):
             if retries if digest in self._unreadable else digest not in self._indexed:
                 await self._add(digest)
                 self._tell()
         if not self._is_current():  # the entries still to be applied may add the others again
             return
-        for digest in sorted(self._indexed - self.replica.state.segments.keys()):
+        known, _, unindexed = self._survey()
+        has_others = len(self._indexed) + len(unindexed) > len(known)
+        for digest in sorted(self._indexed.difference(known)) if has_others else ():
             await self._call(partial(Index.remove, digest=digest))
             self._indexed.discard(digest)
+            if digest in self.replica.state.segments:  # The same runs were archived again.
+                self._surveyed = None
 
     async def _add(self, digest: Digest) -> None:
         state = self.replica.state
@@ -318,6 +346,7 @@ class SegmentStore:
             return
         await self._call(lambda index: index.add(digest, segment.namespace, entries))
         self._indexed.add(digest)
+        self._survey().unindexed.discard(digest)
         self._unreadable.pop(digest, None)
 
 

@@ -156,12 +156,24 @@ def divided(
 
 
 def _taken_out(
-    old: Segment, data: bytes, *, root: RunId
-) -> tuple[list[tuple[Remainder, bytes]], bytes]:
-    """The segment without a family, and the records of that."""
-    own = (records for _, head, records in segments.read_all(data) if head.root == root)
-    rest = divided(old, data, side_of=lambda head: None if head.root == root else 0)
-    return rest, restoring.packed([record for records in own for record in records])
+    old: Segment, data: bytes, *, root: RunId, beside: Container[RunId]
+) -> tuple[list[tuple[Remainder, bytes]], bytes, set[RunId]]:
+    """Return the segment without some families, their records, and their top-level runs.
+
+    Of the runs `beside` the first, it leaves those that need checks of their own.
+    """
+    runs = list(segments.read_all(data))
+    roots = {head.root for _, head, _ in runs if head.root in beside and head.group in old.files}
+    roots -= {head.root for _, head, _ in runs if not _can_accompany(head.outline)}
+    roots.add(root)
+    rest = [(head, (bytes(entry.head), own)) for entry, head, own in runs if head.root not in roots]
+    runs.sort(key=lambda run: run[1].root != root)
+    records = [record for _, head, own in runs if head.root in roots for record in own]
+    return [_remainder(old, rest)] if rest else [], restoring.packed(records), roots
+
+
+def _can_accompany(run: Run) -> bool:
+    return not (run.date or run.agent_run_id or run.budgets or run.services or run.rollout)
 
 
 def _remainder(old: Segment, runs: list[tuple[Head, _Encoded]]) -> tuple[Remainder, bytes]:
@@ -196,6 +208,14 @@ def _bits(held: Sequence[Digest], needed: set[Digest]) -> bytes:
     for at, digest in enumerate(held):
         bits[at // 8] |= (digest in needed) << at % 8
     return bytes(bits)
+
+
+async def _archived_replacement(reading: Reading, root: RunId) -> RunId:
+    await reading.include(root)
+    await reading.include_rivals(root)
+    state = reading.whole
+    by = replacements(state, [state.runs[root]]).get(root, RunId(""))
+    return by if reading.archived(by) else RunId("")
 
 
 @dataclass(eq=False)
@@ -290,8 +310,16 @@ class SegmentWriter:
         if not is_live and (why := await self.restore(run, namespace=namespace)):
             raise Conflict(f"run {run} cannot leave the archive: {why}", reason="archived")
 
-    async def restore(self, run: RunId, *, namespace: str, is_revision: bool = False) -> str:
-        """Move an archived run back into memory with its family, or say why it cannot."""
+    async def restore(
+        self, run: RunId, *, namespace: str, is_revision: bool = False, beside: Sequence[RunId] = ()
+    ) -> str:
+        """Move an archived run back into memory with its family, or say why it cannot.
+
+        Runs `beside` it that share its segment return too if they can, so that it is rewritten once.
+        """
+        state = self.store.replica.state
+        beside = beside if state.version >= Since.BATCH_RESTORES else ()
+        others = {name for name in beside if name not in state.runs}
         async with self._rewriting:
             reading = Reading(self.store, namespace)
             if (one := await reading.find(run)) is None:
@@ -304,26 +332,25 @@ class SegmentWriter:
                 return "it is being deleted"
             if not one.has_files:
                 return "its files have expired"
-            parts, records = await self.store.read(old.digest, partial(_taken_out, old, root=root))
+            take_out = partial(_taken_out, old, root=root, beside=others)
+            parts, records, roots = await self.store.read(old.digest, take_out)
             most = limits.ENTRY_BYTES_MAX * 3 // 4
             *staged, last = (records[at : at + most] for at in range(0, len(records), most))
             if staged and self.store.replica.state.version < Since.RESTORED_RUNS:
                 return f"its compressed records exceed {most // limits.KIB} KiB"
-            await reading.include(root)
-            await reading.include_rivals(root)
-            state = reading.whole
-            by = replacements(state, [state.runs[root]]).get(root, RunId(""))
+            is_undated = root == run and not one.found.head.outline.date
+            by = RunId("") if is_undated else await _archived_replacement(reading, root)
             command = RestoreRun(
                 replace=await self._stored(old, parts),
                 records=last,
                 parts=len(staged),
-                replaced_by=by if reading.archived(by) else RunId(""),
+                replaced_by=by,
                 is_revision=is_revision,
             )
             try:
                 for number, data in enumerate(staged):
                     await self.commit(StageRestore(part=number, records=data))
-                self._restored[root] = time.monotonic()
+                self._restored.update(dict.fromkeys(roots, time.monotonic()))
                 await self.commit(command)
             except Conflict as error:
                 if staged:

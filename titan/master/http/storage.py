@@ -60,6 +60,7 @@ class PipelineRetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=T
     runs_max: int | None = None
     keep_ms: int | None = None
     bytes_max: int | None = None
+    completed_ms: int | None = None
 
 
 class NamespaceRetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

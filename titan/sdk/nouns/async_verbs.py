@@ -2668,6 +2668,7 @@ class AsyncClusterRetention:
         pipeline: str = "",
         records_for: Duration | None = None,
         reset: bool = False,
+        completed_for: Duration | None = None,
     ) -> Retention | PipelineRetention:
         """Updates and returns the retention policy. Omitted settings are unchanged; 0 removes a limit.
 
@@ -2678,6 +2679,7 @@ class AsyncClusterRetention:
         - `pipeline`: sets `runs`, `for_` and `size` for this pipeline alone.
         - `records_for`: how long to keep a run's record; `for_` and `size` then limit only its files.
         - `reset`: start from the default policy, in which no count deletes a run.
+        - `completed_for`: with `pipeline`, how long to keep its completed runs at most.
         """
         return await self._client._set_retention(
             runs=runs,
@@ -2688,6 +2690,7 @@ class AsyncClusterRetention:
             pipeline=pipeline,
             history_s=seconds_of(records_for, "records_for"),
             reset=reset,
+            completed_s=seconds_of(completed_for, "completed_for"),
         )
 
 

@@ -2805,6 +2805,7 @@ class ClusterRetention:
         pipeline: str = "",
         records_for: Duration | None = None,
         reset: bool = False,
+        completed_for: Duration | None = None,
     ) -> Retention | PipelineRetention:
         """Updates and returns the retention policy. Omitted settings are unchanged; 0 removes a limit.
 
@@ -2815,6 +2816,7 @@ class ClusterRetention:
         - `pipeline`: sets `runs`, `for_` and `size` for this pipeline alone.
         - `records_for`: how long to keep a run's record; `for_` and `size` then limit only its files.
         - `reset`: start from the default policy, in which no count deletes a run.
+        - `completed_for`: with `pipeline`, how long to keep its completed runs at most.
         """
         return self._client._call(
             self._client._there()._set_retention(
@@ -2826,6 +2828,7 @@ class ClusterRetention:
                 pipeline=pipeline,
                 history_s=seconds_of(records_for, "records_for"),
                 reset=reset,
+                completed_s=seconds_of(completed_for, "completed_for"),
             )
         )
 

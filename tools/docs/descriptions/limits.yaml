@@ -333,6 +333,7 @@ Retention and storage:
   HISTORY_LOADED_JOBS_MAX: Jobs of archived runs that one answer reads
   HISTORY_SEGMENT_RUNS: Top-level runs per history segment
   HISTORY_SEGMENT_JOBS: Jobs at which a history segment is full
+  HISTORY_EXPIRING_RUNS_MAX: Archived successes of one pipeline that expire per minute
   HISTORY_SEGMENT_BYTES: Uncompressed size at which a history segment is full
   HISTORY_BLOCK_BYTES: Uncompressed size of a block of a history segment
   RETENTION_RULES_MAX: Pipelines with their own retention limits
