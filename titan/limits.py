@@ -993,6 +993,8 @@ LIMITS_TOLD_MAX: Final = 100  # keys, and rates, in a list: those that most wait
 
 CHANNELS_MAX: Final = 100  # of a cluster; each may have a message on its way at any time
 NOTICES_MAX: Final = 1000  # messages, also those that have arrived: the oldest of these go first
+NOTICE_BEHIND_MS: Final = 60_000  # a burst that is sent within this time is not summarized
+NOTICE_FLOOD_MIN: Final = 10  # unsent notices about one pipeline that are worth a summary
 TROUBLES_MAX: Final = 10_000  # that go on; nobody hears how the oldest beyond it end
 FAILING_QUIET_MS: Final = 12 * 3_600_000  # a schedule that goes on failing is told twice a day
 NOTIFY_CHANNELS_MAX: Final = 16  # that one kind of trouble of a pipeline is told to

@@ -141,3 +141,4 @@ class NoticeView(msgspec.Struct, frozen=True, kw_only=True):
     problem: str
     namespace: str = DEFAULT_NAMESPACE  # of the run, else of the channel
     is_trigger: bool = False  # `name` is a trigger
+    count: int = 1  # above 1 in a summary of failed or recovered runs, of which `run` is the latest

@@ -201,6 +201,7 @@ class Since:
     JOINED_INTERVALS: Final = 10  # a changed schedule continues where its last interval ended
     RESTORED_RUNS: Final = 10  # large archived runs, and those with their own budget, can return
     DEPENDENCIES: Final = 11  # the masters hold dependencies between runs, instead of a worker
+    NOTICE_SUMMARIES: Final = 11  # a channel that falls behind gets counts of failures
     SUCCESS_RETENTION: Final = 11  # a pipeline's completed runs can expire before its others
     BATCH_RESTORES: Final = 11  # many archived runs return with one command
 

@@ -164,7 +164,7 @@ def messages(*, name: str, limit: int) -> None:
                 one.channel,
                 f"{one.kind}, resolved" if one.over else one.kind,
                 f"{one.run}/{one.job}".strip("/") or one.name,
-                one.what,
+                one.what if one.count == 1 else f"latest of {one.count:,} runs: {one.what}",
                 _delivery(one),
             )
             for one in found

@@ -14,7 +14,7 @@ from titan.api.channels import (
     SettleNotice,
     TryChannel,
 )
-from titan.fsm.channels import telling
+from titan.fsm.channels import summaries, telling
 from titan.fsm.kernel.events import NoticeChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
@@ -161,9 +161,11 @@ def settle_notice(state: State, cmd: SettleNotice, at: Stamp) -> Outcome:
     for one in settled:
         one.settled_ms = at.now_ms
         one.answer, one.problem = (text[:NOTICE_CHARS_MAX] for text in (cmd.answer, cmd.problem))
+    turn = Turn(state, at, [NoticeChanged(one.channel, one.number) for one in settled])
     if cmd.problem:
-        telling.channel_failed(Turn(state, at), notice.channel, error=notice.problem)
-    return Applied(events=tuple(NoticeChanged(one.channel, one.number) for one in settled))
+        telling.channel_failed(turn, notice.channel, error=notice.problem)
+    summaries.summarize_if_behind(turn, notice)
+    return turn.done()
 
 
 @handles(DeferNotices)

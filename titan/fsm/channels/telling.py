@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from titan.api.states import RunState
+from titan.fsm.channels import summaries
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import NoticeChanged
 from titan.fsm.kernel.handlers import Turn
@@ -49,6 +50,9 @@ def begin(
     key, since_ms = key_of(subject.kind, about), since_ms or turn.at.now_ms
     if not wanted or key in state.troubles:
         return
+    if subject.is_call and 10 * len(state.troubles) >= 9 * TROUBLES_MAX:  # Others need room too.
+        calls = (name for name, trouble in state.troubles.items() if trouble.subject.is_call)
+        _stop_tracking(turn, next(calls, ""))
     if len(state.troubles) >= TROUBLES_MAX:
         del state.troubles[next(iter(state.troubles))]
     due = {channel: since_ms + after for channel, after in wanted.items()}
@@ -111,6 +115,13 @@ def end(
         )
 
 
+def _stop_tracking(turn: Turn, key: str) -> None:
+    """Forget a trouble. That of a call is told now, because in a flood none would outlast its delay."""
+    trouble = turn.state.troubles.pop(key, None)
+    if trouble is not None and trouble.subject.is_call:
+        tell(turn, trouble.due, trouble.subject)
+
+
 def forget(state: State, kind: str, about: str) -> None:
     """Nobody is told how it ends."""
     state.troubles.pop(key_of(kind, about), None)
@@ -149,10 +160,16 @@ def tell(
 
 
 def _make_room(turn: Turn) -> None:
-    """The oldest that was settled goes, else the oldest."""
+    """Drop the oldest settled notice, or else summarize many, or else drop the oldest."""
     state = turn.state
-    settled = (number for number, one in state.notices.items() if one.settled_ms)
-    dropped = state.notices.pop(next(settled, next(iter(state.notices))))
+    settled = next((number for number, one in state.notices.items() if one.settled_ms), 0)
+    if (
+        not settled
+        and state.version >= Since.NOTICE_SUMMARIES
+        and summaries.summarize_largest(turn)
+    ):
+        return
+    dropped = state.notices.pop(settled or next(iter(state.notices)))
     if not dropped.settled_ms:
         channel_failed(turn, dropped.channel, error="a message was dropped: the queue is full")
 
@@ -253,6 +270,8 @@ def _follow_failure(turn: Turn, run: Run) -> None:
             forget(state, kinds.FAILED, about)  # run again, and failed again
         job = next(job for job in read_only(run.jobs).values() if has_failed(run, job))
         subject = _about(run, kinds.FAILED, job=job.id, what=job.reason)
+        if run.is_detached and state.version >= Since.NOTICE_SUMMARIES:
+            subject = msgspec.structs.replace(subject, is_call=True)
         if run.parent_run:  # cluster-wide rules report the failure of the top-level run
             told = _named(run.notify, kinds.FAILED, namespace=run.namespace)
         else:
@@ -265,9 +284,9 @@ def _follow_failure(turn: Turn, run: Run) -> None:
         known.due, known.due_ms = {}, 0  # it runs again: only who knows already waits for its end
 
 
-def run_forgotten(state: State, run: RunId) -> None:
+def run_forgotten(turn: Turn, run: RunId) -> None:
     """The run is no longer in the state."""
-    forget(state, kinds.FAILED, run)
+    _stop_tracking(turn, key_of(kinds.FAILED, run))
 
 
 def _about(run: Run, kind: str, *, job: str = "", what: str = "") -> Subject:

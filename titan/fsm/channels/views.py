@@ -81,6 +81,7 @@ def notice_view(state: State, notice: Notice) -> NoticeView:
         name=about.name,
         job=about.job,
         owner=about.owner,
+        count=notice.count,
         is_trigger=about.is_trigger,
         settled_ms=notice.settled_ms,
         answer=notice.answer,

@@ -493,7 +493,7 @@ def _forget_one(turn: Turn, run: Run, *, root: Run, limit: str) -> int:
     lookups.forget_run(state.named_runs, run)
     debits.forget(state, run)
     pauses.run_forgotten(state, run.id)
-    telling.run_forgotten(state, run.id)
+    telling.run_forgotten(turn, run.id)
     state.unsettled.pop(run.id, None)
     state.kin.pop(run.id, None)
     state.deploys.pop(run.id, None)

@@ -7,7 +7,7 @@ from typing import ClassVar
 import msgspec
 
 from titan.ids import JobId, RunId
-from titan.spec.versions import Since5, Since7, Since8
+from titan.spec.versions import Since5, Since7, Since8, Since11
 
 
 class Channel(msgspec.Struct, kw_only=True):
@@ -39,6 +39,7 @@ class Subject(msgspec.Struct, frozen=True, kw_only=True):
     job: JobId = JobId("")
     owner: str = ""
     is_trigger: Since7[bool] = False  # `name` is a trigger
+    is_call: Since11[bool] = False  # `run` is a detached call
 
 
 class Trouble(msgspec.Struct, kw_only=True):
@@ -66,3 +67,4 @@ class Notice(msgspec.Struct, kw_only=True):
     answer: str = ""
     problem: str = ""
     is_unrecovered: Since8[bool] = False  # over since its subject was removed, disabled or skipped
+    count: Since11[int] = 1  # the notices that it stands for, of which `subject` is the latest

@@ -46,6 +46,7 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
     messages: tuple[Message, ...] = ()  # of a digest: all that it has gathered
     namespace: str = DEFAULT_NAMESPACE
     restored: bool = False  # from a restored cluster, which may be a drill
+    count: int = 1  # above 1 in a summary, whose other fields describe its latest run
 
     @property
     def body(self) -> str:
@@ -56,6 +57,8 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
 def compose(notice: NoticeView, *, pages: str = "", is_unrecovered: bool = False) -> Message:
     """`pages`: the address of the dashboard with a slash at its end, "" when nobody knows it."""
     title = _title(notice, is_unrecovered=is_unrecovered)
+    if notice.count > 1:
+        title += f" ({notice.count:,} runs)"
     command = "" if notice.over else _COMMANDS[notice.kind](notice) + as_option(notice.namespace)
     link = "" if not pages else f"{pages}runs/{notice.run}" if notice.run else pages
     if notice.is_trigger and not notice.over:
@@ -63,6 +66,8 @@ def compose(notice: NoticeView, *, pages: str = "", is_unrecovered: bool = False
         link = pages and f"{pages}triggers/{quote(notice.name, safe='')}"
     link = link and in_address(link, notice.namespace)
     about = f"run {notice.run}" if notice.run else ""
+    if notice.count > 1:
+        about = f"latest {about}"
     owner = f"owner {notice.owner}" if notice.owner else ""
     lines = (title, notice.what, ", ".join(filter(None, (about, owner))), link, command)
     return Message(
@@ -81,6 +86,7 @@ def compose(notice: NoticeView, *, pages: str = "", is_unrecovered: bool = False
         link=link,
         namespace=notice.namespace,
         next=command,
+        count=notice.count,
     )
 
 
@@ -100,7 +106,9 @@ def gathered(messages: Sequence[Message], *, timezone: str = "") -> Message:
     first, last = messages[0], messages[-1]
     if len(messages) == 1:
         return first
-    counts = Counter(f"{one.kind}, over" if one.over else one.kind for one in messages)
+    counts = Counter[str]()
+    for message in messages:
+        counts[f"{message.kind}, over" if message.over else message.kind] += message.count
     title = f"{len(messages)} messages: {'; '.join(f'{n} {kind}' for kind, n in counts.items())}"
     zone = zone_of(timezone or "UTC")
     shown = [_entry(one, zone) for one in messages[:DIGEST_SHOWN_MAX]]

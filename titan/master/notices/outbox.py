@@ -17,6 +17,7 @@ from typing import Final, NamedTuple, TypeAlias
 from titan.api.channels import DeferNotices, SettleNotice
 from titan.common.backoff import Backoff
 from titan.errors import TitanError
+from titan.fsm.channels.summaries import floods
 from titan.fsm.channels.views import notice_view
 from titan.fsm.secrets.reserved import CHANNEL
 from titan.fsm.state.channels import Notice
@@ -81,7 +82,7 @@ class Notifier(LeaderService):
         self._retries = {n: one for n, one in self._retries.items() if self._is_current(one)}
         taken, now_s = set(self.tasks), asyncio.get_running_loop().time()
         overtaken = set[tuple[str, str, str, bool]]()
-        for batch in self._due():
+        for batch in self._in_order():
             if len(self.tasks) >= NOTICES_SENT_AT_ONCE:
                 return
             notice = batch[0]
@@ -105,6 +106,13 @@ class Notifier(LeaderService):
     def _set_ms(self, notice: Notice) -> int:
         channel = self.term.state.channels.get(notice.channel)
         return channel.set_ms if channel else 0
+
+    def _in_order(self) -> list[_Batch]:
+        """Return what is due, with the notices of a flooding task after all others."""
+        due = list(self._due())
+        flooded = floods(self.term.state).values() if due else ()
+        last = {notice.number for unsent in flooded for notice in unsent if notice.subject.is_call}
+        return sorted(due, key=lambda batch: batch[0].number in last)
 
     def _due(self) -> Iterator[_Batch]:
         """What is to be sent now."""

@@ -421,6 +421,8 @@ Operations:
   CHANNELS_MAX: Notification channels
   NOTIFY_CHANNELS_MAX: Channels per alert type of a pipeline
   NOTICES_MAX: Notifications kept
+  NOTICE_BEHIND_MS: Delay from which a channel gets summaries of a task's failures
+  NOTICE_FLOOD_MIN: Unsent notifications about one pipeline from which others go first
   TROUBLES_MAX: Active alerts tracked
   FAILING_QUIET_MS: Interval between alerts for a failing schedule
   NOTICE_CHARS_MAX: Error excerpt in a notification
