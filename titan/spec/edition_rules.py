@@ -311,6 +311,13 @@ class Rule:
         now="It shares a process with calls that have the same rights",
         before="It gets a new process, unless it has `setup` or `keep_warm`",
     )
+    PROJECT_PROCESSES: Final = EditionRule(
+        3,
+        "Calls",
+        case="Detached calls of different tasks",
+        now="They share a process if their project, environment and rights are equal",
+        before="Each task has processes of its own",
+    )
     UPDATED_PROJECT: Final = EditionRule(
         3,
         "Calls",

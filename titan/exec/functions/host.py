@@ -132,6 +132,8 @@ class Host:
                 note_state()
 
         def call() -> Noted:
+            if order.module not in sys.modules and order.module != BY_VALUE:
+                self._rss_first = 0  # What another task's module imports is no leak.
             target = self._functions.find(order)
             note_state()
             if self._calls:

@@ -9,7 +9,7 @@ from titan.exec.functions.protocol import OVERLAP_VARIABLE, CallOrder
 from titan.ids import Digest
 from titan.project.edition import EDITION_VARIABLE
 from titan.spec import environments, fast_paths, traceparent
-from titan.spec.call_marks import EACH_RUN, GROUP_VARIABLE, PROGRAM_VARIABLE
+from titan.spec.call_marks import DETACHED_PREFIX, EACH_RUN, GROUP_VARIABLE, PROGRAM_VARIABLE
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.wire.messages import RunAttempt
@@ -45,6 +45,14 @@ def is_bound_to_run(spec: JobSpec) -> bool:
     return call.keeps_files and bool(call.serializer)
 
 
+def program_of(spec: JobSpec) -> str:
+    """Return the program whose calls share processes. A project's detached calls count as one."""
+    is_detached = spec.program.startswith(DETACHED_PREFIX)
+    if is_detached and Rule.PROJECT_PROCESSES.applies(spec.edition):
+        return DETACHED_PREFIX
+    return spec.program
+
+
 def has_only_declared(spec: JobSpec) -> bool:
     """Whether the job's own code cannot import what Titan borrows from the worker."""
     return Rule.DECLARED_IMPORTS.applies(spec.edition) and bool(
@@ -58,7 +66,7 @@ def process_env(order: RunAttempt) -> dict[str, str]:
     env.pop(traceparent.VARIABLE, None)  # differs for every attempt
     if (call := order.spec.call) is not None and not call.keep_warm_ms:
         is_saved = call.takes_parameters or order.spec.program == EACH_RUN
-        if program := order.run if is_saved else order.spec.program:
+        if program := order.run if is_saved else program_of(order.spec):
             env[PROGRAM_VARIABLE] = program
     if order.process:
         env[OVERLAP_VARIABLE] = str(order.spec.calls_per_process)

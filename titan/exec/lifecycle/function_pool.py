@@ -17,7 +17,7 @@ from typing import Any, Final
 from titan.common.polling import Poll
 from titan.exec.files.call_folder import CallFolder, is_code
 from titan.exec.functions.measuring import SHORT_US
-from titan.exec.functions.orders import is_warm, process_env
+from titan.exec.functions.orders import is_warm, process_env, program_of
 from titan.exec.functions.protocol import (
     SOCKET_VARIABLE,
     next_output_file,
@@ -355,6 +355,7 @@ class FunctionPool(Resource[Execution]):
             elif process.is_closed and process.collecting is None:
                 self._wardens.kill(process.key)  # also in a call: it cannot report how that ends
         self._idle.expire()
+        self._idle.fit_surplus()
         if any(process.is_closed or process.execution is None for process in own):
             self._sweep_later()
 
@@ -441,7 +442,7 @@ async def update_project(
         with process.editing_folder():
             changed = await undisturbed(_differences, old, new, process, source)
         is_same_program = order.run == process.run or (
-            order.spec.program == process.program and process.program not in ("", EACH_RUN)
+            program_of(order.spec) == process.program and process.program not in ("", EACH_RUN)
         )
         if not folder.changes.knows_uses:
             return "the project has changed, and the kernel has not reported all opened files"

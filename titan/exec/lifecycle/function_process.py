@@ -26,7 +26,7 @@ from titan.common.polling import Poll
 from titan.exec.files.attempts import NOT_STORED
 from titan.exec.files.call_folder import CallFolder, Written
 from titan.exec.functions.libraries import LIBRARIES_MAX, Libraries
-from titan.exec.functions.orders import is_warm
+from titan.exec.functions.orders import is_warm, program_of
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     LOADED,
@@ -95,7 +95,7 @@ class FunctionProcess(Holder):
         self.cpu_us = 0  # of the calls that have ended
         self.run = order.run  # of its last call
         self.folder: CallFolder | None = None  # None if it was adopted
-        self.program = order.spec.program  # of its last call
+        self.program = program_of(order.spec)  # of its last call
         self.project: Project | None = None  # in its folder
         self.tree = Tree(Path())  # that folder, once it is prepared
         self.earlier_projects: deque[object] = deque(maxlen=PROJECTS_LOADED_MAX)
@@ -182,7 +182,7 @@ class FunctionProcess(Holder):
         assert self.execution is None
         assert execution.order.spec.call is not None
         self.execution, self.run = execution, execution.order.run
-        self.program, self.killed_at_mb = execution.order.spec.program, 0
+        self.program, self.killed_at_mb = program_of(execution.order.spec), 0
         self.earlier_oom_kills = 0 if self.cgroup is None else self.cgroup.oom_kills()
         self.keep_warm_s = execution.order.spec.call.keep_warm_ms / 1000
         if (keeps_files := execution.order.spec.call.keeps_files) != self._keeps_files:

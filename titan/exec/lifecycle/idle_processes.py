@@ -8,22 +8,25 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
-from titan.exec.functions.orders import is_bound_to_run, is_shared, process_env
+from titan.exec.functions.orders import is_bound_to_run, is_shared, process_env, program_of
 from titan.exec.isolation.limits import limits_of
 from titan.exec.lifecycle.function_process import FunctionProcess
+from titan.exec.lifecycle.memory_watch import available_memory_bytes, tree_bytes
 from titan.exec.workspaces.pool import LIKENESS_MIN
 from titan.limits import (
     CALL_KEEP_WARM_S_MAX,
     CALL_PROCESS_IDLE_S,
     CALL_PROCESS_OUTDATED_S,
     CALL_PROCESSES_IDLE_MAX,
+    CALL_PROCESSES_SURPLUS_MAX,
     CALL_PROCESSES_WARM_MAX,
+    CALL_SURPLUS_MEMORY_PERCENT,
     WORKSPACE_SPARE_FILES_MAX,
 )
 from titan.spec.call_marks import DETACHED_PREFIX
@@ -64,6 +67,10 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
         key += (order.authority or order.attempt, run, spec.isolation, spec.image, spec.network)
     else:
         key += (order.authority[: order.AUTHORS_BYTES],)
+    if program_of(spec) == DETACHED_PREFIX and not call.keep_warm_ms:
+        key += (order.authority,)
+        if any(name.startswith(("memory", "gpu")) for name in spec.resources):
+            key += (spec.program,)  # Its request has no room for what other tasks have loaded.
     if spec.artifacts_in or spec.artifacts_out:  # What a later import creates would be removed.
         key += (call.module, call.name, call.path)
     if order.process:  # These apply to the whole process.
@@ -73,6 +80,11 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
     if call.keep_warm_ms:
         return (*key, setup_key(call), frozenset(spec.resources.items()))
     return (*key, limits_of(spec))
+
+
+def _may_be_surplus(process: FunctionProcess) -> bool:
+    """Other processes end with their program, and the worker cannot measure a container."""
+    return process.program == DETACHED_PREFIX and not process.is_container
 
 
 class IdleProcesses:
@@ -193,10 +205,26 @@ class IdleProcesses:
 
     def trim(self) -> None:
         """Retire the longest idle when there are too many."""
+        for process, count_max in self._surplus():
+            if not _may_be_surplus(process):
+                self.retire(process, f"the worker keeps at most {count_max} idle processes")
+        self.fit_surplus()
+
+    def _surplus(self) -> Iterator[tuple[FunctionProcess, int]]:
         for warm, count_max in ((False, CALL_PROCESSES_IDLE_MAX), (True, CALL_PROCESSES_WARM_MAX)):
             idle = [one for one in self._oldest_first() if one.is_warm == warm]
-            for process in idle[: max(0, len(idle) - count_max)]:
-                self.retire(process, f"the worker keeps at most {count_max} idle processes")
+            yield from ((one, count_max) for one in idle[: max(0, len(idle) - count_max)])
+
+    def fit_surplus(self) -> None:
+        """Keep as many further processes of detached calls as memory allows."""
+        if not (surplus := [one for one, _ in self._surplus() if _may_be_surplus(one)]):
+            return
+        sizes = {one: tree_bytes(one.pid) if one.pid else 0 for one in surplus}
+        room = (available_memory_bytes() + sum(sizes.values())) * CALL_SURPLUS_MEMORY_PERCENT // 100
+        for count, process in enumerate(sorted(surplus, key=lambda one: -one.idle_since_s)):
+            room -= sizes[process]
+            if room < 0 or count >= CALL_PROCESSES_SURPLUS_MAX:
+                self.retire(process, "the worker has no room for more idle processes")
 
     def retire_outdated(self, new: FunctionProcess) -> None:
         """Free the copies of a large project that is being edited, so that the next version needs only

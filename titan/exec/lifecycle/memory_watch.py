@@ -21,6 +21,7 @@ from titan.exec.isolation.context import ProcessContext
 from titan.exec.warden import procfs
 from titan.limits import MEMORY_RESERVE_BYTES, MEMORY_WATCH_S, MIB
 from titan.spec.edition_rules import Rule
+from titan.wire import cgroup_limits
 
 _REST: Final = 5  # times as long as adding up took, which grows with the memory in use
 
@@ -86,6 +87,18 @@ def _shares(pids: Iterable[int]) -> tuple[Held, float]:
     """Also the processor time that this took. Blocks."""
     started_s = time.thread_time()
     return {pid: procfs.proportional_bytes(pid) for pid in pids}, time.thread_time() - started_s
+
+
+def tree_bytes(pid: int) -> int:
+    """Return the resident memory of a process and its descendants."""
+    return sum(map(procfs.resident_bytes, (pid, *procfs.descendants(pid))))
+
+
+def available_memory_bytes() -> int:
+    """Return what the machine has left, or what the worker and its jobs leave of their limit."""
+    available: int = psutil.virtual_memory().available
+    limit = cgroup_limits.memory_limit_bytes()
+    return available if limit is None else min(available, limit - tree_bytes(os.getpid()))
 
 
 def _is_short() -> bool:

@@ -6,7 +6,6 @@ and the epoch. A worker that is not connected hears of it when it registers (`Se
 
 from __future__ import annotations
 
-import hashlib
 import logging
 from collections.abc import Iterator
 from itertools import compress, islice
@@ -24,7 +23,6 @@ from titan.fsm.jobs.foreach import instances
 from titan.fsm.namespaces.generations import generation_of
 from titan.fsm.replicas.routes import port_use
 from titan.fsm.results.callers import has_past
-from titan.fsm.rules import authors
 from titan.fsm.runs.debugging import check_stored_inputs, original_of
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import instance_id
@@ -38,6 +36,7 @@ from titan.limits import (
     REPLACES_LISTED_MAX,
 )
 from titan.master.discovery.routes import services_of
+from titan.master.dispatch.authority import authority_of
 from titan.master.dispatch.ranks import order_for_rank
 from titan.master.dispatch.volumes import folders_for
 from titan.spec import namespaces
@@ -209,7 +208,7 @@ def _order(
         warnings=warnings,
         outdated=remark_on_outdated(state, run, job, spec),
         renews_setup=run.no_cache and spec.setup is not None,
-        authority=_authority(state, run, attempt) if spec.call is not None else b"",
+        authority=authority_of(state, run, attempt, edition=spec.edition) if spec.call else b"",
         version=state.version,
         generation=generation_of(state, run.namespace),
         has_earlier_calls=attempt.number > 1 and has_past(state, run, run.jobs[attempt.job]),
@@ -230,17 +229,6 @@ def _order(
     if attempt.rank or attempt.ranks:
         return order_for_rank(state, attempt, order, reads=reads)
     return order
-
-
-def _authority(state: State, run: Run, attempt: Attempt) -> bytes:
-    """Digest what decides the attempt's rights and the secrets that it may ask for."""
-    if state.version < Since.CONFINED_CALLS:
-        return b""
-    people = msgspec.msgpack.encode(attempt.authors or authors.of_run(run))
-    whole = people + msgspec.msgpack.encode((run.name, run.pipeline))
-    verified = people if state.trust.issuer else b""  # On an open cluster, names are only claims.
-    prefix = hashlib.blake2b(verified, digest_size=RunAttempt.AUTHORS_BYTES).digest()
-    return prefix + hashlib.blake2b(whole, digest_size=16).digest()
 
 
 def result_notes(state: State, ended: AttemptEnded, *, reads: int) -> bytes:

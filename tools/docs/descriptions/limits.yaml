@@ -239,6 +239,9 @@ Workers, pools and services:
   CALL_PROCESS_IDLE_S: Idle timeout of a function process
   CALL_PROCESSES_IDLE_MAX: Idle function processes
   CALL_PROCESSES_WARM_MAX: Idle processes of tasks with `setup` or `keep_warm`
+  CALL_PROCESSES_SURPLUS_MAX: Further idle processes of detached calls
+  CALL_SURPLUS_MEMORY_PERCENT: Share of a worker's free memory that those further processes may use
+  RESTRICTED_NAMES_MAX: Tasks for which a master remembers the matching secrets and permissions
   REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
   GRAPH_CHANGE_STEPS_MAX: Steps of a job that record what LangGraph nodes change in memory
   LEFT_WORK_MAX: Nodes and tools per attempt whose finished background work lets a retry skip them
