@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import random
 import signal
 import sys
@@ -14,6 +15,8 @@ from typing import Any
 import click
 import uvloop
 
+from chaos.application import incidents
+from chaos.application.trial import Trial
 from chaos.checkers.everything import check
 from chaos.history import load
 from chaos.joins import Broken, Joins
@@ -167,6 +170,42 @@ def run_stateful(
     click.echo(
         f"{rounds.count} rounds, {len(evidence.replies)} replies, {len(evidence.deploys)} deploys, "
         f"{len(evidence.kept)} folders: {len(violations)} violations"
+    )
+    raise SystemExit(1 if violations else 0)
+
+
+@main.command("application")
+@click.option("--duration", type=float, default=600.0, show_default=True,
+              help="Seconds of incidents; each happens at least once.")  # fmt: skip
+@click.option("--short", is_flag=True, help="Each incident once, small, and without random kills.")
+@click.option("--seed", type=int, default=1, show_default=True, help="Of incidents and kills.")
+@click.option("--python", type=click.Path(exists=True, dir_okay=False), default=sys.executable,
+              help="The Python that runs the cluster and the shop.  [default: this one]")  # fmt: skip
+@click.option("--only", multiple=True, type=click.Choice(incidents.names()),
+              help="Draw only this incident; may be repeated.")  # fmt: skip
+@click.option("--out", type=click.Path(file_okay=False, path_type=Path),
+              help="Where everything is kept; the user nobody must be able to reach it.  "
+                   "[default: /var/tmp/chaos-application-SEED-TIME]")  # fmt: skip
+def run_application(
+    *, duration: float, short: bool, seed: int, python: str, only: tuple[str, ...], out: Path | None
+) -> None:
+    """Put a Django shop through incidents; exit code 0 only when every check held."""
+    out = (out or Path(f"/var/tmp/chaos-application-{seed}-{int(time.time())}")).resolve()
+    if out.exists() and any(out.iterdir()):
+        raise click.UsageError(f"{out} is not empty; a run starts with nothing")
+    if os.geteuid() != 0:
+        raise click.UsageError("this scenario needs root, because its workers have --run-as")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    click.echo(f"seed {seed}, in {out}")
+    python = str(Path(python).absolute())
+    trial = Trial(out, seed=seed, python=python, is_short=short, say=click.echo)
+    violations = trial.run(duration_s=0 if short else duration, only=only)
+    for violation in violations[:VIOLATIONS_SHOWN_MAX]:
+        click.echo(str(violation))
+    processes = {entry.process for entry in trial.ledger.entries} - {""}
+    click.echo(
+        f"{len(trial.happened)} incidents, {len(trial.calls)} calls in {len(processes)} processes: "
+        f"{len(violations)} violations"
     )
     raise SystemExit(1 if violations else 0)
 

@@ -18,6 +18,7 @@ ALLOWED: Final = {
     "root may read everything": ("test_bundle.py",),
     # CI chooses the folder of the checkout, which may be closed to other users.
     "other users cannot enter": (
+        "test_application.py",
         "test_confined_calls.py",
         "test_isolated_calls.py",
         "test_run_as.py",

@@ -1,0 +1,16 @@
+"""Each module here is an incident: a fault, and the commands that Titan recommends for it.
+
+It defines `happen(trial)`, which may be called several times and leaves the cluster working.
+"""
+
+import importlib
+import pkgutil
+from types import ModuleType
+
+
+def names() -> list[str]:
+    return sorted(module.name for module in pkgutil.iter_modules(__path__))
+
+
+def load(name: str) -> ModuleType:
+    return importlib.import_module(f"{__name__}.{name}")
