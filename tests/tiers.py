@@ -27,7 +27,15 @@ FOLDERS: Final = {
     "integrations": ("integrations",),
 }
 SMOKE: Final = "smoke"  # These few tests are quick although they start real clusters.
-CLUSTER_FIXTURES: Final = {"shared_processes", "reused", "single", "two_workers", "cluster"}
+CLUSTER_FIXTURES: Final = {
+    "shared_processes",
+    "reused",
+    "single",
+    "two_workers",
+    "cluster",
+    "secure",
+    "secure_run_as",
+}
 
 
 def tier_of_file(path: Path) -> str:

@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.cluster import Cluster, running
+from tests.cluster.secure import SecureCluster, running_securely
+from tests.exec.other_users import why_no_job_users
 from titan.errors import Conflict
 from titan.limits import NAMESPACES_MAX
 
@@ -59,6 +61,22 @@ async def two_workers(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIt
 async def single(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
     """The test's own master and worker of two slots."""
     async with _own(request, tmp_path, masters=1, workers=1, slots=2) as ready:
+        yield ready
+
+
+@pytest.fixture(scope="module")
+def secure() -> Iterator[SecureCluster]:
+    """A cluster with TLS, two users and two namespaces, which the tests of one file share."""
+    with running_securely() as ready:
+        yield ready
+
+
+@pytest.fixture(scope="module")
+def secure_run_as() -> Iterator[SecureCluster]:
+    """Like `secure`, with `--run-as nobody`."""
+    if reason := why_no_job_users():
+        pytest.skip(reason)
+    with running_securely("--run-as", "nobody") as ready:
         yield ready
 
 

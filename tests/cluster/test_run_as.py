@@ -1,19 +1,12 @@
 """`titan worker --run-as`: jobs are another user, who reaches nothing of the worker's."""
 
-import asyncio
 import json
 import os
-import pwd
-import subprocess
-import sys
-import tempfile
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from tests.cluster.test_safe_cluster import Machines
-from tests.exec.other_users import needs_open_checkout
+from tests.cluster.cluster import wait_until
 from titan.errors import UserError
 from titan.exec.host.job_user import JobUser
 from titan.master.leader.fleet_status import without_harmless
@@ -42,27 +35,6 @@ jobs:
   - {id: spy, file: spy.sh, args: [WORKER], delay: 1}
   - {id: works, file: works.sh, retries: 1, artifacts: {out: [left.txt]}}
 """
-
-
-def why_not():
-    if os.geteuid() != 0:
-        return "only root can run jobs as somebody else"
-    return "" if any(one.pw_name == "nobody" for one in pwd.getpwall()) else "no user nobody"
-
-
-@pytest.mark.skipif(bool(why_not()), reason=why_not())
-@needs_open_checkout
-async def test_jobs_and_calls_of_another_user_keep_to_themselves():
-    with tempfile.TemporaryDirectory() as name:  # pytest's own folders are closed to others
-        folder = Path(name)
-        folder.chmod(0o755)
-        machines = Machines(folder)
-        try:
-            at = await machines.found("--run-as", "nobody", "--slots", "4")
-            await keeps_to_itself(machines, folder, at)
-            await shares_by_authority(machines, folder, at)
-        finally:
-            await machines.stop()
 
 
 TASKS = """
@@ -100,21 +72,15 @@ with TitanClient() as client:
 """
 
 
-async def shares_by_authority(machines, folder, at):
-    """A warm process serves one user's runs of one pipeline, and the tokens that it keeps are dead."""
-    (project := folder / "calls").mkdir()
-    (project / "tasks.py").write_text(TASKS)
-    (project / "caller.py").write_text(CALLER)
-    token = (await machines.titan("tokens", "create", "admin", *at))[1].strip()
-    login = ("login", at[1], "--token", token, "--name", "bob")
-    assert (await machines.titan(*login, person="bob"))[0] == 0
+async def test_a_warm_process_serves_one_users_pipeline_and_its_old_tokens_are_dead(
+    secure_run_as, tmp_path
+):
+    (tmp_path / "tasks.py").write_text(TASKS)
+    (tmp_path / "caller.py").write_text(CALLER)
 
-    async def run(person, *pipelines):
-        env = machines.env | {"XDG_CONFIG_HOME": str(folder / person), "TITAN_MASTERS": at[1]}
-        argv = [sys.executable, "caller.py", *pipelines]
-        out = await asyncio.to_thread(
-            subprocess.check_output, argv, cwd=project, env=env, text=True
-        )
+    async def run(user, *pipelines):
+        code, out, err = await secure_run_as.titan(user, "caller.py", *pipelines, cwd=tmp_path)
+        assert code == 0, err
         return out.splitlines()
 
     assert await run("ann", "p", "q") == ["RUNNING", "RUNNING"]
@@ -122,25 +88,33 @@ async def shares_by_authority(machines, folder, at):
     assert await run("ann", "p") == ["attempt_not_live RUNNING"]
 
 
-async def keeps_to_itself(machines, folder, at):
-    project = folder / "project"
-    project.mkdir()
-    (project / "spy.sh").write_text(SPY)
-    (project / "works.sh").write_text(WORKS)
-    (project / "input.txt").write_text("given\n")
-    (project / "p.yaml").write_text(PIPELINE.replace("WORKER", str(folder / "w1")))
-    code, said = await machines.titan("deploy", str(project / "p.yaml"), "--json", *at)
-    assert code == 0, said
-    run = json.loads(said)["run"]
-    await machines.until("status", "spy", *at, says="COMPLETED")
-    assert (await machines.titan("logs", "spy", *at))[1].split("\n") == ["nobody", "looked", ""]
-    await machines.until("status", "works", *at, says="COMPLETED")
-    assert "given" in (await machines.titan("logs", "works", *at))[1]
-    jobs = json.loads((await machines.titan("jobs", run, "--json", *at))[1])
+async def test_a_job_reads_nothing_of_its_worker_or_of_another_job(secure_run_as, tmp_path):
+    async def titan(*words):
+        code, out, err = await secure_run_as.titan("admin", *words, namespace="default")
+        assert code == 0, err
+        return out
+
+    async def wait_for(job, state):
+        async with secure_run_as.client("admin", namespace="default") as client:
+            await wait_until(
+                lambda: client.get_job(job, run), lambda view: view.state == state, timeout_s=30
+            )
+
+    (tmp_path / "spy.sh").write_text(SPY)
+    (tmp_path / "works.sh").write_text(WORKS)
+    (tmp_path / "input.txt").write_text("given\n")
+    worker = secure_run_as.folder / "worker"
+    (tmp_path / "p.yaml").write_text(PIPELINE.replace("WORKER", str(worker)))
+    run = json.loads(await titan("deploy", str(tmp_path / "p.yaml"), "--json"))["run"]
+    await wait_for("spy", "COMPLETED")
+    assert (await titan("logs", "spy")).split("\n") == ["nobody", "looked", ""]
+    await wait_for("works", "COMPLETED")
+    assert "given" in await titan("logs", "works")
+    jobs = json.loads(await titan("jobs", run, "--json"))
     assert {job["id"]: job["attempts"] for job in jobs} == {"other": 1, "spy": 1, "works": 2}
-    assert "left.txt" in (await machines.titan("artifacts", "list", run, *at))[1]
-    assert (await machines.titan("cancel", run, *at))[0] == 0
-    await machines.until("status", "other", *at, says="CANCELLED")
+    assert "left.txt" in await titan("artifacts", "list", run)
+    await titan("cancel", run)
+    await wait_for("other", "CANCELLED")
 
 
 @pytest.mark.parametrize(

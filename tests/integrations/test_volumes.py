@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.test_run_as import why_not
 from tests.cluster.test_safe_cluster import Machines
 from tests.exec.engines import IMAGE, IMAGE_WITH_USER, OPTIONS, make_engine, needs_bubblewrap
+from tests.exec.other_users import why_no_job_users
 
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.timeout(240),
-    pytest.mark.skipif(bool(why_not()), reason=why_not()),
+    pytest.mark.skipif(bool(why_no_job_users()), reason=why_no_job_users()),
     needs_bubblewrap,
 ]
 
