@@ -49,7 +49,7 @@ help:
 	@echo "make test-integrations  tests against real servers, joblib, scikit-learn and Dask; prints what it needs (PYTEST_ARGS='-k s3' to choose)"
 	@echo "make fuzz    long random tests (EXAMPLES=2000 QUOTING_SEEDS=6000 FILE_SEEDS=30 REFERENCE_SEEDS=2000)"
 	@echo "make sim     whole clusters on virtual time with faults (SEEDS=300; SIM_ARGS='--seconds 20')"
-	@echo "make mutants  one protection off at a time, of consensus and of the whole: what notices?"
+	@echo "make mutants  remove one guard at a time, and expect its tests to fail (needs root; ONLY=NAME to choose)"
 	@echo "make check   lint, formatting, types and the layers"
 	@echo "make check-web  the dashboard's types and unit tests, and that titan/dashboard is built from web/ (needs Node)"
 	@echo "make check-constraints  constraints.txt pins exactly what all extras need"
@@ -177,8 +177,11 @@ sim: $(STAMP)
 	$(BIN)/python -m tests.sim.tls_joins 10
 
 mutants: $(STAMP)
+	set -f; $(BIN)/python -m tests.mutants $(ONLY)
+ifeq ($(ONLY),)
 	$(BIN)/python -m tests.consensus.mutants
 	$(BIN)/python -m tests.sim --break all --seeds 64 --seconds 6
+endif
 
 check: $(STAMP)
 	$(BIN)/ruff check .

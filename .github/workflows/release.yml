@@ -18,6 +18,11 @@ jobs:
     with:
       target: test-long
 
+  mutants:
+    uses: ./.github/workflows/ci.yml
+    with:
+      target: mutants
+
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
@@ -41,7 +46,7 @@ jobs:
 
   draft:
     if: github.ref_type == 'tag'
-    needs: [test, test-long, build]
+    needs: [test, test-long, mutants, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

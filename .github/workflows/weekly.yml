@@ -1,4 +1,4 @@
-# Finds out whether a new release of a dependency breaks an adapter.
+# Finds out whether a new release of a dependency breaks an adapter, and whether each guard still has a test.
 name: Weekly
 
 on:
@@ -14,3 +14,8 @@ jobs:
     uses: ./.github/workflows/ci.yml
     with:
       target: test-latest
+
+  mutants:
+    uses: ./.github/workflows/ci.yml
+    with:
+      target: mutants
