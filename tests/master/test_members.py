@@ -227,17 +227,22 @@ async def test_the_leadership_goes_to_members_only_and_others_are_told_at_once()
         ("a", "a", "bc", False),
         ("a", "b", "", True),
         ("a", None, "", False),
+        ("?", "a", "", False),
+        ("a", "a", "?", False),
+        ("?", "", "?", True),
         ("abc", "abc", None, True),
     ],
 )
 async def test_a_master_is_not_removed_while_it_has_the_only_copies(
     own, of_third, of_leaving, is_removed
 ):
-    """Each letter is a file that the master lacks; None: the master is down."""
+    """Each letter is a file that the master lacks; ?: it is still reading; None: it is down."""
     lacks = {OURS: own, "third:1": of_third, NEW: of_leaving}
 
     async def lacking(address, *, after):
         found = lacks[address]
+        if found == "?":
+            return LackingFiles(is_cut=True)
         return None if found is None else LackingFiles.of([one * 64 for one in found])
 
     up = tuple(one for one in ("third:1", NEW) if lacks[one] is not None)

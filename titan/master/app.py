@@ -124,6 +124,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
     stack.callback(member.peers.close)
     stack.push_async_callback(master.providers.close)
     stack.callback(master.blobs.objects.transfers.close)
+    stack.callback(master.blobs.verification.close)
     stack.push_async_callback(master.history.close)
     tasks = {
         "leadership": master.leadership.run(),

@@ -48,14 +48,17 @@ from titan.limits import (
     BLOB_SWEEP_PERIOD_S,
     BLOB_WINDOW_BYTES,
     BLOBS_FETCHED_AT_ONCE,
+    BLOBS_PER_TURN,
     CHANNEL_WINDOW_BYTES,
     METADATA_BYTES_MAX,
 )
 from titan.master.access.blobs import verify_content
 from titan.master.blobs.store import BlobDamaged, BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
+from titan.master.blobs.verification import Verification
 from titan.master.objects.storage import ObjectStorage
 from titan.master.peers.connections import Peers
+from titan.master.process.slices import in_slices
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.spec.manifest import Manifest
@@ -107,6 +110,7 @@ class BlobKeeper:
     ) -> None:
         self.store = store
         self.uploads = Uploads(store)
+        self.verification = Verification(store)
         self.objects = objects
         self.packs_in_place = asyncio.Lock()  # held while the process of a backup reads them
         self._replica = replica
@@ -131,6 +135,9 @@ class BlobKeeper:
     def _is_unwanted(self, digest: Digest) -> bool:
         blob = self._published(digest)
         return blob is None or not belongs_on_masters(self._replica.state, blob)
+
+    def _belongs_here(self, digest: Digest) -> bool:
+        return not (self._is_unwanted(digest) or self._in_bucket(digest))
 
     # --- up -----------------------------------------------------------------------------------
 
@@ -384,14 +391,20 @@ class BlobKeeper:
 
     async def absent(self, digests: Iterable[Digest]) -> list[Digest]:
         """Return the given blobs that this master should have a file of, and has not."""
-        due = [one for one in digests if not (self._is_unwanted(one) or self._in_bucket(one))]
+        due = list(filter(self._belongs_here, digests))
         return await asyncio.to_thread(lambda: list(filterfalse(self.store.has, due)))
 
     async def lacking(self, index: int) -> LackingFiles:
-        """Return all blobs that this master has yet to copy, once it has applied `index`."""
+        """Return the blobs of which this master has no good copy at `index`, and fetch them."""
         await self._replica.wait_applied(index, timeout_s=_APPLY_TIMEOUT_S)
-        blobs = self._replica.state.blobs.values()
-        return LackingFiles.of(await self.absent(one.digest for one in blobs if one.holders))
+        due: list[Digest] = []
+        async for blobs in in_slices(list(self._replica.state.blobs.values()), size=BLOBS_PER_TURN):
+            due += filter(self._belongs_here, (one.digest for one in blobs if one.holders))
+        found = await self.verification.check(due)
+        async for digests in in_slices(found.lacking, size=BLOBS_PER_TURN):
+            for digest in digests:
+                self._want(digest)
+        return LackingFiles.of(found.lacking, is_cut=not found.is_complete)
 
     def _want_everything(self) -> None:
         """Look for missing blobs after a start or a snapshot, because what was published before is only in

@@ -91,6 +91,11 @@ class Packs:
         found = self._find(digest)
         return None if found is None else found[1].size
 
+    def path_of(self, digest: Digest) -> Path | None:
+        """Return the file of the pack that has the blob, if any."""
+        found = self._find(digest)
+        return None if found is None else found[0].path
+
     def older_than(self, at_s: float) -> list[Digest]:
         """Return the blobs whose packs were last written before `at_s`."""
         return [digest for digest, pack in self._pack_of.copy().items() if pack.written_s < at_s]

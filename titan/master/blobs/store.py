@@ -15,6 +15,7 @@ import hashlib
 import logging
 import os
 import struct
+import threading
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -87,7 +88,7 @@ class BlobStore:
         return f"{self._folder}/{digest[:2]}/{digest}"
 
     def has(self, digest: Digest) -> bool:
-        """Whether this master holds it."""
+        """Whether this master believes that it holds the blob. Only `verify` looks at the content."""
         if self.packs.size_of(digest) is not None:
             return True
         return os.path.isfile(self._name(digest))  # noqa: PTH113 - hot path: no `Path` objects
@@ -244,6 +245,30 @@ class BlobStore:
         if content is None:
             raise BlobDamaged(f"this master's copy of the blob {digest[:12]}… is damaged")
         return content
+
+    def verify(self, digest: Digest, *, cancelled: threading.Event) -> bool:
+        """Read a blob, and return whether it is whole. A damaged one is missing from then on.
+
+        Blocks. Raises `OSError` if it cannot be read, and `InterruptedError` once `cancelled` is set.
+        """
+        if cancelled.is_set():
+            raise InterruptedError
+        if self.packs.read(digest) is not None:
+            return True
+        path, found = self.path(digest), hashlib.sha256()
+        try:
+            with path.open("rb", buffering=0) as file:
+                while block := file.read(BLOB_BLOCK_BYTES):
+                    if cancelled.is_set():
+                        raise InterruptedError
+                    found.update(block)
+                uncache(file.fileno())
+        except FileNotFoundError:
+            return False
+        if found.hexdigest() != digest:
+            self._put_aside(path, digest)
+            return False
+        return True
 
     def _sums(self, path: Path) -> bytes:
         try:

@@ -149,7 +149,7 @@ class Members:
         return Ok()
 
     async def _check_files(self, leaving: str) -> None:
-        """A new master votes before it has copied the blobs, so the leaving one may have the only copies.
+        """The leaving master may have the only good copies, if the others are new or have lost files.
 
         Raises `Unavailable`, which clients retry. A master that is down has nothing left to give.
         """
@@ -167,8 +167,9 @@ class Members:
         if only is None or only:
             count = f" ({len(only)} to go)" if only else ""
             raise Unavailable(
-                f"{leaving} has files that the other masters are still copying{count}",
-                hint="leave it running, and repeat this when they have finished",
+                f"{leaving} has files that the other masters are still copying or verifying{count}",
+                hint="leave it running, and repeat this when they have finished; "
+                "their logs name any file that they cannot read",
             )
 
     async def _lacking(self, address: str) -> LackingFiles | None:

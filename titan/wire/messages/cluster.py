@@ -25,10 +25,10 @@ class LackingFiles(Message, frozen=True, kw_only=True, tag="cluster.lacking"):
     is_cut: bool = False  # it may lack any other too
 
     @classmethod
-    def of(cls, digests: Sequence[str]) -> LackingFiles:
+    def of(cls, digests: Sequence[str], *, is_cut: bool = False) -> LackingFiles:
         """As many as fit into a message."""
         starts = frozenset(one[:16] for one in digests[:LACKING_FILES_MAX])
-        return cls(starts=starts, is_cut=len(digests) > LACKING_FILES_MAX)
+        return cls(starts=starts, is_cut=is_cut or len(digests) > LACKING_FILES_MAX)
 
 
 class ClusterInfo(Message, frozen=True, kw_only=True, tag="cluster.info"):

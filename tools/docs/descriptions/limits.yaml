@@ -769,6 +769,9 @@ Master internals:
   OBJECT_MOVE_FAILURES_MAX: Failed moves before a migration pauses
   BLOB_STALL_S: Timeout of a stalled transfer
   LACKING_FILES_MAX: Missing files that a master lists before another master is removed
+  BLOB_VERIFY_WAIT_S: Time for which one try to remove a master waits while the masters read their files
+  BLOB_VERIFIED_S: Time after that reading for which unchanged files are not read again
+  BLOBS_PER_TURN: Files that a master lists in one turn of its event loop
   BLOB_SWEEP_PERIOD_S: File garbage collection interval
   BLOBS_RECLAIMED_AT_ONCE: Deleted files removed per log entry on a nearly full disk
   PARTIALS_MAX: Resumable uploads

@@ -1,0 +1,136 @@
+"""The removal of a master counts only copies of blobs that can be read and are whole."""
+
+import errno
+import hashlib
+import os
+import threading
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.master.one_master import one_master
+from tests.master.stored_blobs import digests_in
+from tests.master.test_kept_files import Alone
+from tests.polling import until
+from titan.consensus.raft import RaftNode
+from titan.limits import BLOB_BLOCK_BYTES
+from titan.master.blobs import verification
+from titan.master.blobs.packs import PACK_FILES
+from titan.sdk import AsyncClient
+from titan.wire.messages import LackingFiles
+
+NOTHING = LackingFiles()
+LOSSES = {
+    "deleted": Path.unlink,
+    "emptied": lambda path: os.truncate(path, 0),
+    "halved": lambda path: os.truncate(path, path.stat().st_size // 2),
+    "changed": lambda path: path.write_bytes(path.read_bytes()[:-1] + b"?"),
+}
+
+
+class Holder:
+    """A master with one blob."""
+
+    def __init__(self, folder):
+        self.keeper = Alone(folder).keeper
+        self.store = self.keeper.store
+        self.store._may_pack = lambda: True
+
+    async def keep(self, content):
+        self.digest = hashlib.sha256(content).hexdigest()
+        await self.keeper.keep(self.digest, content)
+        self.path = next(self.store.folder.glob(PACK_FILES), self.store.path(self.digest))
+        os.utime(self.path, (0, 0))  # A later write shows, however coarse the kernel's clock is.
+
+    async def lacking(self):
+        return await self.keeper.lacking(0)
+
+
+@pytest.fixture(params=[100, 2 * BLOB_BLOCK_BYTES], ids=["packed", "file"])
+async def holder(tmp_path, request, monkeypatch):
+    monkeypatch.setattr(verification, "BLOB_VERIFY_WAIT_S", 60)
+    made = Holder(tmp_path)
+    await made.keep(bytes(request.param))
+    return made
+
+
+def before_opening(path, action, *, monkeypatch):
+    def opened(self, *args, real=Path.open, **options):
+        if self == path:
+            action()
+        return real(self, *args, **options)
+
+    monkeypatch.setattr(Path, "open", opened)
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+async def test_a_lost_copy_does_not_count(holder, loss):
+    assert await holder.lacking() == NOTHING
+    LOSSES[loss](holder.path)
+    assert await holder.lacking() == LackingFiles.of([holder.digest])
+    assert not holder.store.has(holder.digest)
+
+
+@pytest.mark.parametrize("code", [errno.EIO, errno.EACCES, errno.EMFILE])
+async def test_an_unreadable_copy_does_not_count_but_is_kept(holder, monkeypatch, code):
+    def fail():
+        raise OSError(code, os.strerror(code))
+
+    with monkeypatch.context() as patch:
+        before_opening(holder.path, fail, monkeypatch=patch)
+        # A leaving master that lacks descriptors must not claim that it has nothing to give.
+        unknown, lost = LackingFiles(is_cut=True), LackingFiles.of([holder.digest])
+        assert await holder.lacking() == (unknown if code == errno.EMFILE else lost)
+    holder.store.packs.compact()
+    holder.path.touch()
+    assert await holder.lacking() == NOTHING
+
+
+async def test_a_slow_check_vouches_for_nothing_and_reads_each_copy_once(holder, monkeypatch):
+    disk, reads = threading.Event(), []
+    before_opening(holder.path, lambda: reads.append(disk.wait(30)), monkeypatch=monkeypatch)
+    with monkeypatch.context() as patch:
+        patch.setattr(verification, "BLOB_VERIFY_WAIT_S", 0.01)
+        answers = [await holder.lacking(), await holder.lacking()]
+    disk.set()
+    assert answers == [LackingFiles(is_cut=True)] * 2
+    assert await holder.lacking() == await holder.lacking() == NOTHING
+    assert reads == [True]
+
+
+async def test_a_master_that_stops_reads_no_more(holder):
+    holder.keeper.verification.close()
+    assert await holder.lacking() == LackingFiles(is_cut=True)
+
+
+async def test_an_old_result_does_not_hide_silent_damage(holder, monkeypatch):
+    monkeypatch.setattr(verification, "BLOB_VERIFIED_S", 0)
+    monkeypatch.setattr(verification, "_version_of", lambda _: (1,))
+    assert await holder.lacking() == NOTHING
+    LOSSES["changed"](holder.path)
+    await until(holder.lacking, LackingFiles.of([holder.digest]))
+
+
+@pytest.mark.slow
+async def test_a_removal_waits_until_a_deleted_pack_is_copied_again(tmp_path, monkeypatch):
+    content, staying, at_removal = b"figures", tmp_path / "1", []
+    digest = hashlib.sha256(content).hexdigest()
+
+    async def voters():
+        return sum(not one.is_learner for one in (await client.cluster_info()).masters)
+
+    async def remove_member(*_, **__):
+        at_removal.append(digests_in(staying))
+
+    async with AsyncExitStack() as stack:
+        at = ((await stack.enter_async_context(one_master(staying, http=""))).config.listen,)
+        client = await stack.enter_async_context(AsyncClient(at))
+        leaving = await stack.enter_async_context(one_master(tmp_path / "2", http="", join=at))
+        await until(voters, 2)
+        await client._store_blobs({digest: content})
+        (pack,) = (staying / "blobs").glob(PACK_FILES)
+        pack.unlink()
+        monkeypatch.setattr(RaftNode, "remove_member", remove_member)
+        await client._remove_master(leaving.config.listen)
+    assert digest in at_removal[0]
