@@ -16,16 +16,6 @@ import pytest
 ALLOWED: Final = {
     # CI runs as root, which the tests of containers, mounts and `--run-as` need.
     "root may read everything": ("test_bundle.py",),
-    # CI chooses the folder of the checkout, which may be closed to other users.
-    "other users cannot enter": (
-        "test_application.py",
-        "test_confined_calls.py",
-        "test_isolated_calls.py",
-        "test_run_as.py",
-        "test_sandbox_user.py",
-        "test_teams.py",
-    ),
-    "needs root, and a uv and a Python that other users can run": ("test_project_environments.py",),
     # Pickled functions load only on the Python version that wrote them.
     "the records hold code of Python 3.11": ("test_released_records.py",),
     # The machine decides which control groups a process may create.

@@ -41,10 +41,11 @@ async def test_a_sandboxed_job_sees_its_files_and_nothing_of_the_worker(
     secret = tmp_path / "secret"
     secret.write_text("x")
     below_tmp = Path(sys.prefix).parts[2] if sys.prefix.startswith("/tmp/") else "-"  # is bound
+    hidden = [one for one in ("/home", "/var") if not Path(sys.prefix).is_relative_to(one)]
     line = f"""
     ls -A /job; pwd; cat data.txt; echo made > made.txt && cat made.txt; echo $HOME $TMPDIR
     touch $TITAN_CHECKPOINT_DIR/kept && echo keeps; touch /tmp/mine && ls -I {below_tmp} /tmp
-    for path in {secret} {running.data} /home /var /etc/shadow /sys; do
+    for path in {secret} {running.data} {" ".join(hidden)} /etc/shadow /sys; do
         test -e $path && echo "sees $path"
     done
     touch /usr/x 2>/dev/null && echo "writes to the system"
