@@ -115,6 +115,7 @@ async def test_blobs_are_synced_together_and_fail_alone(
     for number in range(3):
         path = tmp_path / str(number)
         blobs.append(Received(path, Digest(f"{number:064x}"), fd=os.open(path, os.O_CREAT)))
+    store.path(blobs[0].digest).parent.mkdir()
     synced: list[int] = []
 
     def fsync(fd: int) -> None:

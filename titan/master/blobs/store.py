@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from zlib_ng import zlib_ng
 
-from titan.common.atomic_files import sync_folder
+from titan.common.atomic_files import make_folder_durably, sync_folder
 from titan.common.system_calls import sync_fully
 from titan.errors import DiskFull, NotFound, UserError
 from titan.ids import Digest, is_digest
@@ -69,7 +69,7 @@ class BlobStore:
         self.folder = self._folder = folder
         self.partials = folder / "partial"  # uploads that are not complete
         self.sent_bytes = 0  # since the process began
-        folder.mkdir(parents=True, exist_ok=True)
+        make_folder_durably(folder)
         for leftover in folder.glob("*.part"):  # of versions that began every upload anew
             leftover.unlink()
 
@@ -167,8 +167,8 @@ class BlobStore:
 
     def _rename(self, blob: Received) -> None:
         name = self._name(blob.digest)
-        with contextlib.suppress(FileExistsError):
-            os.mkdir(name.rpartition("/")[0])  # noqa: PTH102 - hot path
+        if not os.path.isdir(folder := name.rpartition("/")[0]):  # noqa: PTH112 - hot path
+            make_folder_durably(Path(folder))
         if blob.sums:
             _sums_of(Path(name)).write_bytes(blob.sums)
         os.replace(blob.path, name)  # noqa: PTH105, TID251 - synced in batches
