@@ -12,6 +12,7 @@
     │   ├── NotLeader        ask the leader instead
     │   ├── ConnectionLost   the peer disconnected before responding
     │   ├── TimedOut         the deadline passed
+    │   ├── StillVerifying   the masters are reading their files before a removal
     │   └── DiskFull         the master is read-only until space is freed
     ├── UnknownOutcome       it may or may not have happened; retry with the same ids; exit 75
     ├── DeployFailed         a new version of a service never became healthy; exit 1
@@ -140,6 +141,12 @@ class TimedOut(Unavailable):
     code = "timed_out"
 
 
+class StillVerifying(Unavailable):
+    """The masters are still reading their files before one of them is removed."""
+
+    detail: ClassVar[str] = "verifying"  # It inherits its code, so that older clients retry too.
+
+
 class DiskFull(Unavailable):
     """This master's disk is too full to accept writes; reads still work."""
 
@@ -206,11 +213,13 @@ def from_wire(code: str, message: str, *, hint: str = "", detail: str = "") -> T
     """Rebuild the error a peer sent. An unknown code becomes a plain `TitanError`.
 
     `detail` is the leader's address for `not_leader` and the reason for
-    `conflict` and `access_denied`.
+    `conflict`, `access_denied` and `unavailable`.
     """
     kind = _tree(TitanError).get(code, TitanError)
     if kind is NotLeader:
         return NotLeader(message, hint=hint, leader=detail or None)
+    if kind is Unavailable and detail == StillVerifying.detail:
+        return StillVerifying(message, hint=hint)
     if kind is Conflict:
         return Conflict(message, hint=hint, reason=detail)
     if kind is AccessDenied:
@@ -224,4 +233,6 @@ def wire_detail(error: TitanError) -> str:
         return error.leader or ""
     if isinstance(error, Conflict | AccessDenied):
         return error.reason
+    if isinstance(error, StillVerifying):
+        return error.detail
     return ""

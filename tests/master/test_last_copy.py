@@ -6,20 +6,28 @@ import os
 import threading
 from contextlib import AsyncExitStack
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
 
 from tests.master.one_master import one_master
 from tests.master.stored_blobs import digests_in
 from tests.master.test_kept_files import Alone
 from tests.polling import until
+from titan.cli.operate import cluster as commands
 from titan.consensus.raft import RaftNode
+from titan.errors import StillVerifying, Unavailable
 from titan.limits import BLOB_BLOCK_BYTES
 from titan.master.blobs import verification
 from titan.master.blobs.packs import PACK_FILES
 from titan.sdk import AsyncClient
-from titan.wire.messages import LackingFiles
+from titan.wire.endpoint import dial
+from titan.wire.handler import Refusing
+from titan.wire.messages import ROLE_CLIENT, Hello, LackingFiles, RemoveMaster
 
+FIGURES = hashlib.sha256(b"figures").hexdigest()
 NOTHING = LackingFiles()
 LOSSES = {
     "deleted": Path.unlink,
@@ -112,10 +120,10 @@ async def test_an_old_result_does_not_hide_silent_damage(holder, monkeypatch):
     await until(holder.lacking, LackingFiles.of([holder.digest]))
 
 
-@pytest.mark.slow
-async def test_a_removal_waits_until_a_deleted_pack_is_copied_again(tmp_path, monkeypatch):
-    content, staying, at_removal = b"figures", tmp_path / "1", []
-    digest = hashlib.sha256(content).hexdigest()
+@pytest.fixture
+async def pair(tmp_path, monkeypatch):
+    """Two masters with one blob. `at_removal` gets the blobs on the disk of the one that stays."""
+    staying, at_removal = tmp_path / "1", []
 
     async def voters():
         return sum(not one.is_learner for one in (await client.cluster_info()).masters)
@@ -124,13 +132,43 @@ async def test_a_removal_waits_until_a_deleted_pack_is_copied_again(tmp_path, mo
         at_removal.append(digests_in(staying))
 
     async with AsyncExitStack() as stack:
-        at = ((await stack.enter_async_context(one_master(staying, http=""))).config.listen,)
+        at = (await stack.enter_async_context(one_master(staying, http=""))).config.listen
         client = await stack.enter_async_context(AsyncClient(at))
-        leaving = await stack.enter_async_context(one_master(tmp_path / "2", http="", join=at))
+        second = await stack.enter_async_context(one_master(tmp_path / "2", http="", join=(at,)))
         await until(voters, 2)
-        await client._store_blobs({digest: content})
+        await client._store_blobs({FIGURES: b"figures"})
         (pack,) = (staying / "blobs").glob(PACK_FILES)
-        pack.unlink()
         monkeypatch.setattr(RaftNode, "remove_member", remove_member)
-        await client._remove_master(leaving.config.listen)
-    assert digest in at_removal[0]
+        yield SimpleNamespace(
+            client=client, pack=pack, leaving=second.config.listen, at_removal=at_removal
+        )
+
+
+@pytest.mark.slow
+async def test_a_removal_waits_until_a_deleted_pack_is_copied_again(pair):
+    pair.pack.unlink()
+    await pair.client._remove_master(pair.leaving)
+    assert FIGURES in pair.at_removal[0]
+
+
+@pytest.mark.slow
+async def test_a_client_learns_through_a_follower_that_the_reading_goes_on(pair, monkeypatch):
+    disk = threading.Event()
+    before_opening(pair.pack, lambda: disk.wait(30), monkeypatch=monkeypatch)
+    monkeypatch.setattr(verification, "BLOB_VERIFY_WAIT_S", 0.01)
+    follower = await dial(pair.leaving, Hello(role=ROLE_CLIENT), Refusing(), timeout_s=10)
+    try:
+        with pytest.raises(StillVerifying) as refusal:
+            await follower.call(RemoveMaster(address=pair.leaving), timeout_s=20)
+    finally:
+        disk.set()
+        follower.close()
+    assert (refusal.value.code, pair.at_removal) == ("unavailable", [])
+
+
+@pytest.mark.parametrize("last", [None, Unavailable()], ids=["removed", "refused"])
+def test_the_command_outlasts_its_deadline_only_for_the_reading(monkeypatch, last):
+    tell = Mock(side_effect=[StillVerifying(), StillVerifying(), last])
+    monkeypatch.setattr(commands, "tell", tell)
+    done = CliRunner().invoke(commands.remove, ["127.0.0.1:1"])
+    assert (tell.call_count, done.exception) == (3, last)

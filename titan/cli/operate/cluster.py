@@ -27,7 +27,7 @@ from titan.cli.groups import Group
 from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_in, storage
 from titan.cli.options import check_whole_cluster, client_options, json_option
 from titan.config import split_address
-from titan.errors import Unavailable, UserError
+from titan.errors import StillVerifying, Unavailable, UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import BLOB_LEASE_MS_MIN
 from titan.sdk import caller
@@ -197,7 +197,12 @@ def remove(*, address: str) -> None:
       titan master --listen 10.0.0.3:9090 --data NEW --join 10.0.0.1:9090
     """
     split_address(address)
-    tell(RemoveMaster(address=address, who=caller.who("cli")))
+    while True:
+        try:
+            tell(RemoveMaster(address=address, who=caller.who("cli")))
+            break
+        except StillVerifying:
+            output.say("waiting until the masters have verified their files", err=True)
     output.say(f"{address} was removed")
 
 

@@ -21,6 +21,7 @@ from titan.errors import (
     Conflict,
     ConnectionLost,
     NotLeader,
+    StillVerifying,
     TimedOut,
     TitanError,
     Unavailable,
@@ -165,9 +166,14 @@ class Members:
         lists = [one.starts for one in others if one is not None and not one.is_cut]
         only = frozenset.intersection(*lists) - (own or LackingFiles()).starts if lists else None
         if only is None or only:
+            if any(one is not None and one.is_unfinished for one in (own, *others)):
+                raise StillVerifying(
+                    f"the masters are still verifying their files before {leaving} is removed",
+                    hint="leave it running, and repeat this later",
+                )
             count = f" ({len(only)} to go)" if only else ""
             raise Unavailable(
-                f"{leaving} has files that the other masters are still copying or verifying{count}",
+                f"{leaving} has files that the other masters are still copying{count}",
                 hint="leave it running, and repeat this when they have finished; "
                 "their logs name any file that they cannot read",
             )

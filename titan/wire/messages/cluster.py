@@ -24,6 +24,11 @@ class LackingFiles(Message, frozen=True, kw_only=True, tag="cluster.lacking"):
     starts: frozenset[str] = frozenset()
     is_cut: bool = False  # it may lack any other too
 
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether the list is cut because the master has yet to read some of its files."""
+        return self.is_cut and len(self.starts) < LACKING_FILES_MAX
+
     @classmethod
     def of(cls, digests: Sequence[str], *, is_cut: bool = False) -> LackingFiles:
         """As many as fit into a message."""
