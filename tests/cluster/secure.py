@@ -10,7 +10,7 @@ import signal
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 from unittest import mock
@@ -51,16 +51,21 @@ class SecureCluster:
         """Run a command, or a `.py` script, as this user. Return its exit code, stdout and stderr."""
         return await titan(*words, env=self.env(user, namespace=namespace), cwd=cwd, timeout_s=90)
 
+    async def add_user(self, user: str, *, namespaces: Iterable[str]) -> None:
+        """Invite a submitter, and log them in."""
+        async with self.client(ADMIN, namespace="default") as admin:
+            token = await admin.invite_user(user, role="submitter", namespaces=namespaces)
+        await self._log_in(user, token)
+
     async def start(self, *worker_options: str) -> None:
         self._start("master", "--tls", "--listen", self.address, "--http", self.http)
         joining = ("--masters", self.address, "--token", await self._first_token("worker"))
         shape = ("--slots", "4", "--service-ports", _service_ports(), *NO_ENGINE)
         self._start("worker", *joining, *shape, *worker_options)
         await self._log_in(ADMIN, await self._first_token("admin"))
+        for user, namespaces in SUBMITTERS.items():
+            await self.add_user(user, namespaces=namespaces)
         async with self.client(ADMIN, namespace="default") as admin:
-            for user, namespaces in SUBMITTERS.items():
-                token = await admin.invite_user(user, role="submitter", namespaces=namespaces)
-                await self._log_in(user, token)
             await wait_until(
                 admin.list_workers,
                 lambda workers: [one.state for one in workers] == ["online"],

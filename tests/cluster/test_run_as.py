@@ -9,6 +9,7 @@ import pytest
 from tests.cluster.cluster import wait_until
 from titan.errors import UserError
 from titan.exec.host.job_user import JobUser
+from titan.exec.host.namespace_users import user_troubles
 from titan.master.leader.fleet_status import without_harmless
 from titan.spec.worker_policy import WorkerPolicy
 from titan.wire.messages import Heartbeat, OwnTrouble
@@ -133,6 +134,12 @@ def test_a_shared_user_matters_only_with_plain_jobs_of_several_namespaces(
     state = SimpleNamespace(workers={"w": SimpleNamespace(policy=policy)}, namespaces=namespaces)
     beat = Heartbeat(troubles=(OwnTrouble(kind=SHARED_USER, about="w", what=""),))
     assert bool(without_harmless(beat, state, "w").troubles) == is_reported
+
+
+@pytest.mark.parametrize("is_secure", [False, True])
+def test_a_worker_without_job_users_reports_that_to_a_secure_cluster(is_secure):
+    troubles = dict(user_troubles(None, python="", is_secure=is_secure))
+    assert (SHARED_USER in troubles) == is_secure
 
 
 def test_a_worker_that_cannot_become_another_user_says_why(monkeypatch):

@@ -23,7 +23,7 @@ def copy_of_checkout() -> Iterator[tuple[Path, Path]]:
     """Yield the copy, which has the uncommitted changes too, and the Python that imports it."""
     if sys.prefix == sys.base_prefix:
         sys.exit("error: run this with the Python of the checkout's .venv")
-    with tempfile.TemporaryDirectory(prefix="mutants-", dir="/var/tmp") as name:
+    with tempfile.TemporaryDirectory(prefix="mutants-", dir="/tmp") as name:
         root = Path(name).resolve()
         root.chmod(0o755)  # The tests of isolation run jobs as other users.
         _copy_sources(root)

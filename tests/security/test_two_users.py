@@ -4,6 +4,7 @@ import json
 
 import pytest
 
+from tests.cluster.cluster import wait_until
 from titan.errors import AccessDenied
 
 TASKS = """
@@ -76,3 +77,18 @@ async def test_a_user_reads_only_the_namespaces_of_their_roles(secure):
         assert await red.store.get("plan") is None
         with pytest.raises(AccessDenied):
             await blue.store.get("plan")
+
+
+async def test_revoking_a_user_ends_their_open_connection(secure):
+    async def is_refused():
+        try:
+            await eve.list_runs()
+        except AccessDenied:
+            return True
+        return False
+
+    await secure.add_user("eve", namespaces=["red"])
+    async with secure.client("eve") as eve:
+        assert not await is_refused()
+        assert (await secure.titan("admin", "users", "revoke", "eve"))[0] == 0
+        await wait_until(is_refused, bool, timeout_s=15)
