@@ -1,4 +1,4 @@
-"""Today's code finishes the calls, saved tasks and steps that release 0.4.0 has left."""
+"""Today's code finishes the calls, saved tasks and steps that releases have left."""
 
 import sys
 
@@ -24,3 +24,22 @@ async def test_released_work_finishes_without_repeating_what_was_recorded(tmp_pa
         await cluster.client.submit_saved_dag("billing", parameters={"day": "2020-01-02"})
         saved = await finish(cluster, "billing", job="billing")
         assert saved == ("2020-01-02 10 None paid", ["fetch 2020-01-02", "invoice"])
+
+
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the records hold code of Python 3.11")
+async def test_released_work_of_edition_3_finishes_too(tmp_path):
+    async with restored(tmp_path, release="0.5.0") as cluster:
+        assert await finish(cluster, "steps") == (
+            ["missing", "x", "y", "a", "b", "yes", "abc"],
+            ["append a", "append b", "append c", "charge", "count 1", "count 2", "refund",
+             "send a", "send b", "ship", "words"],
+        )  # fmt: skip
+        queued = await finish(cluster, "calls", job="describe")
+        assert queued == ("2 apples on 2020-01-03", ["fetch 2020-01-03"])
+        killed = await finish(cluster, "billing", job="billing")
+        assert killed == ("2020-01-01 2 None paid", ["fetch 2020-01-01", "invoice"])
+        client = cluster.client
+        for name in "total", "price", "fetch":
+            await client.resume(pipeline=name)
+        detached = (await client.store.get("detached")).split()
+        assert [await client.future(one) for one in detached] == ["2020-01-04 2 None", 11]

@@ -40,8 +40,9 @@ RELEASED: Final = "4f3dd08603447931e7aeeb0a7ec4fabc273c891d"
 ITS_VERSION: Final = 2
 PREVIOUS: Final = "bbeb46224017bf16007de5d7e72ad9094d049e9b"  # cluster version 6
 RELEASE_0_3: Final = "17a2066a49c97137d74fc4348b8386e19366fd75"  # cluster version 7
-LATEST: Final = "a4d13da3cbe98ba44a82772b4e24f1f8b10e799e"  # release 0.4.0, cluster version 9
-COMMITS: Final = {"0.3.0": RELEASE_0_3, "0.4.0": LATEST}
+RELEASE_0_4: Final = "a4d13da3cbe98ba44a82772b4e24f1f8b10e799e"  # cluster version 9
+LATEST: Final = "7743a02b01bf6af081cd6b689ee48d35154ff4fd"  # release 0.5.0, cluster version 10
+COMMITS: Final = {"0.3.0": RELEASE_0_3, "0.4.0": RELEASE_0_4, "0.5.0": LATEST}
 REPOSITORY: Final = Path(__file__).parents[2]
 CLIENT: Final = Path(__file__).with_name("released_client.py")
 PATIENCE_S: Final = 60.0  # a busy machine takes a quarter of a minute to start a process
@@ -450,7 +451,7 @@ async def check_held(client: AsyncClient, folder: Path, held: list[Any]) -> None
 
 
 @pytest.mark.usefixtures("frequent_digests")
-@pytest.mark.parametrize("release", COMMITS if LONG else ["0.4.0"])
+@pytest.mark.parametrize("release", COMMITS if LONG else ["0.4.0", "0.5.0"])
 async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_release(
     tmp_path: Path, release: str, latest: dict[str, str]
 ) -> None:

@@ -1,4 +1,4 @@
-"""Today's code finishes the agents that release 0.4.0 has left half-finished."""
+"""Today's code finishes the agents that releases have left half-finished."""
 
 import pytest
 
@@ -19,3 +19,11 @@ async def test_a_released_graph_repeats_no_node(tmp_path):
         output, effects = await finish(cluster, "graph")
     assert output == [[5, 6, 7], [1, 4, 9, 16, 25, 36], "123456"]
     assert effects == [f"node {n}" for n in range(1, 7)]
+
+
+async def test_released_agents_of_edition_3_repeat_nothing(tmp_path):
+    async with restored(tmp_path, release="0.5.0") as cluster:
+        agent, graph = await finish(cluster, "agent"), await finish(cluster, "graph")
+    effects = [f"request {n}" for n in range(4)] + [f"tool {n}" for n in range(3)]
+    assert agent == (["done", [0, 1, 2]], effects)
+    assert graph == (list(range(7)), [f"node {n}" for n in range(1, 7)])

@@ -51,7 +51,8 @@ class InstalledReader(Reader):
 
 
 class Site:
-    def __init__(self, folder, *, installation):
+    def __init__(self, folder, *, installation, reader=InstalledReader):
+        self._reader = reader
         self.folder = folder_of("root", folder)
         self.master, self.http = (f"127.0.0.1:{port}" for port in quiet_ports(1)[0])
         index_settings = ("SSL_CERT_", "UV_INDEX", "UV_DEFAULT_INDEX", "PIP_INDEX", "PIP_CERT")
@@ -71,12 +72,15 @@ class Site:
             admin = self.reader("admin")
             login = f"titan login {self.master} --token {self._token('admin')} --name ada"
             admin.check(login, None, where="login")
-            self._start(
-                "worker", "--masters", self.master, "--name", "worker-1", "--slots", "4",
-                "--service-ports", _service_ports(), *NO_ENGINE, token=self._token("worker"),
-            )  # fmt: skip
+            self.add_worker("worker-1")
             admin.check("titan status", "…\n1 worker, …\n…", where="waiting for the worker")
             yield self
+
+    def add_worker(self, name, *options):
+        self._start(
+            "worker", "--masters", self.master, "--name", name, "--slots", "4", *options,
+            "--service-ports", _service_ports(), *NO_ENGINE, token=self._token("worker"), name=name,
+        )  # fmt: skip
 
     def reader(self, name, **variables):
         """Return a reader in a new folder, who is logged in as the administrator."""
@@ -87,16 +91,16 @@ class Site:
             "/mnt/": f"{folder_of(STAND_INS['titan'], self.folder / 'mnt')}/",
         }
         env = {**self.env, "HOME": str(home), **variables}
-        return InstalledReader(folder_of(CLIENT_USER, home / name), env=env, places=places)
+        return self._reader(folder_of(CLIENT_USER, home / name), env=env, places=places)
 
-    def _start(self, kind, *options, token=""):
-        data = self.folder / kind
+    def _start(self, kind, *options, token="", name="master"):
+        data = self.folder / name
         install = ["titan", "install", "--dry-run", kind, *options, "--data", data]
         unit = subprocess.check_output(install, env=self.env, text=True)
         settings = dict(re.findall(r"(?m)^(\w+)=(.*)", unit))
         user = STAND_INS.get(settings.get("User"), "root")
         words = shlex.split(settings["ExecStart"].replace("$TITAN_OPTIONS", ""))
-        with (self.folder / f"{kind}.log").open("wb") as log:
+        with (self.folder / f"{name}.log").open("wb") as log:
             process = subprocess.Popen(
                 [STAND_INS[word] if word == "titan-job" else word for word in words],
                 cwd=folder_of(user, data), env={**self.env, "TITAN_TOKEN": token},

@@ -123,4 +123,4 @@ def test_what_is_not_run_is_valid_or_listed(release: str) -> None:
     pipelines = [load_pipeline(path) for path in examples.glob("shop/**/*.yaml")]
     assert [bool(pipeline.spec.jobs) for pipeline in pipelines] == [True] * 3
     internal = [path for path in examples.rglob("*.py") if today.internal_imports(path)]
-    assert {str(path.relative_to(examples)) for path in internal} == NOT_RUN.keys() - {"shop"}
+    assert set(internal) == {examples / name for name in NOT_RUN if (examples / name).is_file()}

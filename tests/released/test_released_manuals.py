@@ -26,6 +26,7 @@ NEED_A_CLUSTER = (*SECURE, "operate/", "workflows/multi-node.md")
 ONLY_VALIDATED = {
     "operate/deployment.md": "It needs several machines.",
     "operate/upgrades.md": "It prints the release's version.",
+    **dict.fromkeys(("recipes/django.md", "recipes/fastapi.md"), "It starts a web server."),
     "recipes/database-load.md": "It needs PostgreSQL.",
     **dict.fromkeys(
         (
@@ -85,13 +86,16 @@ def program_of(page: str) -> list[tuple[str, str]]:
 
 
 def distinct_pages(release: str) -> list[str]:
-    """Leave out the pages whose blocks `tests/examples` follows unchanged in today's manual."""
+    """Leave out the pages whose blocks `tests/examples` follows unchanged, or a later release has too."""
+    releases = list(COMMITS)
+    later = [pages_of(one) for one in releases[releases.index(release) + 1 :]]
     return [
         page
         for page, path in pages_of(release).items()
         if page not in ONLY_VALIDATED
         and not page.startswith(("reference/", "contribute/"))
         and manual.followed(path)
+        and all(page not in pages or program_of(pages[page]) != program_of(path) for pages in later)
         and (
             page not in manual.GUIDES
             or page.startswith(manual.ALONE)
@@ -100,20 +104,26 @@ def distinct_pages(release: str) -> list[str]:
     ]
 
 
-GUIDES = [page for page in distinct_pages("0.4.0") if not page.startswith(TUTORIALS)]
+GUIDES = [
+    (release, page)
+    for release in list(COMMITS)[1:]
+    for page in distinct_pages(release)
+    if not page.startswith(TUTORIALS)
+]
+FOR_OPERATORS = [guide for guide in GUIDES if guide[1].startswith(NEED_A_CLUSTER)]
 
 
-@pytest.mark.parametrize("page", [page for page in GUIDES if not page.startswith(NEED_A_CLUSTER)])
-async def test_a_guide_of_0_4_works_as_written(page: str, reused, tmp_path: Path) -> None:
-    await asyncio.to_thread(reader_on(reused, tmp_path).follow, pages_of("0.4.0")[page])
+@pytest.mark.parametrize(("release", "page"), [one for one in GUIDES if one not in FOR_OPERATORS])
+async def test_a_released_guide_works_as_written(release, page, reused, tmp_path: Path) -> None:
+    await asyncio.to_thread(reader_on(reused, tmp_path).follow, pages_of(release)[page])
 
 
-@pytest.mark.parametrize("page", [page for page in GUIDES if page.startswith(NEED_A_CLUSTER)])
-async def test_an_operators_guide_of_0_4_works_as_written(page: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("release", "page"), FOR_OPERATORS)
+async def test_a_released_operators_guide_works_as_written(release, page, tmp_path: Path) -> None:
     async with reader_of(page, tmp_path, need=pytest.fail, ports=quiet_ports(1)) as strict:
         strict.folder.rmdir()
         reader = Reader(tmp_path, env=strict.env, places=strict.places)
-        await asyncio.to_thread(reader.follow, pages_of("0.4.0")[page])
+        await asyncio.to_thread(reader.follow, pages_of(release)[page])
 
 
 @pytest.mark.parametrize(

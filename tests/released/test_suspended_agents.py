@@ -1,4 +1,4 @@
-"""An agent that release 0.4.0 has suspended goes on during and after a rolling upgrade under load."""
+"""An agent that a release has suspended goes on during and after a rolling upgrade under load."""
 
 import asyncio
 import os
@@ -43,8 +43,8 @@ me.set_output([draft, sources, reviews])
 
 
 @pytest.fixture
-def latest():
-    yield from upgrade.forked(upgrade.LATEST)
+def latest(release):
+    yield from upgrade.forked(upgrade.COMMITS[release])
 
 
 async def deploy_agent(cluster, folder, env):
@@ -69,7 +69,10 @@ async def attempts_ended(client, run, count):
     return [attempt.cause for attempt in job.history]
 
 
-async def test_a_suspended_agent_repeats_no_step_across_a_rolling_upgrade(tmp_path, latest):
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
+async def test_a_suspended_agent_repeats_no_step_across_a_rolling_upgrade(
+    tmp_path, release, latest
+):
     cluster, ledger = Cluster(tmp_path / "c", masters=3, workers=1, slots=4), tmp_path / "ledger"
     masters, workers, client = cluster.masters, cluster.workers, cluster.client
     new_masters, new_worker = list(masters), workers[0]
@@ -102,7 +105,7 @@ async def test_a_suspended_agent_repeats_no_step_across_a_rolling_upgrade(tmp_pa
         output = await client.get_result(run, "agent")
         assert output == ['{"research":"research"}', ["source"], ["edit", "publish"]]
         effects = (tmp_path / "effects").read_text().splitlines()
-        assert effects == ["research 0.4.0", "edit 0.4.0", f"publish {__version__}"]
+        assert effects == [f"research {release}", f"edit {release}", f"publish {__version__}"]
     except BaseException:
         cluster.show_logs()
         raise

@@ -2,6 +2,7 @@
 
 Run `python tests/golden/python/record.py COMMIT`. That release runs the programs of `project` until each
 is queued or killed, and pauses their runs. Its master's data directory becomes `COMMIT.tar.xz`.
+With the further argument `edition_3`, that folder's files are copied over the project.
 """
 
 from __future__ import annotations
@@ -27,13 +28,14 @@ runpy.run_module("titan.cli.main", run_name="__main__")
 """
 
 
-def main(commit: str) -> None:
+def main(commit: str, *overlays: str) -> None:
     """Unpack the release in a temporary folder, and run `record` with it."""
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         sources = subprocess.check_output(["git", "archive", commit, "titan"], cwd=HERE.parents[2])
         subprocess.run(["tar", "x"], input=sources, cwd=folder, check=True)
-        shutil.copytree(HERE / "project", folder / "project")
+        for programs in "project", *overlays:
+            shutil.copytree(HERE / programs, folder / "project", dirs_exist_ok=True)
         (folder / "old_master.py").write_text(OLD_MASTER)
         (folder / "venv").symlink_to(sys.prefix)  # the records must not name the checkout
         variables = {"PYTHONPATH": name, "HOME": name, "PATH": f"{name}/venv/bin:/usr/bin:/bin"}
@@ -69,7 +71,8 @@ def record() -> None:
         client = TitanClient()
         while not (HERE / "cluster/worker-1").exists() or not client.list_workers():
             time.sleep(1)
-        titan("pipelines save shop.py:billing")
+        has_edition_3 = Path("pyproject.toml").exists()
+        titan(f"pipelines save {'billing' if has_edition_3 else 'shop'}.py:billing")
         client.submit_saved_dag("billing", parameters={"day": "2020-01-01", "is_killed": True})
         for name in "steps", "agent", "graph":
             titan(f"run --detach --retries 1 --name {name} {name}.py")
@@ -77,9 +80,13 @@ def record() -> None:
             time.sleep(1)
         client.pause(pipeline="calls")
         subprocess.run([sys.executable, "calls.py"], check=True)
+        if has_edition_3:
+            for name in "fetch", "price", "total":
+                client.pause(pipeline=name)
+            subprocess.run([sys.executable, "detached.py"], check=True)
     finally:
         cluster.stop()
 
 
 if __name__ == "__main__":
-    main(sys.argv[1]) if sys.argv[1:] else record()
+    main(*sys.argv[1:]) if sys.argv[1:] else record()

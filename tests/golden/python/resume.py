@@ -1,4 +1,4 @@
-"""Opens the recorded Python work of release 0.4.0 with today's code. See `record.py`."""
+"""Opens the recorded Python work of a release with today's code. See `record.py`."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Any
 
 from tests.cluster.cluster import Cluster, running, titan
+from tests.cluster.test_upgrade import COMMITS
 
 
 @contextlib.asynccontextmanager
-async def restored(folder: Path) -> AsyncIterator[Cluster]:
+async def restored(folder: Path, *, release: str = "0.4.0") -> AsyncIterator[Cluster]:
     """Start a master with the recorded data, and a new worker. All runs are paused."""
-    with tarfile.open(Path(__file__).with_name("a4d13da3.tar.xz")) as archive:
+    with tarfile.open(Path(__file__).with_name(f"{COMMITS[release][:8]}.tar.xz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
         archive.extractall(folder / "recorded")
     cluster = Cluster(folder / "cluster", masters=1, workers=1, slots=2)
