@@ -229,6 +229,7 @@ REVISION_BYTES_PER_RUN_MAX: Final = (
 REVISION_BYTES_MAX: Final = 64 * MIB  # of all runs: those changed longest ago lose theirs first
 REPAIR_RUNS_MAX: Final = 1000  # of one repair: its preview looks at all of them in one turn
 REPAIR_NAMES_MAX: Final = 500  # jobs that each list in the result of a run's repair names
+FAILURE_GROUPS_MAX: Final = 100  # shown for one task; the smaller ones are only counted
 REVISION_NAMES_MAX: Final = 20  # jobs that ran again and are named in a revision
 # --- coordination --------------------------------------------------------------------------
 EFFECTS_PER_COMMIT_MAX: Final = 1024  # one apply, all or nothing: a few milliseconds

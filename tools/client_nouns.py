@@ -25,6 +25,7 @@ _TABLE: Final = {
     "follow_logs log_bytes output=get_output result=get_result why cancel=_cancel_job retry "
     "rerun=_rerun_job skip reroute exec steps=job_steps artifacts=job_artifacts",
     "gates": "list=pending_gates get=get_gate approve reject",
+    "tasks": "list=_list_tasks get=_get_task pause=_pause_task resume=_resume_task",
     "notes": "list=list_notes create=add_note delete=remove_note",
     "dlq": "list=dead_letters get=get_job replay replay_all",
     "pipelines": "list=list_saved_dags get=get_saved_dag delete=_delete_pipeline "

@@ -32,18 +32,29 @@ from titan.master.history.retention import RetentionEnforcer
 from titan.master.history.store import SegmentStore
 from titan.master.history.writing import SegmentWriter
 from titan.master.state.proposer import Settled
+from titan.master.state.replica import Listener
 
 
 class Archive(MachineDriver):
     """Also stands for the replica, the blobs and the leadership."""
 
     def __init__(self, folder: Path) -> None:
+        self._listeners: list[Listener] = []
         super().__init__()
         self.folder = folder / "history"
         self.files: dict[Digest, bytes] = {}
         self.is_current = True
         self.store = self._store()
         self.writer = SegmentWriter(self.store, _Term(self), lambda: self.now_ms)
+
+    def listen(self, listener: Listener) -> None:
+        self._listeners.append(listener)
+
+    def propose(self, *proposals: Any, epoch: int | None = None) -> Any:
+        outcomes = super().propose(*proposals, epoch=epoch)
+        for listener in self._listeners:
+            listener(self.state.index, self.events)
+        return outcomes
 
     def _store(self) -> SegmentStore:
         return SegmentStore(self.folder, self, self, is_current=lambda: self.is_current)

@@ -103,7 +103,7 @@ CLIENT = {
     "use_storage": "location, *, endpoint='', region='', access_key='', secret='', ca='', min_size=0, "
     "migrate=False, adopt=False",
     "list_pipeline_retention": "",
-    "set_pipeline_retention": "name, *, runs=None, keep_s=None, size=None",
+    "set_pipeline_retention": "name, *, runs=None, keep_s=None, size=None, completed_s=None",
     "prune_runs": "*, older_than_s",
     "set_team": "name, *, share=None, quota=None",
     "remove_team": "name",

@@ -92,7 +92,7 @@ class ListPipelineSummaries(Query, frozen=True, kw_only=True, tag="pipeline.summ
 
 
 class ListDetachedTasks(Query, frozen=True, kw_only=True, tag="detached.tasks"):
-    """The detached calls that are not archived yet, by task → list[DetachedTask]."""
+    """The retained detached calls, by task and run state → list[DetachedTask]."""
 
     permission = Can.VIEW
     since: ClassVar[int] = 10

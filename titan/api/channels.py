@@ -11,7 +11,7 @@ from titan.api.rules import LEADER_ONLY, Audit, Can, Growth, Rules, named
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
 from titan.spec.notify import NEWER
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since5, Since8, newer_values
+from titan.spec.versions import Since5, Since8, Since11, newer_values
 
 
 class SetChannel(ClientCommand, frozen=True, kw_only=True, tag="channel.set"):
@@ -85,6 +85,7 @@ class NoteTrouble(Command, frozen=True, kw_only=True, tag="trouble.note"):
     what: Since5[str] = ""  # more of it, as it is now
     concerns: Since8[str] = ""  # a namespace whose channels are told as well as the cluster's
     is_unrecovered: Since8[bool] = False  # with `is_over`: its subject was removed or disabled
+    age_ms: Since11[int] = 0  # of a backlog: the channels whose rule has this age are told at once
 
 
 class ListChannels(Query, frozen=True, kw_only=True, tag="channels"):

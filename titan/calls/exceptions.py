@@ -40,6 +40,7 @@ class Raised(msgspec.Struct, frozen=True, omit_defaults=True):
     blob: str = ""  # the digest of the whole, if parts are too large; no run keeps it from expiring
     cause: bytes = b""  # see `dump_chain`
     is_context: bool = False  # it was raised while `cause` was handled, without `from`
+    place: str = ""  # `FILE:LINE` in the project, by which masters group failures
 
 
 def dump_error(
@@ -49,6 +50,7 @@ def dump_error(
     pickles: bool,
     with_code: bool,
     store: Callable[[bytes], str] | None = None,
+    place: str = "",
 ) -> bytes:
     """The output of a call that raised `error`; empty if not even its description can be made.
 
@@ -66,6 +68,7 @@ def dump_error(
             classes=tuple((one.__module__, one.__qualname__) for one in kinds),
             message=_valid(_text_of(error)[:_MESSAGE_CHARS_MAX]),
             traceback=_valid(traceback),
+            place=_valid(place),
             pickle=_as_pickle(error, with_code=with_code) if pickles else b"",
         )
         data = _with_parts(described, parts, kept=parts)

@@ -71,6 +71,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("exec", "debug.exec", "Run a command or open a shell in a job.", "exec_command"),
         Entry("checkout", "debug.checkout", "Reproduce a job's folder and command locally."),
         Entry("notes", "control.notes", "Read and write notes on a run."),
+        Entry("tasks", "monitor.tasks", "Inspect and pause the queues of background tasks."),
         Entry("dlq", "control.dlq", "Inspect and replay the dead-letter queue."),
         Entry("agents", "operate.budgets", "Show agent runs and their stages."),
     ),

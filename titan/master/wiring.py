@@ -43,6 +43,7 @@ from titan.master.history.audit import AuditArchiver
 from titan.master.history.dates import LedgerFeeder
 from titan.master.history.retention import RetentionEnforcer
 from titan.master.history.store import SegmentStore
+from titan.master.history.tasks import recent_failures
 from titan.master.history.writing import SegmentWriter
 from titan.master.installer.served import Installer
 from titan.master.keys.exchange import KeyExchange
@@ -64,6 +65,7 @@ from titan.master.membership.status import MasterStatus
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.throughput import Pulse
 from titan.master.notices.alert_monitor import AlertMonitor
+from titan.master.notices.backlogs import backlog_alerts
 from titan.master.notices.outbox import Notifier, carriers
 from titan.master.objects.probing import probe
 from titan.master.objects.storage import ObjectStorage
@@ -199,7 +201,11 @@ class Master:
         )
         self.files = files = BlobAccess(replica, catch_up=forwarding.catch_up)
         self.history = SegmentStore(
-            config.data_dir / "history", replica, self.blobs, is_current=member.is_current
+            config.data_dir / "history",
+            replica,
+            self.blobs,
+            is_current=member.is_current,
+            now_ms=clock.now_ms,
         )
         self._segments = SegmentWriter(self.history, leadership, clock.now_ms)
 
@@ -292,6 +298,7 @@ class Master:
         term.sessions.rank_reports.blobs = self.blobs
         original = OriginalWatch(term, self.member.masters)
         archiver = Archiver(term, self._segments, now_ms)
+        term.attention.failed_calls = partial(recent_failures, self.history)
         term.attention.cluster = problems = ClusterProblems(
             original=original.holding,
             address=config.listen,
@@ -321,7 +328,7 @@ class Master:
             FileTriggers(term, self.secrets, original.holds),
             Notifier(term, self.secrets, now_ms, self._carriers, pages, config.listen),
             ProblemWatch(term, peers, problems),
-            AlertMonitor(term, problems),
+            AlertMonitor(term, problems, partial(backlog_alerts, self.history)),
             DeadlockMonitor(term, now_ms),
             ArchivedInputs(term, self._segments.store),
             DependencyAdoption(term),
@@ -394,6 +401,7 @@ class Master:
                 storage=self.storage,
                 blobs=self.blobs,
                 jobs=self._job_figures,
+                history=self.history,
                 leadership=self.leadership,
                 traces=self.traces,
             ),

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Literal
 
+from titan.api.printed import as_printed
+from titan.api.tasks import PHASES
 from titan.api.upcoming import scheduled
 from titan.api.usage import GROUPS, HOUR_MS, UsageRow
 from titan.calls.notes import plain_warning
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
     from titan.api.attention import AttentionItem
     from titan.api.schedules import ScheduleView
     from titan.api.services import ServiceView
+    from titan.api.tasks import TaskView
 
 
 class OverviewTools(Tools):
@@ -85,6 +88,21 @@ class OverviewTools(Tools):
             names = ", ".join(f"{name} {getattr(row, name)!r}" for name in report.by)
             lines.append(f"{names}: {_usage_text(row)}")
         return answers.shortened(lines, more="Group by less, or name a namespace.")
+
+    @tool
+    async def list_tasks(self, name: str = "") -> str:
+        """Count each background task's detached calls, with the oldest wait and its reason.
+
+        With `name`, also group that task's failures by exception and line, each with an example.
+        """
+        found = [await self.client.tasks.get(name)] if name else await self.client.tasks.list()
+        rows = [_task_text(task) for task in found]
+        rows += (
+            f"failure {answers.as_json(as_printed(group))}"
+            for task in found
+            for group in task.failures
+        )
+        return answers.shortened(rows, more="Name a task.") or "no task has detached calls"
 
     @tool
     async def list_schedules(self, pipeline: str = "") -> str:
@@ -202,3 +220,15 @@ def _service_text(view: ServiceView) -> str:
         f"service {view.name} in {view.run}: {view.health} at {view.address or 'no address'}, "
         f"{view.restarts} restarts; {view.reason!r}"
     )
+
+
+def _task_text(task: TaskView) -> str:
+    parts = [", ".join(f"{getattr(task, phase)} {phase}" for phase in PHASES)]
+    parts.append(f"{task.per_minute:g} per minute")
+    if task.mean_ms is not None:
+        parts.append(f"mean {task.mean_ms} ms, longest {task.longest_ms} ms")
+    if task.waiting:
+        parts.append(
+            f"{task.oldest_call} has waited {task.oldest_wait_ms // 1000} s: {task.wait_reason!r}"
+        )
+    return f"task {task.name!r}{' (paused)' if task.pause else ''}: {'; '.join(parts)}"

@@ -15,13 +15,13 @@ from titan.sdk.mutations import MutationsApi
 from titan.sdk.namespaces import NamespacesApi
 from titan.sdk.notes import NotesApi
 from titan.sdk.nouns.attributes import AsyncNouns
-from titan.sdk.pauses import PausesApi
 from titan.sdk.reading import ReadingClient
 from titan.sdk.repairs import RepairsApi
 from titan.sdk.secrets import SecretsApi
 from titan.sdk.services import ServicesApi
 from titan.sdk.storage import StorageApi
 from titan.sdk.store import StoreApi
+from titan.sdk.task_queues import TaskQueuesApi
 from titan.sdk.teams import TeamsApi
 from titan.sdk.triggers import TriggersApi
 from titan.sdk.usage import UsageApi
@@ -45,7 +45,7 @@ class AsyncClient(
     SecretsApi,
     ChannelsApi,
     BackupsApi,
-    PausesApi,
+    TaskQueuesApi,
     NotesApi,
     TeamsApi,
     NamespacesApi,

@@ -24,6 +24,7 @@ BACKUP: Final = "backup"
 STORAGE: Final = "storage"
 DEADLOCK: Final = "deadlock"
 SERVICE: Final = "service"
+BACKLOG: Final = "backlog"
 PROBLEM: Final = "problem"  # whatever needs attention and has no kind of its own
 KINDS: Final = {  # how long each goes on before it is told, unless a rule says so, in ms
     FAILED: 0,
@@ -38,6 +39,7 @@ KINDS: Final = {  # how long each goes on before it is told, unless a rule says 
     DEADLOCK: 0,
     SERVICE: 60_000,
     PROBLEM: 300_000,
+    BACKLOG: 600_000,  # the age of a task's oldest waiting call
 }
 NEWER: Final = {
     DISK_FULL: 5,
@@ -47,9 +49,10 @@ NEWER: Final = {
     DEADLOCK: 7,
     SERVICE: 8,
     PROBLEM: 8,
+    BACKLOG: 11,
 }  # kinds that older masters do not know, with their version
 UNLESS_SAID: Final = {  # what a channel is told of the whole cluster: how late is late, nobody can guess
-    kind: after for kind, after in KINDS.items() if kind != LATE
+    kind: after for kind, after in KINDS.items() if kind not in (LATE, BACKLOG)
 }
 SEEN: Final = (
     NO_WORKER,
@@ -61,6 +64,7 @@ SEEN: Final = (
     DEADLOCK,
     SERVICE,
     PROBLEM,
+    BACKLOG,
 )  # by the leader: no entry tells
 OF_RUNS: Final = (FAILED, LATE, WAITING)  # what a pipeline's file can have rules for
 TEST: Final = "test"  # no trouble: somebody wants to see whether a channel works

@@ -117,7 +117,7 @@ def list_runs(
     )
     if not is_filtered and any(run.origin == "detached" for run in found):
         tasks, others = ask.look(lambda client: _grouped(client, limit))
-        if tasks:  # Archived calls are not counted, so they stay in the list.
+        if tasks:  # Older masters count no archived calls, which then stay in the list.
             _print_tasks(tasks)
             if not (found := others):
                 return
@@ -157,7 +157,7 @@ def _print_tasks(tasks: list[DetachedTask]) -> None:
         return ", ".join(f"{task.calls[state]} {state.lower()}" for state in states)
 
     rows = [(task.name, output.ago(task.last_ms), calls(task)) for task in tasks]
-    output.print_table(("task", "age", "recent detached calls"), rows, empty="")
+    output.print_table(("task", "age", "detached calls"), rows, empty="")
 
 
 def shown_state(run: RunView) -> Text:

@@ -183,7 +183,9 @@ class Host:
             output, is_large, digest = self._put_out(result.data, order, path)
             end = replace(end, output=output, is_large=is_large, digest=digest, notes=notes)
         except BaseException as error:
-            exit_code, detail, output = _report(error, order, is_fork=os.getpid() != self._pid)
+            exit_code, detail, output = _report(
+                error, order, root=self._root, is_fork=os.getpid() != self._pid
+            )
             is_final = isinstance(error, CallFailed) or order.rules_out_retry(error)
             cause = CALL_FAILED if is_final else ""
             end = replace(end, exit_code=exit_code, output=output, detail=detail, cause=cause)
@@ -323,7 +325,7 @@ def _workspace(order: CallOrder) -> str:
 
 
 def _report(
-    error: BaseException, order: CallOrder, *, is_fork: bool = False
+    error: BaseException, order: CallOrder, *, root: str = "", is_fork: bool = False
 ) -> tuple[int, str, bytes]:
     """Print the traceback as the interpreter would, without the frames of Titan. Returns the exit code,
     the reason and the serialized exception."""
@@ -348,8 +350,17 @@ def _report(
         pickles=bool(order.serializer),
         with_code=order.module == BY_VALUE and not other_caller(),
         store=None if is_fork else _store_error,
+        place=_place(shown.stack, root=root),
     )
     return 1, said.encode(errors="replace")[:ERROR_TEXT_BYTES_MAX].decode(errors="ignore"), raised
+
+
+def _place(stack: traceback.StackSummary, *, root: str) -> str:
+    """Return the last line that the traceback shows in the project, or else its first line."""
+    for line in reversed(stack):
+        if line.filename.startswith(f"{root}/") and "/site-packages/" not in line.filename:
+            return f"{line.filename.removeprefix(f'{root}/')}:{line.lineno}"
+    return f"{stack[0].filename.rpartition('/')[2]}:{stack[0].lineno}" if stack else ""
 
 
 def _store_error(data: bytes) -> str:

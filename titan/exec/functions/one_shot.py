@@ -59,7 +59,7 @@ def run(path: str) -> int:
             function_us = (time.monotonic_ns() - began_ns[-1]) // 1000
             _write_beside(path, FUNCTION_TIME_FILE_NAME, function_us.to_bytes(8, "big"))
     except BaseException as error:
-        exit_code, reason, raised = _report(error, order, is_fork=os.getpid() != pid)
+        exit_code, reason, raised = _report(error, order, root=root, is_fork=os.getpid() != pid)
         output = FAILED_MARK + reason.encode() if isinstance(error, CallFailed) else raised
         if unfinished and order.rules_out_retry(error) and os.getpid() == pid:
             _write_beside(path, NO_RETRY_FILE_NAME, b"")

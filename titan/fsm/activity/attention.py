@@ -20,6 +20,7 @@ from titan.api.blockers import DeadlockView
 from titan.api.budgets import BudgetView
 from titan.api.gates import GateView
 from titan.api.states import JobState, RunState
+from titan.api.tasks import FailureGroup
 from titan.fsm.backups.views import is_overdue, plan_view
 from titan.fsm.budgets import debits
 from titan.fsm.budgets.views import budget_view
@@ -59,6 +60,8 @@ EVERY_NAMESPACE: Final = ""  # of a problem that concerns everybody; listed in t
 _NEWEST_FIRST: Final = (AttentionKind.FAILURE,)
 _DECIDED: Final = (RunState.FAILED, RunState.COMPLETED)
 _OF_MACHINES: Final = ("master", "disk", "certificate", "worker")
+# By namespace and task: the latest failure, with the count of all recent ones, archived or not.
+FailedCalls = Mapping[tuple[str, str], FailureGroup]
 
 
 class Details(NamedTuple):
@@ -98,6 +101,7 @@ def attention(
     more: Iterable[Finding] = (),
     among: Iterable[Run] | None = None,
     starters: Iterable[Finding] | None = None,
+    failed_calls: FailedCalls | None = None,
 ) -> Attention:
     """The list for these namespaces. Pools, buckets and backups belong to the default one.
 
@@ -114,7 +118,7 @@ def attention(
         _conditions(state, live, now_ms=now_ms),
         # These begin with an entry, whose handler tells the channels.
         _approvals(live),
-        _failures(state, runs, now_ms=now_ms),
+        _failures(state, runs, now_ms=now_ms, calls=failed_calls or {}),
         starters,
         more,
     )
@@ -205,7 +209,7 @@ def _item(found: Finding, view: State, *, is_alone: bool) -> AttentionItem:
         count=details.repeats,
         run=details.run,
         job=details.job,
-        labels=view.runs[details.run].labels if details.run else {},
+        labels=view.runs[details.run].labels if details.run in view.runs else {},
         gate=details.gate,
         budget=details.budget,
     )
@@ -344,15 +348,28 @@ def _services_down(live: list[Run], *, now_ms: int) -> Iterator[Finding]:
                 yield _known(AttentionKind.SERVICE, run.namespace, since_ms, details)
 
 
-def _failures(state: State, among: list[Run], *, now_ms: int) -> Iterator[Finding]:
+def _failures(
+    state: State, among: list[Run], *, now_ms: int, calls: FailedCalls
+) -> Iterator[Finding]:
+    archived = dict(calls)
     for runs in open_failures(state, now_ms=now_ms, among=among):
         run = runs[0]
         job = None if run.ended_ms else first_failed_job(run)
         since_ms = run.ended_ms or (job.ended_ms if job else run.created_ms)
-        yield Finding(AttentionKind.FAILURE, run.namespace, since_ms, partial(_failure, runs))
+        group = archived.pop((run.namespace, run.name), None) if run.is_detached else None
+        describe = partial(_failure, runs, count=max(len(runs), group.count if group else 0))
+        yield Finding(AttentionKind.FAILURE, run.namespace, since_ms, describe)
+    for (namespace, name), group in archived.items():
+        details = _of_task(Details(name, group.message, (), "", group.example, repeats=group.count))
+        yield _known(AttentionKind.FAILURE, namespace, group.last_ms, details)
 
 
-def _failure(runs: list[Run], view: State) -> Details:
+def _of_task(details: Details) -> Details:
+    name = details.subject
+    return details._replace(command=("repair", "--pipeline", name), link=_path("tasks", name))
+
+
+def _failure(runs: list[Run], view: State, *, count: int) -> Details:
     run, job = runs[0], first_failed_job(runs[0])
     if run.rollout is not None and run.rollout.failure:  # its rollback fails the new replicas too
         failed_job, cause = run.rollout.failed_job, run.rollout.failure
@@ -367,7 +384,8 @@ def _failure(runs: list[Run], view: State) -> Details:
         details = _of_job(run, JobId(""), cause=cause, verb="")
     else:
         details = _of_job(run, job.id, cause=f"{job.id}: {job.reason or 'failed'}", verb="")
-    return details._replace(subject=run.name, command=_remedy(runs, view), repeats=len(runs))
+    details = details._replace(subject=run.name, command=_remedy(runs, view), repeats=count)
+    return _of_task(details) if run.is_detached and count > 1 else details
 
 
 def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
@@ -380,8 +398,6 @@ def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
     recent = (view.runs.get(event.run) for event in (trigger.events if trigger else ()))
     if newer_successes([run], among=filter(None, recent)):
         return "repair", run.id, "--dry-run"  # which names the newer run
-    if run.is_detached and len(runs) > 1:
-        return "repair", "--pipeline", run.name
     if not run.date or len(dates) < 2:
         return "rerun", run.id
     saved = view.pipelines.get(run.pipeline)

@@ -31,7 +31,7 @@ from titan.limits import (
 )
 from titan.spec.messages import msg, span
 from titan.spec.namespaces import plain, qualified
-from titan.spec.notify import DEADLOCK, OF_RUNS, SEEN, TEST, UNLESS_SAID, Rules, kinds_of
+from titan.spec.notify import BACKLOG, DEADLOCK, OF_RUNS, SEEN, TEST, UNLESS_SAID, Rules, kinds_of
 from titan.spec.pace import read_pace
 from titan.spec.portable import quoted
 
@@ -183,7 +183,8 @@ def defer_notices(state: State, cmd: DeferNotices, at: Stamp) -> Outcome:
 @handles(NoteTrouble)
 def note_trouble(state: State, cmd: NoteTrouble, at: Stamp) -> Outcome:
     """Once for each, however often it is seen."""
-    if cmd.kind not in SEEN or not 0 < len(cmd.about) <= NOTICE_CHARS_MAX:
+    is_known = cmd.kind in SEEN and (cmd.kind != BACKLOG or BACKLOG in kinds_of(state.version))
+    if not is_known or not 0 < len(cmd.about) <= NOTICE_CHARS_MAX:
         return Rejected("invalid", msg("unknown cluster alert {}", quoted(cmd.kind[:50])))
     turn = Turn(state, at)
     if cmd.is_over:
@@ -197,5 +198,7 @@ def note_trouble(state: State, cmd: NoteTrouble, at: Stamp) -> Outcome:
         what = f"{cmd.about}: {cmd.what}"[:NOTICE_CHARS_MAX] if cmd.what else cmd.about
         subject = Subject(kind=cmd.kind, what=what, run=cmd.run, job=cmd.job)
         wanted = telling.wanted_with(state, cmd.kind, cmd.concerns)
+        if cmd.kind == BACKLOG:
+            wanted = {name: 0 for name, age_ms in wanted.items() if age_ms == cmd.age_ms}
         telling.begin_seen(turn, cmd.about, subject, wanted=wanted)
     return turn.done()

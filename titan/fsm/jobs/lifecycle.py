@@ -139,12 +139,19 @@ def retry_later(turn: Turn, run: Run, job: Job, *, policy: Policy) -> None:
     """RUNNING → PENDING after a failure that a retry may mend."""
     job.retries_used += 1
     _move(turn, run, job, to=JobState.PENDING)
+    has_jitter = turn.state.version >= Since.CALL_JITTER
+    delay_ms = retry_delay_ms(run, job, policy=policy, has_jitter=has_jitter)
+    _resume(turn, run, job, policy=policy, delay_ms=delay_ms)
+
+
+def retry_delay_ms(run: Run, job: Job, *, policy: Policy, has_jitter: bool = True) -> int:
+    """Return the backoff before the job's latest retry."""
     backoff = Backoff(policy.retry_backoff_ms, cap=policy.retry_backoff_cap_ms)
     delay_ms = backoff.delay(job.retries_used - 1)
-    if turn.state.version >= Since.CALL_JITTER and decode_spec(job).call is not None:
+    if has_jitter and decode_spec(job).call is not None:
         share = zlib.crc32(f"{run.id}/{job.id}/{job.retries_used}".encode()) % 256
         delay_ms += delay_ms * share // 1024  # up to a quarter more
-    _resume(turn, run, job, policy=policy, delay_ms=delay_ms)
+    return delay_ms
 
 
 def give_back(turn: Turn, run: Run, job: Job, *, delay_ms: int = 0) -> None:
@@ -220,6 +227,8 @@ def _hold(turn: Turn, run: Run, job: Job, *, policy: Policy, delay_ms: int) -> N
         return
     job.not_before_ms = turn.at.now_ms + delay_ms
     timers.set_timer(turn.state, timers.JOB, run.id, job.id, due_ms=job.not_before_ms)
+    if delay_ms and run.is_detached and turn.state.version >= Since.TASKS:
+        turn.events.append(JobChanged(run.id, job.id, job.state))  # It may have counted as waiting.
 
 
 def hold_again(turn: Turn, run: Run, job: Job, *, delay_ms: int) -> None:

@@ -63,6 +63,7 @@ from titan.api.services import (
 from titan.api.sign_in import GetSignIn
 from titan.api.states import JobState
 from titan.api.steps import GetStepValues, ListSteps
+from titan.api.tasks import GetTask, ListTasks
 from titan.api.teams import ListLimits
 from titan.api.triggers import GetTrigger, ListTriggers, TryTrigger
 from titan.api.volumes import ListVolumes
@@ -71,7 +72,6 @@ from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
 from titan.errors import NotFound
 from titan.fsm.activity.attention import get_attention
 from titan.fsm.activity.current import ActivityScan, DecisionsScan
-from titan.fsm.activity.detached import DetachedScan
 from titan.fsm.activity.history import SummariesScan, get_pipeline_history
 from titan.fsm.activity.scan import Scan
 from titan.fsm.activity.search import (
@@ -81,6 +81,7 @@ from titan.fsm.activity.search import (
     search_runs,
     wanted_labels,
 )
+from titan.fsm.activity.tasks import read_tasks
 from titan.fsm.activity.timeline import TimelineScan
 from titan.fsm.backups.views import list_backup_plans
 from titan.fsm.blockers.deadlocks import list_deadlocks
@@ -499,7 +500,6 @@ def _get_blob(state: State, query: GetBlob) -> BlobView | None:
 SCANS: Final[dict[type[Query], type[Scan[Any, Any]]]] = {
     GetActivity: ActivityScan,
     GetDecisions: DecisionsScan,
-    ListDetachedTasks: DetachedScan,
     GetTimeline: TimelineScan,
     ListPipelineSummaries: SummariesScan,
     MatchName: NamesScan,
@@ -520,6 +520,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     SearchRuns: search_runs,
     SearchJobs: _search_jobs,
     **{query: scan.at_once for query, scan in SCANS.items()},
+    **dict.fromkeys((ListTasks, GetTask, ListDetachedTasks), read_tasks),
     GetAttention: get_attention,
     GetPipelineHistory: get_pipeline_history,
     ListJobs: _list_jobs,

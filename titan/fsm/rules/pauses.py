@@ -59,13 +59,20 @@ def may_be_paused(state: State, name: str) -> bool:
     )
 
 
+def pause_of_namespace(state: State, namespace: str) -> str:
+    """Return the key of the pause that holds all runs of the namespace; "" when none does."""
+    for key in (EVERYTHING, key_of(namespace=namespace), storage_key(namespace)):
+        if key in state.pauses:
+            return key
+    return ""
+
+
 def pause_over(state: State, run: Run) -> str:
     """Return the key of the pause that holds the run, itself or a run above it; "" when none does."""
     if not state.pauses:
         return ""
-    for key in (EVERYTHING, key_of(namespace=run.namespace), storage_key(run.namespace)):
-        if key in state.pauses:
-            return key
+    if key := pause_of_namespace(state, run.namespace):
+        return key
     at: Run | None = run
     while at is not None:
         name, saved = qualified(at.namespace, at.name), qualified(at.namespace, at.pipeline)

@@ -27,19 +27,20 @@ from titan.api.history import Segment
 from titan.api.names import SHORT_ID_CHARS
 from titan.api.runs import NOT_DETACHED
 from titan.api.states import JobState
+from titan.fsm.activity.calls import Ending
 from titan.fsm.activity.search import wanted_labels
 from titan.fsm.dates.superseded import span_of
 from titan.fsm.rules.origin import origin_of, wanted_parameters
 from titan.fsm.state.model import Run
 from titan.ids import Digest, RunId
-from titan.master.history import summaries
+from titan.master.history import call_sums, summaries
 from titan.master.history.checked_file import CheckedFile
 from titan.master.history.segments import Entry, Head, read_head
 from titan.master.history.summaries import ANY, COLUMN, LABEL, MARK, OTHER, TEXT, Part, Term
 from titan.spec.dates import ranges_of
 from titan.spec.shown_values import as_text, masked, shortened
 
-_VERSION: Final = 6  # an index of another version is rebuilt
+_VERSION: Final = 7  # an index of another version is rebuilt
 _SCHEMA: Final = f"""
 CREATE TABLE segments (segment INTEGER PRIMARY KEY, digest TEXT UNIQUE, sample BLOB);
 CREATE TABLE runs (
@@ -63,9 +64,11 @@ CREATE INDEX by_success ON runs (namespace, name, ended_ms) WHERE state = 'COMPL
 CREATE INDEX by_value ON tags (value);
 CREATE INDEX by_label ON tags (key) WHERE kind = 0;
 {summaries.SCHEMA}
+{call_sums.SCHEMA}
 PRAGMA user_version = {_VERSION};
 """
 DEAD, TOLERANT, SERVICE = "has dead jobs", "has tolerated failures", "revision of "
+FAILURE: Final = "failure "
 _DIGEST: Final = "SELECT digest FROM segments WHERE segments.segment = runs.segment"
 _INT_MAX: Final = 2**63 - 1
 _ALL_DAY: Final = (-_INT_MAX, _INT_MAX)
@@ -135,7 +138,7 @@ class Index:
         self._folder = folder
         self._opened: CheckedFile | None = None
         self._numbers: dict[Digest, int] = {}
-        self._hidden = ""
+        self.hidden = ""  # the numbers of the segments that queries must skip, as SQL
         self._limited: tuple[object, set[Digest]] | None = None  # the last `limit_to`
         self._sifted: tuple[Sieve, list[Part]] | None = None  # a page and its total share it
 
@@ -189,7 +192,13 @@ class Index:
         """As `CheckedFile.verify`."""
         return self._file.verify(until_s=until_s, scrubs=scrubs)
 
-    def add(self, digest: Digest, namespace: str, entries: Sequence[tuple[Entry, Head]]) -> None:
+    def add(
+        self,
+        digest: Digest,
+        namespace: str,
+        entries: Sequence[tuple[Entry, Head]],
+        calls: Mapping[RunId, Ending],
+    ) -> None:
         """All runs of a segment, in one transaction."""
         self.verify(until_s=math.inf)
         db, sample = self.db, bytes(entries[0][0].head)[-32768:]
@@ -202,6 +211,8 @@ class Index:
             packer = zlib.compressobj(zdict=sample)
             heads.append((n, packer.compress(entry.head) + packer.flush()))
             tags += [(n, *tag) for tag in _tags(head.outline)]
+            if (call := calls.get(head.outline.id)) and call.failure:
+                tags.append((n, "", MARK, FAILURE + call.failure.id))
         with self._file.writing():
             added = db.execute("INSERT INTO segments VALUES (NULL, ?, ?)", (digest, sample))
             number = added.lastrowid or 0
@@ -209,6 +220,7 @@ class Index:
             db.executemany("INSERT INTO heads VALUES (?, ?)", heads)
             db.executemany("INSERT INTO tags VALUES (?, ?, ?, ?)", tags)
             summaries.add(db, number)
+            call_sums.add(db, number, calls.values())
         self._numbers[digest], self._limited = number, None
 
     def remove(self, digest: Digest) -> None:
@@ -216,6 +228,7 @@ class Index:
         with self._file.writing() as db:
             number = (self._numbers.get(digest, 0),)
             summaries.remove(db, *number)
+            call_sums.remove(db, *number)
             for table in ("heads", "tags", "runs"):
                 own = "SELECT n FROM runs WHERE segment = ?"
                 db.execute(f"DELETE FROM {table} WHERE n IN ({own})", number)
@@ -230,18 +243,18 @@ class Index:
         self._sifted = None
         if self._limited is None or self._limited[0] is not segments:
             known = self.segments()
-            self._hidden = ", ".join(str(self._numbers[one]) for one in known.difference(segments))
+            self.hidden = ", ".join(str(self._numbers[one]) for one in known.difference(segments))
             self._limited = segments, segments.keys() - known
         return self._limited[1]
 
     def _select(self, columns: str, where: Where, rest: str = "") -> list[Any]:
-        sql = f"SELECT {columns} FROM runs WHERE {where.sql} AND +segment NOT IN ({self._hidden})"
+        sql = f"SELECT {columns} FROM runs WHERE {where.sql} AND +segment NOT IN ({self.hidden})"
         return self.db.execute(f"{sql} {rest}", _bound(where.values)).fetchall()
 
     def _parts(self, sieve: Sieve) -> list[Part]:
         if self._sifted is None or self._sifted[0] is not sieve:
             namespace, terms, period, _ = sieve
-            found = summaries.parts(self.db, namespace, terms, period=period, hidden=self._hidden)
+            found = summaries.parts(self.db, namespace, terms, period=period, hidden=self.hidden)
             self._sifted = sieve, found
         return self._sifted[1]
 
@@ -422,7 +435,7 @@ def with_id(namespace: str, run: str) -> Where:
 
 
 def marked(namespace: str, mark: str) -> Where:
-    """The runs with `DEAD`, `TOLERANT`, or `SERVICE` and a name."""
+    """The runs with `DEAD`, `TOLERANT`, `SERVICE` and a name, or `FAILURE` and a group."""
     rows = f"SELECT n FROM tags WHERE value = ? AND kind = {MARK}"
     return Where(f"n IN ({rows}) AND +namespace = ?", (mark, namespace))
 

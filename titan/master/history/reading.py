@@ -24,6 +24,7 @@ from titan.api.activity import (
     GetActivity,
     GetPipelineHistory,
     GetTimeline,
+    ListDetachedTasks,
     ListPipelineSummaries,
     RunsFound,
     SearchJobs,
@@ -44,8 +45,10 @@ from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetScheduledRuns
 from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions
 from titan.api.states import JobState
+from titan.api.tasks import GetTask, ListTasks
 from titan.api.workers import ListWorkers, WorkerView
 from titan.errors import Expired, NotFound, TitanError, Unavailable
+from titan.fsm.activity import tasks
 from titan.fsm.activity.cells import Cells
 from titan.fsm.activity.history import job_names, pipeline_history
 from titan.fsm.activity.search import found_runs, narrowed
@@ -70,6 +73,7 @@ from titan.master.history import audit, deleted, index
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
+from titan.master.history.tasks import Failures, task_totals
 from titan.master.process.gc_tuning import copy_of
 from titan.master.process.slices import deadlocks_of, in_slices, next_turn
 from titan.spec.namespaces import qualified
@@ -314,6 +318,13 @@ class Reading:
         runs = await self._search_memory(_where(attrgetter("suspended")))
         attempts = self.whole.attempts.values()
         return await deadlocks_of(lambda: self.state, among=runs[::-1], attempts=attempts)
+
+    async def _tasks(self, query: tasks.TaskQuery) -> Any:
+        failures = Failures(task=query.name) if isinstance(query, GetTask) else None
+        totals, self.gap = await task_totals(self._store, self.namespace, failures=failures)
+        if self.gap and isinstance(query, GetTask) and (self.namespace, query.name) not in totals:
+            raise Unavailable(f"cannot tell whether the task has calls: {self.gap}")
+        return tasks.answer(self.state, query, totals, now_ms=self._store.now_ms())
 
     async def _workers(self, _query: ListWorkers) -> list[WorkerView]:
         views: list[WorkerView] = []
@@ -780,6 +791,7 @@ _SLICED: Final[_Methods] = {
     PlanRepair: Reading._repair_in_memory,
     ListDeadlocks: Reading._deadlocks,
     ListWorkers: Reading._workers,
+    **dict.fromkeys((ListTasks, GetTask, ListDetachedTasks), Reading._tasks),
 }
 _ACROSS_RUNS: Final[_Methods] = {
     ListOrders: Reading._orders,

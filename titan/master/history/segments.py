@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import struct
 import zlib
+from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator
 from typing import Final
 
@@ -17,7 +18,7 @@ from titan import limits
 from titan.api.activity import RunSummary
 from titan.api.history import AuditSegment, Segment
 from titan.api.runs import RunView
-from titan.fsm.archive.rows import Record
+from titan.fsm.archive.rows import Record, Rows, rows_of
 from titan.fsm.jobs.usage import Meter
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import Digest, RunId
@@ -130,6 +131,14 @@ def read_records(blocks: bytes, runs: Container[str]) -> Iterator[Record]:
             at += _LENGTH.size + size
             found = msgspec.msgpack.decode(zlib.decompress(view[at - size : at]), type=list[Record])
         yield from (record for record in found if record.run in runs)
+
+
+def read_rows(blocks: bytes, runs: Container[str]) -> dict[RunId, Rows]:
+    """Decode these runs, whose records the blocks hold in full."""
+    records = defaultdict[RunId, list[Record]](list)
+    for record in read_records(blocks, runs):
+        records[record.run].append(record)
+    return {name: rows_of(own) for name, own in records.items()}
 
 
 def read_all(segment: bytes) -> Iterator[tuple[Entry, Head, list[Record]]]:

@@ -21,10 +21,12 @@ from typing import Final, Generic, NamedTuple, TypeVar
 from titan import limits
 from titan.api.history import AuditSegment, Segment
 from titan.errors import TitanError, Unavailable
+from titan.fsm.activity.calls import Ending, ending_of
 from titan.fsm.archive.rows import Rows, rows_of
 from titan.ids import Digest, RunId
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.history import segments
+from titan.master.history.call_tracker import CallTracker
 from titan.master.history.index import DAMAGED, Found, Index
 from titan.master.history.segments import described, home_of, name_of
 from titan.master.state.replica import Replica
@@ -74,10 +76,13 @@ class SegmentStore:
         blobs: BlobKeeper,
         *,
         is_current: Callable[[], bool] = lambda: True,
+        now_ms: Callable[[], int] | None = None,
     ) -> None:
         self._is_current = is_current  # whether this master's state is what the cluster's is now
         self.replica = replica
         self.blobs = blobs
+        self.calls = CallTracker(replica)
+        self.now_ms = now_ms or (lambda: replica.state.now_ms)
         self._index = Index(folder)
         self._turn = asyncio.Lock()  # first come, first served
         self._thread = threading.Lock()  # a cancelled caller leaves its thread running
@@ -117,10 +122,10 @@ class SegmentStore:
 
     # --- asking -------------------------------------------------------------------------------
 
-    async def catch_up(self, namespace: str | None) -> None:
+    async def catch_up(self, namespace: str | None, *, wait_s: float | None = None) -> None:
         """Wait a moment for the index to have all segments, or those of a namespace."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(limits.HISTORY_WAIT_S):
+            async with asyncio.timeout(wait_s or limits.HISTORY_WAIT_S):
                 while not self._broken and any(self._lacking(namespace)):
                     self._wanted.set()
                     await self._advanced.wait()
@@ -342,9 +347,12 @@ class SegmentStore:
                 await self.read(digest, len)
             start = await self.read(digest, segments.contents_start, offset=end)
             entries = await self.read(digest, _entries, offset=start, length=end - start)
+            calls: dict[RunId, Ending] = {}
+            if names := {head.outline.id for _, head in entries if head.outline.is_detached}:
+                calls = await self.read(digest, partial(_endings, names), length=start)
         except Unavailable:
             return
-        await self._call(lambda index: index.add(digest, segment.namespace, entries))
+        await self._call(lambda index: index.add(digest, segment.namespace, entries, calls))
         self._indexed.add(digest)
         self._survey().unindexed.discard(digest)
         self._unreadable.pop(digest, None)
@@ -356,6 +364,11 @@ def _check_a_slice(index: Index) -> bool:
 
 def _entries(contents: bytes) -> list[tuple[segments.Entry, segments.Head]]:
     return [(one, segments.read_head(one.head)) for one in segments.read_contents(contents)]
+
+
+def _endings(calls: set[RunId], data: bytes) -> dict[RunId, Ending]:
+    found = segments.read_rows(data[len(segments.MAGIC) :], calls)
+    return {name: ending_of(rows.run) for name, rows in found.items()}
 
 
 def _is_damage(error: Exception) -> bool:

@@ -255,7 +255,7 @@ ENDPOINTS: Final = (
     Endpoint("GET", f"{_ACTIVITY}/pipelines", Can.VIEW, list_pipeline_summaries,
              "List pipelines with their recent runs", Page[PipelineSummary], ReadQuery),
     Endpoint("GET", f"{_ACTIVITY}/detached", Can.VIEW, list_detached_tasks,
-             "Count recent detached calls by task", Page[DetachedTask], ReadQuery),
+             "Count detached calls by task and run state", Page[DetachedTask], ReadQuery),
     Endpoint("GET", "/api/v1/pipelines/{name}/history", Can.VIEW, get_pipeline_history,
              "Get job states of a pipeline's recent runs", PipelineHistory, LastRunsQuery),
 )  # fmt: skip

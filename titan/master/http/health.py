@@ -7,6 +7,7 @@ import functools
 import re
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final, TypeVar
 
 from aiohttp import web
@@ -20,6 +21,8 @@ from titan.fsm.state.model import State
 from titan.fsm.triggers import views as triggers
 from titan.master.access.identities import Identities
 from titan.master.blobs.keeper import BlobKeeper
+from titan.master.history.store import SegmentStore
+from titan.master.history.tasks import task_totals
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.metrics.figures import (
     attention_text,
@@ -33,6 +36,7 @@ from titan.master.metrics.figures import (
 )
 from titan.master.metrics.jobs import JobFigures
 from titan.master.metrics.loop_lag import LagMeter
+from titan.master.metrics.tasks import task_series
 from titan.master.peers.forwarding import LeaderForwarding
 from titan.master.process.slices import deadlocks_of, in_slices, next_turn, totals_of
 from titan.master.state.proposer import Proposer
@@ -99,6 +103,7 @@ class Operations:
     storage: StorageMonitor
     blobs: BlobKeeper
     jobs: JobFigures
+    history: SegmentStore
     traces: Traces
     leadership: CurrentLeadership
     certificate_ends_ms: Callable[[], int]  # this master's own; 0 in an open cluster
@@ -180,8 +185,11 @@ class Operations:
         await next_turn()
         body += visible(await attention_text(self.leadership.current)).encode()
         await next_turn()
-        series = in_slices(self.jobs.pipeline_series(), size=limits.METRIC_SERIES_PER_TURN)
-        async for lines in series:
+        tasks, _ = await task_totals(self.history, None)
+        series = chain(
+            self.jobs.pipeline_series(), task_series(tasks, now_ms=self.history.now_ms())
+        )
+        async for lines in in_slices(series, size=limits.METRIC_SERIES_PER_TURN):
             body += visible("".join(lines)).encode()
 
     def _of_state(self, totals: Totals) -> str:

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 
 from titan.api.attention import Attention
 from titan.api.blockers import DeadlockView
 from titan.fsm.activity.attention import (
+    FailedCalls,
     Finding,
     attention,
     deadlock,
@@ -31,6 +32,7 @@ class AttentionWatch:
         self._now_ms = now_ms
         self.deadlocks: list[tuple[int, DeadlockView]] = []  # since when; set by their monitor
         self.cluster: ClusterProblems | None = None
+        self.failed_calls: Callable[[], Awaitable[FailedCalls]] | None = None
         self._answers = SharedAnswers[Attention]()
 
     async def look(
@@ -39,6 +41,7 @@ class AttentionWatch:
         """Return the list for these namespaces. `planner` raises if the leadership ends meanwhile."""
 
         async def compute() -> Attention:
+            failed_calls = await self.failed_calls() if self.failed_calls else None
             starters = await search_table(state.schedules, partial(of_schedules, state))
             find = partial(of_triggers, state, now_ms=self._now_ms())
             starters += await search_table(state.triggers, find)
@@ -51,6 +54,7 @@ class AttentionWatch:
                 more=more,
                 among=runs,
                 starters=starters,
+                failed_calls=failed_calls,
             )
 
         return await self._answers.get(namespaces, compute, state=state)

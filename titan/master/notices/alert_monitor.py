@@ -8,7 +8,7 @@ its own monitor, which must do so before it breaks it.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -43,6 +43,7 @@ class AlertMonitor(LeaderService):
     """Raises and resolves the alerts that channels subscribe to."""
 
     problems: ClusterProblems
+    backlogs: Callable[[], Awaitable[list[NoteTrouble]]] | None = None
     period_s = 2.0
     _reporters: dict[str, set[str]] = field(default_factory=dict, init=False)  # by trouble
 
@@ -54,11 +55,12 @@ class AlertMonitor(LeaderService):
     async def tick(self) -> None:
         """Propose the difference between what is wrong and what the state knows of."""
         state = self.term.state
+        backlogs = await self.backlogs() if self.backlogs else []
         find = partial(of_dates, state, now_ms=self.problems.now_ms())
         dates = await search_table(state.triggers, find) if state.channels else []
         runs = await runs_where(state, may_need_attention) if state.channels else []
         of_machines = _by_key(map(self._of_problem, self.problems.look()))
-        found = _by_key(self._of_work(runs, dates)) | of_machines
+        found = _by_key(self._of_work(runs, dates)) | _by_key(backlogs) | of_machines
         self._note_reporters()
         for key, trouble in list(state.troubles.items()):
             kind = trouble.subject.kind
@@ -149,7 +151,7 @@ class AlertMonitor(LeaderService):
         return kind in notify.SEEN and kind != notify.DEADLOCK
 
 
-def _by_key(alerts: Iterator[NoteTrouble]) -> dict[str, NoteTrouble]:
+def _by_key(alerts: Iterable[NoteTrouble]) -> dict[str, NoteTrouble]:
     return {key_of(one.kind, one.about): one for one in alerts if one.about}
 
 

@@ -195,6 +195,7 @@ _BEGINNINGS: Final[dict[str, _Words]] = {
     kinds.DEADLOCK: lambda _: "Jobs are deadlocked",
     kinds.SERVICE: lambda one: f"Service {_subject(one)} is failing",
     kinds.PROBLEM: lambda one: f"{_sentence(_subject(one))} needs attention",
+    kinds.BACKLOG: lambda one: f"Calls are backing up: {_subject(one)}",
     kinds.TEST: lambda one: f"Test notification for {one.channel}",
 }
 _ENDS: Final[dict[str, _Words]] = {
@@ -207,6 +208,7 @@ _ENDS: Final[dict[str, _Words]] = {
     kinds.CERTIFICATE: lambda one: f"The certificate {_subject(one)} was renewed",
     kinds.STORAGE: lambda one: f"The {_subject(one)} has room again",
     kinds.BACKUP: lambda _: "Backups have recovered",
+    kinds.BACKLOG: lambda one: f"The backlog is no longer reported: {_subject(one)}",
     kinds.DEADLOCK: lambda _: "The deadlock has ended",
     kinds.SERVICE: lambda one: f"Service {_subject(one)} is no longer failing",
     kinds.PROBLEM: lambda one: f"{_sentence(_subject(one))} is no longer listed as a problem",
@@ -226,6 +228,7 @@ _COMMANDS: Final[dict[str, _Words]] = {
     kinds.PROBLEM: lambda _: "titan status",
     kinds.STORAGE: lambda _: "titan cluster storage",
     kinds.BACKUP: lambda _: "titan cluster backups get",
+    kinds.BACKLOG: lambda _: "titan tasks",
     kinds.TEST: lambda _: "titan channels list",
 }
 

@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from titan.api.sign_in import Grant, SignInView
     from titan.api.steps import StepView
     from titan.api.storage import StorageView
+    from titan.api.tasks import TaskView
     from titan.api.teams import LimitsView, TeamView
     from titan.api.triggers import TrialView, TriggerView
     from titan.api.volumes import FolderView, VolumeSnapshot, VolumeView
@@ -989,6 +990,32 @@ class AsyncGates:
         return await self._client.reject(
             gate=gate, run=run, comment=comment, by=by, role=approver_role
         )
+
+
+class AsyncTasks:
+    """The operations of `titan tasks`."""
+
+    def __init__(self, client: AsyncClient) -> None:
+        self._client = client
+
+    async def list(self, *, limit: int | None = None, search: str = "") -> builtins.list[TaskView]:
+        """Returns the tasks that have detached calls, by name. Counts include archived calls."""
+        return selected("tasks list", await self._client._list_tasks(), limit=limit, search=search)
+
+    async def get(self, name: str) -> TaskView:
+        """Returns a task with its groups of failures and its last hour. Raises `NotFound`."""
+        return await self._client._get_task(name=name)
+
+    async def pause(self, name: str, *, reason: str = "") -> bool:
+        """Holds a task's detached calls, also future ones. Running calls continue. Returns True.
+
+        Raises `NotFound` if the task has no detached calls.
+        """
+        return await self._client._pause_task(name=name, reason=reason)
+
+    async def resume(self, name: str, *, reason: str = "") -> bool:
+        """Removes a task's pause. Returns whether it was paused. Raises `NotFound`."""
+        return await self._client._resume_task(name=name, reason=reason)
 
 
 class AsyncNotes:

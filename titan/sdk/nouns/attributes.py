@@ -39,6 +39,13 @@ class AsyncNouns:
         return async_verbs.AsyncGates(self)
 
     @noun
+    def tasks(self: Any) -> async_verbs.AsyncTasks:
+        """The operations of `titan tasks`."""
+        from titan.sdk.nouns import async_verbs
+
+        return async_verbs.AsyncTasks(self)
+
+    @noun
     def notes(self: Any) -> async_verbs.AsyncNotes:
         """The operations of `titan notes`."""
         from titan.sdk.nouns import async_verbs
@@ -209,6 +216,13 @@ class Nouns:
         from titan.sdk.nouns import sync_verbs
 
         return sync_verbs.Gates(self)
+
+    @noun
+    def tasks(self: Any) -> sync_verbs.Tasks:
+        """The operations of `titan tasks`."""
+        from titan.sdk.nouns import sync_verbs
+
+        return sync_verbs.Tasks(self)
 
     @noun
     def notes(self: Any) -> sync_verbs.Notes:

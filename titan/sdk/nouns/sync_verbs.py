@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from titan.api.sign_in import Grant, SignInView
     from titan.api.steps import StepView
     from titan.api.storage import StorageView
+    from titan.api.tasks import TaskView
     from titan.api.teams import LimitsView, TeamView
     from titan.api.triggers import TrialView, TriggerView
     from titan.api.volumes import FolderView, VolumeSnapshot, VolumeView
@@ -1022,6 +1023,37 @@ class Gates:
         return TitanClient.reject(
             self._client, gate=gate, run=run, comment=comment, by=by, role=approver_role
         )
+
+
+class Tasks:
+    """The operations of `titan tasks`."""
+
+    def __init__(self, client: TitanClient) -> None:
+        self._client = client
+
+    def list(self, *, limit: int | None = None, search: str = "") -> builtins.list[TaskView]:
+        """Returns the tasks that have detached calls, by name. Counts include archived calls."""
+        return selected(
+            "tasks list",
+            self._client._call(self._client._there()._list_tasks()),
+            limit=limit,
+            search=search,
+        )
+
+    def get(self, name: str) -> TaskView:
+        """Returns a task with its groups of failures and its last hour. Raises `NotFound`."""
+        return self._client._call(self._client._there()._get_task(name=name))
+
+    def pause(self, name: str, *, reason: str = "") -> bool:
+        """Holds a task's detached calls, also future ones. Running calls continue. Returns True.
+
+        Raises `NotFound` if the task has no detached calls.
+        """
+        return self._client._call(self._client._there()._pause_task(name=name, reason=reason))
+
+    def resume(self, name: str, *, reason: str = "") -> bool:
+        """Removes a task's pause. Returns whether it was paused. Raises `NotFound`."""
+        return self._client._call(self._client._there()._resume_task(name=name, reason=reason))
 
 
 class Notes:

@@ -490,6 +490,7 @@ Display and search:
   LARGEST_FILES_SHOWN: Files listed for an oversized project
   REPAIR_RUNS_MAX: Runs per repair
   REPAIR_NAMES_MAX: Jobs named per list in the result of a run's repair
+  FAILURE_GROUPS_MAX: Groups of failures shown for a task
   REVISION_NAMES_MAX: Rerun jobs named per revision
   WHY_JOBS_MAX: Queued jobs compared by `titan why`
   WHY_RUNS_MAX: The same under fair share, once more runs than this are live
