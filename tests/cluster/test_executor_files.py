@@ -74,7 +74,7 @@ def test_written_files_are_named_once_and_can_be_downloaded(
 
 def test_output_that_is_not_shown_is_named(shared, caplog, monkeypatch) -> None:
     monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
-    monkeypatch.setattr("titan.sdk.calls._has_warned_of_output", False)
+    monkeypatch.setattr("titan.sdk.results._has_warned_of_output", False)
     with TitanExecutor(1) as executor:
         list(executor.map(print, "ab"))
     assert caplog.text.count(f"titan logs {executor.run_ids[0]} ") == 1

@@ -31,11 +31,12 @@ from titan.errors import Conflict, UserError
 from titan.integrations.futures import TitanExecutor
 from titan.limits import BLOB_CACHED_BYTES_MAX, CALL_INPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from titan.sdk import TaskFuture, TitanClient, TitanJob, pipeline, task
-from titan.sdk.default_client import default_client
 from titan.sdk.futures import session
 from titan.sdk.futures.fixed_code import FixedCode
+from titan.sdk.futures.submitting import sent_form
 from titan.sdk.graph.node import NotThereYet
 from titan.sdk.open_runs import sender
+from titan.sdk.runtime import default_client
 
 pytestmark = pytest.mark.cluster
 
@@ -489,7 +490,7 @@ def test_each_task_has_its_own_concurrency_key():
     @task(concurrency=2)
     def second(): ...
 
-    assert len({one._sent_form.task._template.concurrency[0].key for one in (first, second)}) == 2
+    assert len({sent_form(one).task._template.concurrency[0].key for one in (first, second)}) == 2
 
 
 @pytest.mark.parametrize("looks", [True, False])

@@ -148,9 +148,9 @@ async def test_a_fetched_result_that_is_missing_does_not_look_like_none(monkeypa
         ResultView(id="a", state="COMPLETED", over=True),
         ResultView(id="b", state=state, over=True),
     ]
-    there = SimpleNamespace(_all_results=lambda _run, _jobs: views)
-    client = SimpleNamespace(_call=lambda work: work, _there=lambda: there)
-    monkeypatch.setattr(fetched_inputs, "default_client", lambda _: client)
+    cluster = SimpleNamespace(result_views=lambda _run, _jobs: views)
+    link = SimpleNamespace(call=lambda work: work, cluster=cluster)
+    monkeypatch.setattr(fetched_inputs, "default_link", lambda: link)
     with pytest.raises(LookupError):
         fetched_inputs.fetch_inputs("r", ["a", "b"], large=())
     assert fetched_inputs.fetch_inputs("r", ["a", "b"], large={1}) == views

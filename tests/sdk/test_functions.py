@@ -25,6 +25,7 @@ from titan.compat.calls.main_guard import is_done_on_import
 from titan.errors import InvalidSpec, LimitExceeded, UserError
 from titan.sdk import Node, Task, TitanClient, TitanJob, pipeline, task
 from titan.sdk.calls import CallFailed
+from titan.sdk.futures.submitting import sent_form
 from titan.sdk.graph import task as functions
 from titan.sdk.graph.node import NotThereYet
 from titan.sdk.graph.pipeline import call_graph
@@ -272,8 +273,8 @@ def test_a_pickled_call_that_fits_admits_no_other() -> None:
 
 def test_a_task_that_wraps_a_used_one_sends_its_own_function_and_options() -> None:
     inner = task(lambda x: x)
-    assert inner._sent_form.code is not None
-    sent = task(retries=5)(functools.wraps(inner)(lambda x: inner(x) + 1))._sent_form
+    assert sent_form(inner).code is not None
+    sent = sent_form(task(retries=5)(functools.wraps(inner)(lambda x: inner(x) + 1)))
     assert sent.code is not None
     assert (sent.code.now()(1), sent.task.task_options["retries"]) == (2, 5)
 

@@ -25,7 +25,8 @@ async def ctrl_c(*args, **kwargs):
 
 if __name__ == "__main__":
     signal.signal(signal.SIGINT, signal.default_int_handler)  # ignored in a background shell
-    AsyncClient._watch_run = ctrl_c
+    from titan.sdk.cluster import Cluster
+    Cluster.changes = ctrl_c
     {}
 """
 

@@ -83,7 +83,7 @@ class OpenRuns:
     async def _send(self, host: str) -> None:
         rng = self._rng
         sending = sender.Sender(
-            self._world.client(),
+            self._world.client()._cluster,
             "open",
             labels={},
             calls_max=rng.choice((None, 2)),

@@ -101,7 +101,7 @@ class Tasks:
                 item = await task.client._item(COUNTER)
                 wait = Wait(key=COUNTER, version=0 if item is None else item.version)
                 await task._write(SuspendAttempt(waits=(wait,), within_ms=1_000))
-            lender = Lender(task.client, task.attempt)
+            lender = Lender(task._cluster, task.attempt)
             async with Waiting(Wait(run=RunId(task.run)), None, lender).lending():
                 await asyncio.sleep(seconds)
 

@@ -9,7 +9,7 @@ import msgspec
 from titan.calls.by_value import dump_function
 from titan.calls.parameters import hints_of
 from titan.sdk import task
-from titan.sdk.futures.cache_key import key_of
+from titan.sdk.graph.cache_key import key_of
 from titan.spec.call_annotations import Unknown
 if typing.TYPE_CHECKING:
     from decimal import Decimal

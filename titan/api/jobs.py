@@ -166,3 +166,10 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     notes: bytes = b""  # of the output: see `titan/calls/notes.py`
     finding: tuple[str, ...] = ()  # of its last attempt: see `titan/wire/attempt_details.py`
     has_log: bool = False  # one of its attempts has printed something
+
+
+def newest_attempt(job: JobView) -> AttemptId:
+    """Return the live attempt, else the last one, or 0 if the job has had none."""
+    if job.live:
+        return job.live
+    return job.history[-1].attempt if job.history else AttemptId(0)

@@ -1,11 +1,12 @@
 """Gives each public class of the agent adapters the implementation of the program's edition.
 
 The choice is made when an object is created, because `use_edition` may follow the imports. This is the
-only module of the adapters that imports `titan.compat`.
+only module of the adapters that asks for the edition.
 """
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 from typing import Any
@@ -13,16 +14,17 @@ from typing import Any
 from titan.common.singletons import OverlappingCall
 from titan.errors import UserError
 from titan.sdk import current
-from titan.sdk.edition import follows_contract
+from titan.sdk.edition import behavior
 
 
 def frozen_class(name: str) -> type | None:
     """Return the subclass that replaces this public class in editions 1 and 2, if there is one."""
-    if follows_contract():
-        return None
-    from titan.compat.agents import entry
+    return behavior().adapter_class(name)
 
-    return entry.class_for(name)
+
+def imports_only_on_request() -> bool:
+    """Tell whether an executor's options alone decide if workers import the script."""
+    return behavior().imports_only_on_request
 
 
 def new_object(asked: Any, *, implementation: Any) -> Any:
@@ -43,12 +45,8 @@ def note_import(framework: str) -> None:
     """Prepare a worker's process of edition 1 or 2. A later `use_edition(3)` undoes this."""
     if "TITAN_WORKER_DIR" not in os.environ and "TITAN_ATTEMPT" not in os.environ:
         return
-    if not follows_contract():
-        try:
-            from titan.compat.agents import entry
-        except ModuleNotFoundError:  # the script may yet choose edition 3, which does not need it
-            return
-        entry.prepare(framework)
+    with contextlib.suppress(ModuleNotFoundError):  # the script may yet choose edition 3
+        behavior().note_adapter(framework)
 
 
 def is_in_job() -> bool:

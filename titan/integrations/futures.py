@@ -16,10 +16,9 @@ from types import TracebackType
 from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 from titan.errors import LimitExceeded
+from titan.integrations.editions import imports_only_on_request
 from titan.integrations.initializer import Initializer, call_initialized, initialize_imported
-from titan.sdk import OpenRun, Task, TitanClient
-from titan.sdk.edition import follows_contract
-from titan.sdk.graph.task import TaskOptions
+from titan.sdk import OpenRun, Task, TaskOptions, TitanClient
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -72,7 +71,7 @@ class TitanExecutor(Executor):
         self._limit, self._client = max_workers, client
         self._may_import = options.get("serializer") == "pickle"
         # Older editions have ignored that option, so they import only what cannot be copied.
-        self._always_imports = self._may_import and follows_contract()
+        self._always_imports = self._may_import and imports_only_on_request()
         self._setup, self._initargs = (
             initializer,
             tuple(initargs) if initializer is not None else (),

@@ -57,7 +57,7 @@ class OverviewTools(Tools):
         parts.append("it has no output" if value is None else f"output:\n  {text[start:end]}")
         if len(text) > end:
             parts.append(f"… of {len(text)} characters; call again with offset={end}")
-        for result in await self.client._ask_results(view.run, [view.id], stale=False):
+        for result in await self.client._cluster.result_page(view.run, [view.id], stale=False):
             parts += filter(None, [plain_warning(result.notes)])
         if (await self.client.get_run(view.run)).files_expired:
             return "\n".join([*parts, "the logs and files of its run have expired"])

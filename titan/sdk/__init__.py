@@ -27,13 +27,16 @@ from titan.sdk.edits import RunEdits
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import Pipeline, pipeline
 from titan.sdk.graph.task import Task, task
+from titan.sdk.graph.task import TaskOptions as TaskOptions  # for the types of adapters
 from titan.sdk.graph.values import ValueRef
 from titan.sdk.jobs.job import TitanJob
+from titan.sdk.runtime import install as _install
 from titan.sdk.store_arguments import ANY
 from titan.sdk.sync_base import CallHandle
 from titan.sdk.sync_client import RunHandle, TaskContext, TitanClient
 from titan.sdk.task.context import current
 from titan.sdk.task.step_function import step
+from titan.sdk.wiring import ClusterRuntime as _ClusterRuntime
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -68,6 +71,7 @@ __all__ = [
     "use_edition",
 ]
 
+_install(_ClusterRuntime())
 _prepare_process()
 
 

@@ -553,6 +553,14 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         async with keeping_replaced():
             return await self.download_artifacts(run, job, pattern, to, together=together)
 
+    async def _save_sets(self, sets: Iterable[_FileSet], to: Path) -> list[Path]:
+        download = _Download()
+        for one in sets:
+            download.add(one, pattern="**", root=to)
+        await self._get_outputs(download.files)
+        await asyncio.to_thread(download.finish)
+        return list(download.files)
+
     async def _get_outputs(self, places: dict[Path, JobFile]) -> None:
         small: list[PackedFile] = []
         alone: list[Path] = []

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 from types import TracebackType
+from typing import TYPE_CHECKING
 
 from titan.sdk.access import AccessApi
 from titan.sdk.audit import AuditApi
@@ -26,6 +28,9 @@ from titan.sdk.teams import TeamsApi
 from titan.sdk.triggers import TriggersApi
 from titan.sdk.usage import UsageApi
 from titan.sdk.volumes import VolumesApi
+
+if TYPE_CHECKING:
+    from titan.sdk.sync_client import TitanClient
 
 
 class AsyncClient(
@@ -61,6 +66,19 @@ class AsyncClient(
     retried across failovers until the `deadline` and takes effect once. Close the client when you are
     done, or use it in an `async with` block.
     """
+
+    @functools.cached_property
+    def _for_futures(self) -> TitanClient:
+        """A future also has blocking methods, so it needs a client outside of this event loop.
+
+        That client closes itself once this one and all its futures are gone.
+        """
+        from titan.sdk.sync_client import TitanClient
+
+        own = self._transport
+        return TitanClient(
+            own._masters, deadline=own.deadline_s, who=self._who, namespace=own.namespace
+        )
 
     async def __aenter__(self) -> AsyncClient:
         return self

@@ -133,10 +133,6 @@ class BlobsApi(ClientCore):
             except ValueError as error:
                 raise UserError(f"bundle {digest[:12]}…: {error}") from None
 
-    async def _renew_leases(self, digests: tuple[Digest, ...]) -> None:
-        """Keep blobs that no run refers to yet."""
-        await self._transport.call(BlobMissing(digests=digests))
-
     async def _splits_projects(self) -> bool:
         """Whether the cluster can store a project in parts."""
         self._splits = self._splits or await self._has_version(Since.SPLIT_BUNDLES)
@@ -151,14 +147,6 @@ class BlobsApi(ClientCore):
     async def _stores_metadata(self) -> bool:
         """Whether the cluster's version supports modification times."""
         return await self._has_version(Since.FILE_METADATA)
-
-    async def _has_version(self, needed: int) -> bool:
-        if self._transport.known_version >= needed:
-            return True
-        version = await self._transport.greeted_version()
-        if 0 < version < needed:  # the upgrade may have finished since it connected
-            version = await self._transport.cluster_version()
-        return version >= needed
 
     def _upload_s(self, size: int, *, shared: bool) -> float:
         """The time for an upload. The parts of a project share the link."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
 
 from titan.api.budgets import (
     AgentRunView,
@@ -14,20 +13,10 @@ from titan.api.budgets import (
     ListBudgets,
     SetBudget,
 )
-from titan.errors import InvalidSpec
 from titan.limits import DURATION_MS_MAX, LIST_PAGE_MAX
+from titan.sdk.caller import Budget as Budget  # noqa: PLC0414 - released programs import it here
 from titan.sdk.session import ClientCore
-from titan.spec.budgets import BudgetSpec, given
-
-Budget = BudgetSpec | Mapping[str, Any]
-
-
-def budget_of(budget: Budget | None) -> BudgetSpec | None:
-    """A budget as it travels. Raises `InvalidSpec`."""
-    try:
-        return given(budget)
-    except ValueError as why:
-        raise InvalidSpec(problems=(f"budget {why}",)) from None
+from titan.spec.budgets import BudgetSpec
 
 
 class BudgetsApi(ClientCore):

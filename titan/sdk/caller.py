@@ -15,13 +15,15 @@ from typing import Any
 from titan.common.singletons import attempt_variables
 from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
-from titan.spec import dates, labels, traceparent
+from titan.spec import budgets, dates, labels, traceparent
 from titan.spec.call_marks import EACH_RUN, PROGRAM_VARIABLE
 from titan.spec.dates import Day, Parameter
 from titan.spec.inputs import scalars
 from titan.spec.model import Concurrency, Scalar
 from titan.spec.notify import Rules, read_notify
 from titan.spec.sharing import read_concurrency
+
+Budget = budgets.BudgetSpec | Mapping[str, Any]
 
 _USER_VARIABLES = ("LOGNAME", "USER", "LNAME", "USERNAME")  # as `getpass.getuser` reads them
 
@@ -135,3 +137,11 @@ def description_of(given: str) -> str:
         return description(given)
     except ValueError as why:
         raise InvalidSpec(problems=(f"description: {why}",)) from None
+
+
+def budget_of(budget: Budget | None) -> budgets.BudgetSpec | None:
+    """A budget as it travels. Raises `InvalidSpec`."""
+    try:
+        return budgets.given(budget)
+    except ValueError as why:
+        raise InvalidSpec(problems=(f"budget {why}",)) from None

@@ -3,93 +3,67 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import os
 import re
-import time
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
-from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
 
 import msgspec
 
-from titan.api.jobs import GetResults, ResultView
 from titan.api.pipeline_commands import run_command
-from titan.api.states import CHILD_KILLED, SETUP_KILLED
 from titan.api.submission import addition
-from titan.api.transient import unreadable
 from titan.api.waits import Wait
-from titan.calls.exceptions import read_error
 from titan.common.progress import QUIET_S, CallProgress, has_terminal
 from titan.common.user_log import warn
-from titan.errors import Conflict, ConnectionLost, InvalidSpec, TimedOut, TitanError, UserError
-from titan.ids import Digest, JobId, RunId, is_digest, new_run_id
+from titan.errors import InvalidSpec, TimedOut, TitanError, UserError
+from titan.ids import Digest, RunId, new_run_id
 from titan.limits import (
-    BLOB_LEASE_MS_MIN,
     CALLS_AWAITED_MAX,
-    LIST_PAGE_MAX,
-    PROJECT_PACK_TRIES_MAX,
-    RESULTS_WATCHED_MAX,
-    WAIT_JOBS_MAX,
 )
-from titan.project.bundle import Bundle
-from titan.sdk.budgets import Budget, budget_of
+from titan.sdk import sending
+from titan.sdk.budgets import Budget
 from titan.sdk.call_failed import CallFailed as CallFailed  # noqa: PLC0414 - released programs import it here
-from titan.sdk.call_failed import call_failed
-from titan.sdk.caller import date_of, description_of, execution, labels_of, owner, several
+from titan.sdk.caller import (
+    budget_of,
+    date_of,
+    description_of,
+    execution,
+    labels_of,
+    owner,
+    several,
+)
+from titan.sdk.edition import behavior
 from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
-from titan.sdk.graph.project_layout import ProjectLayout, layout_for, settle_in
+from titan.sdk.graph.project_layout import layout_for, settle_in
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
-from titan.sdk.hints import log_hint
-from titan.sdk.runs import RunsApi, checked, without_task
+from titan.sdk.results import _ENDED, _Call, _job_id
+from titan.sdk.runs import RunsApi, checked
 from titan.sdk.streams import items_of
 from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import attempt_id, identity
-from titan.sdk.task.folder import changed_project
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.user_code import main_guard
 from titan.sdk.user_code.projects import bundle_here, script_of
 from titan.sdk.values import ValuesApi
-from titan.spec.call_marks import PICKLED
 from titan.spec.dates import Day
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 from titan.spec.version_gates import Since
-from titan.wire.attempt_details import (
-    CALL_FILES_DROPPED,
-    CALL_FILES_UNKNOWN,
-    LEFT_FINALIZERS,
-    OUTDATED,
-    SLOW_STARTS,
-    has_lost_work,
-    is_of_call,
-    read_call_finding,
-)
-from titan.wire.messages import Read, ReadDone
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.futures.future import TaskFuture
     from titan.sdk.graph.moments import Moment
-    from titan.sdk.sync_client import TitanClient
-    from titan.sdk.task.waiting import Waiting
 
 P = ParamSpec("P")
 R = TypeVar("R")
 H = TypeVar("H")
-_has_warned_of_output = False
-
-
-_UPSTREAM_MAX: Final = 32
-_UPSTREAM_S: Final = 2.0
-_ANCESTORS_MAX: Final = 50  # looked at to say why a call was never made
 _CHILD: Final = re.compile(r"\.[0-9a-f]{12}(?:-[0-9]+)?(?=\.|$)")  # see `child_id`
-_ENDED: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 
 
 class AsyncCallHandle(AsyncRunHandle, Generic[R]):
@@ -127,24 +101,8 @@ class AsyncCallHandle(AsyncRunHandle, Generic[R]):
         return (await self._client.get_job(self.node.id, self.id)).state in _ENDED
 
 
-class _Call(str):
-    """The job of a function that this client does not have."""
-
-
-class _Found(dict[str, Any]):
-    """Results by job id; `keeps_failures`: also those of calls that have none, as `CallFailed`."""
-
-    def __init__(self, *, keeps_failures: bool, skips_transient: bool) -> None:
-        super().__init__()
-        self.keeps_failures = keeps_failures
-        self.skips_transient = skips_transient
-        self.failure: CallFailed | None = None  # the first, unless it keeps them
-
-
 class CallsApi(RunsApi, ValuesApi):
     """Calls of a client."""
-
-    _uploads_checked_s = 0.0
 
     async def submit(
         self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
@@ -165,20 +123,7 @@ class CallsApi(RunsApi, ValuesApi):
         `Expired` for a call that retention has deleted. Values are unpickled only if this client's user
         has submitted the call and nobody else has changed it. Otherwise they must be plain data.
         """
-        return self._for_futures.future(call_id)
-
-    @functools.cached_property
-    def _for_futures(self) -> TitanClient:
-        """A future also has blocking methods, so it needs a client outside of this event loop.
-
-        That client closes itself once this one and all its futures are gone.
-        """
-        from titan.sdk.sync_client import TitanClient
-
-        own = self._transport
-        return TitanClient(
-            own._masters, deadline=own.deadline_s, who=self._who, namespace=own.namespace
-        )
+        return cast("AsyncClient", self)._for_futures.future(call_id)
 
     async def map(
         self,
@@ -208,11 +153,15 @@ class CallsApi(RunsApi, ValuesApi):
             return []
         handle = await self.submit_pipeline(graph, idempotency_key=idempotency_key)
         is_shown = progress and not self._attempt and has_terminal()
-        bar = self._beside(self._show(handle.id, len(nodes)), name="progress") if is_shown else None
+        bar = (
+            self._cluster.beside(self._show(handle.id, len(nodes)), name="progress")
+            if is_shown
+            else None
+        )
         note = f"run {handle} is still running; to cancel it: titan cancel {handle}"
         try:
             with if_interrupted(note):
-                found = await self._results(
+                found = await self._results.values(
                     handle.id, nodes, timeout=timeout, keeps_failures=return_exceptions
                 )
         finally:
@@ -246,13 +195,13 @@ class CallsApi(RunsApi, ValuesApi):
         async def watch() -> None:
             try:
                 for handle in unwatched:
-                    await self._until_over(handle.id, handle.node.id)
+                    await self._results.until_over(handle.id, handle.node.id)
                     finished.put_nowait(handle)
             except Exception as error:
                 finished.put_nowait(error)
 
         count = min(len(handles), CALLS_AWAITED_MAX)
-        watchers = [self._beside(watch(), name="as_completed") for _ in range(count)]
+        watchers = [self._cluster.beside(watch(), name="as_completed") for _ in range(count)]
         deadline_s = None if timeout is None else asyncio.get_running_loop().time() + timeout
         try:
             for left in range(len(handles), 0, -1):
@@ -285,10 +234,8 @@ class CallsApi(RunsApi, ValuesApi):
         came before a failure, and `TimedOut` after `timeout` seconds without an item.
         """
         timeout = seconds_of(timeout)
-        async with aclosing(items_of(self, str(run), node, timeout=timeout)) as items:
+        async with aclosing(items_of(self._results, str(run), node, timeout=timeout)) as items:
             async for item in items:
-                if (order := current_order()) is not None:  # an item is a part of its outcome
-                    order.note_ended(_job_id(node), "COMPLETED", is_asked=True)
                 yield item
 
     async def submit_pipeline(
@@ -332,10 +279,11 @@ class CallsApi(RunsApi, ValuesApi):
                 hint="leave it out: a retried task already reuses its calls",
             )
         if (order := current_order()) is not None:
-            await order.name_graph(self, graph)
+            await order.name_graph(self._cluster, graph)
         is_in_task = bool(attempt_id(os.environ))
-        specs, bundle, times = await self._store_graph(graph, open_world=is_in_task)
-        specs = await self._of_program(specs, execution())
+        specs, bundle, times = await self._store_graph(
+            graph, program=execution(), open_world=is_in_task
+        )
         if is_in_task:
             return await self._add_children(graph, specs, bundle)
         declared = PipelineSpec(
@@ -359,7 +307,7 @@ class CallsApi(RunsApi, ValuesApi):
         return self._handle(started.id, graph)
 
     async def _store_graph(
-        self, graph: Pipeline, *, open_world: bool = False
+        self, graph: Pipeline, *, program: str, open_world: bool = False
     ) -> tuple[tuple[JobSpec, ...], Digest, Digest]:
         """Upload what the graph needs. Returns its jobs, its project and the times of its files."""
         layout = layout_for(
@@ -367,23 +315,11 @@ class CallsApi(RunsApi, ValuesApi):
         )
         settle_in(layout, graph, is_given=graph.project is not None)
         specs = checked(graph.name, graph.specs(), open_world=open_world)
-        bundle, times = await self._bundle_of(layout)
+        bundle, times = await sending.upload_project(self._cluster, layout)
         if graph.moments():
             specs = await self._with_moments(specs, graph.moments(), latest=bundle)
-        await self._store_arguments([graph])
-        return await self._readable(specs, bundle=bundle), bundle, times
-
-    async def _store_arguments(self, graphs: Sequence[Pipeline]) -> None:
-        """Upload the large ones, and renew those from `put`. Raises `NotFound` if one has expired."""
-        await self._store_blobs({key: data for one in graphs for key, data in one.blobs().items()})
-        await self._renew_values(
-            tuple(dict.fromkeys(digest for one in graphs for digest in one.references()))
-        )
-
-    def _with_project(self, spec: JobSpec, bundle: Digest, times: Digest) -> JobSpec:
-        """For a job whose project is not that of its run."""
-        times = Digest("") if self._attempt else times
-        return msgspec.structs.replace(spec, bundle=bundle, bundle_times=times)
+        specs = await sending.prepare(self._cluster, [graph], specs, bundle=bundle, program=program)
+        return specs, bundle, times
 
     async def _with_moments(
         self, specs: Sequence[JobSpec], moments: Sequence[Moment], *, latest: Digest
@@ -399,9 +335,9 @@ class CallsApi(RunsApi, ValuesApi):
                     hint="write the files first, or use task.submit",
                 )
             if version is not None:
-                bundle, times = await self._store_project(version)
+                bundle, times = await self._cluster.put_project(version)
             found += (
-                one if bundle == latest else self._with_project(one, bundle, times)
+                one if bundle == latest else sending.with_project(self._cluster, one, bundle, times)
                 for one in specs[len(found) : end]
             )
         return (*found, *specs[len(found) :])
@@ -413,7 +349,7 @@ class CallsApi(RunsApi, ValuesApi):
         me = identity()
         run = RunId(me.run)
         if (order := current_order()) is not None:
-            await order.warn_of_outdated(self, graph.nodes)
+            await order.warn_of_outdated(self._cluster, graph.nodes)
         keeps_files = await self._has_version(Since.CALL_FILES)
         own = tuple(_as_child(spec, bundle, keeps_files=keeps_files) for spec in specs)
         command = addition(run, own, detached=graph.detached())
@@ -422,63 +358,18 @@ class CallsApi(RunsApi, ValuesApi):
         if may_undo and await self._has_version(Since.ORDERED_CALLS):
             command = msgspec.structs.replace(command, follows_failure=True)
         try:
-            await send_with_history(self, command)
+            await send_with_history(self._cluster, command)
         except InvalidSpec as error:
             if me.number == 1 or error.reason != "duplicate_job":
                 raise
             graph.rename(f".{me.number}")  # a cluster that was older does not know who added them
             versions = await self._with_moments(graph.specs(), graph.moments(), latest=bundle)
-            readable = await self._readable(versions, bundle=bundle)
-            specs = await self._of_program(readable, execution())
+            specs = await sending.prepare(
+                self._cluster, (), versions, bundle=bundle, program=execution()
+            )
             own = tuple(_as_child(spec, bundle, keeps_files=keeps_files) for spec in specs)
             await self._write(addition(run, own, detached=graph.detached()))
         return self._handle(run, graph)
-
-    async def _bundle_of(self, layout: ProjectLayout | None) -> tuple[Digest, Digest]:
-        """Upload the project. Returns the digests of its files and their times, "" without one."""
-        if layout is None:
-            return Digest(""), Digest("")
-        if here := bundle_here(layout.root):
-            own = await asyncio.to_thread(changed_project)
-            return (Digest(here), Digest("")) if own is None else await self._store_project(own)
-        from titan.sdk.graph.live_project import live_project
-
-        project = live_project(layout, split=await self._splits_projects())
-        tries_left = PROJECT_PACK_TRIES_MAX
-        while True:
-            bundle = project.unchanged()
-            if bundle is None:
-                bundle = await asyncio.to_thread(project.now)
-            try:
-                return await self._store_project(bundle)
-            except Conflict as error:  # a part that is read only if the cluster lacks it
-                tries_left -= 1
-                if error.reason != "file_changed" or not tries_left:
-                    raise
-                await asyncio.to_thread(project.discard)
-
-    def _forget_old_uploads(self) -> None:
-        """A server may outlive all runs that hold its project, so it renews the project's lease."""
-        if time.monotonic() - self._uploads_checked_s > BLOB_LEASE_MS_MIN / 1000 / 2:
-            self._uploads_checked_s = time.monotonic()
-            self._stored.clear()
-            self._travelled.clear()
-
-    async def _store_project(self, bundle: Bundle) -> tuple[Digest, Digest]:
-        if bundle in self._travelling:
-            await self._travelling[bundle].wait()  # only for the first: time-outs must not add up
-        if (known := self._travelled.get(bundle)) is not None:
-            return known
-        tried = self._travelling.setdefault(bundle, asyncio.Event())
-        try:
-            digests = bundle.digest, await self._times_of(bundle)
-            if not self._stored.issuperset(digests):
-                await self._put_bundle(bundle)
-                self._stored.update(digests)
-        finally:
-            tried.set()
-        self._travelled[bundle] = digests
-        return digests
 
     # --- results --------------------------------------------------------------------------------
 
@@ -498,25 +389,7 @@ class CallsApi(RunsApi, ValuesApi):
 
     async def _wait_call(self, run: str, job: str, timeout: float | None) -> str:
         """How a call has ended, once it has; its result stays where it is."""
-        return (await self._end_of(run, job, timeout)).state
-
-    async def _end_of(self, run: str, job: str, timeout: float | None) -> ResultView:
-        try:
-            waiting = await self._waits.begin(Wait(run=RunId(run), jobs=(JobId(job),)), timeout)
-            async with waiting.lending():
-                return await self._until_over(run, job, waiting)
-        except TimeoutError:
-            pass
-        raise TimedOut(f"{job} has not finished after {timeout} s; run {run} continues")
-
-    async def _until_over(self, run: str, job: str, waiting: Waiting | None = None) -> ResultView:
-        async with aclosing(self._moments(run, [job], waiting)) as moments:
-            async for _ in moments:
-                (view,) = await self._ask_results(run, [job], stale=False)
-                if view.over:
-                    _note_read(view)
-                    return view
-        raise TimedOut(f"run {run} has finished, but its job {job} has not")
+        return (await self._results.end_of(run, job, timeout)).state
 
     async def get_result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node or job and returns its result.
@@ -526,10 +399,7 @@ class CallsApi(RunsApi, ValuesApi):
         Raises `NotFound`, `TransientResult`, `CallFailed` if the job finishes without a result, and
         `TimedOut` after `timeout` seconds.
         """
-        timeout = seconds_of(timeout)
-        found = await self._results(str(run), [job], timeout=timeout)
-        await self._warn_of_upstream(str(run), [job])
-        return next(iter(found.values()))
+        return await self._results.of(str(run), job, timeout=seconds_of(timeout))
 
     async def get_results(
         self,
@@ -553,10 +423,10 @@ class CallsApi(RunsApi, ValuesApi):
                 f"no nodes of run {run} are known here; use result(JOB_ID)",
                 once=False,
             )
-        found = await self._results(
+        found = await self._results.values(
             str(run), nodes, timeout=timeout, skips_transient=skip_transient
         )
-        await self._warn_of_upstream(str(run), nodes)
+        await self._results.warn_of_upstream(str(run), nodes)
         return found
 
     @functools.cached_property
@@ -574,250 +444,13 @@ class CallsApi(RunsApi, ValuesApi):
         calls = (one.id for one in await self.list_jobs(run) if one.group.endswith("()"))
         return [own.get(one, _Call(one)) for one in calls if not _CHILD.search(one)]
 
-    async def _results(
-        self,
-        run: str,
-        jobs: Sequence[Any],
-        *,
-        timeout: float | None,
-        keeps_failures: bool = False,
-        skips_transient: bool = False,
-    ) -> dict[str, Any]:
-        wanted = {_job_id(job): job for job in jobs}
-        found = _Found(keeps_failures=keeps_failures, skips_transient=skips_transient)
-        try:
-            waiting = await self._waits.begin(Wait(run=RunId(run), jobs=_last(wanted)), timeout)
-            moments = self._moments(run, wanted, waiting)
-            async with waiting.lending(), aclosing(moments):
-                async for told, stale in moments:
-                    await self._take_over(run, told, wanted, found)
-                    if wanted and found.failure is None and (not told or told[-1].over):
-                        await self._collect(run, wanted, found, stale=stale)
-                    if found.failure is not None:
-                        break
-                    if not wanted:
-                        return found
-                    waiting.narrow(jobs=_last(wanted))
-        except TimeoutError:
-            if found.failure is None:
-                if not wanted:  # the time ended while the watch was closing
-                    return found
-                late = next(iter(wanted))
-                text = f"{late} has no result after {timeout} s; run {run} continues"
-                raise TimedOut(text) from None
-        if found.failure is not None:  # only here, because it may be a remote `TimeoutError`
-            raise found.failure
-        raise TimedOut(f"run {run} has finished, but its job {next(iter(wanted))} has not")
-
-    async def _moments(
-        self, run: str, wanted: Iterable[str], waiting: Waiting | None
-    ) -> AsyncGenerator[tuple[list[ResultView], bool]]:
-        """When to look: whenever something has ended. What is told may be read from who told it; of a
-        few jobs it comes with the news."""
-        few = tuple(map(JobId, wanted))
-        # What an earlier attempt has left may run again, which some masters do not know yet.
-        is_new = not attempt_id(os.environ) or identity().number == 1
-        results = few if is_new and len(few) <= RESULTS_WATCHED_MAX else ()
-        is_few = self._attempt and len(few) <= LIST_PAGE_MAX  # a task waits for a part of its run
-        updates = self._watch_run(run, jobs=False, results=results, only=few if is_few else None)
-        async with aclosing(updates):
-            async for change, told in updates:
-                log_hint(change.run)
-                if any(state in change.run.jobs for state in _ENDED):
-                    yield told, is_new
-                if waiting is not None:
-                    waiting.has_looked()
-        yield [], False
-
-    async def _collect(
-        self, run: str, wanted: dict[str, Any], found: _Found, *, stale: bool
-    ) -> None:
-        """Take over the results that are there. Those not there yet stay wanted."""
-        async with aclosing(self._result_pages(run, list(wanted), stale=stale)) as pages:
-            async for page in pages:
-                await self._take_over(run, page, wanted, found)
-                if found.failure is not None or (page and not page[-1].over):
-                    return  # a run goes roughly in order: the rest is asked when more has happened
-
-    async def _take_over(
-        self,
-        run: str,
-        views: Iterable[ResultView],
-        wanted: dict[str, Any],
-        found: _Found,
-    ) -> None:
-        for view in views:
-            if view.over and view.id in wanted:
-                _note_read(view)
-                if view.finding and attempt_id(os.environ):
-                    self._warn_of_files(run, view)
-                if view.state != "COMPLETED":
-                    failed = await self._failure(run, view, wanted[view.id])
-                    if not found.keeps_failures:
-                        found.failure = failed
-                        return
-                    del wanted[view.id]
-                    found[view.id] = failed
-                    continue
-                job = wanted[view.id]
-                if view.has_log and isinstance(job, Node) and not attempt_id(os.environ):
-                    self._warn_of_output(run, [view])
-                if not (view.transient and view.blob is not None):
-                    found[view.id] = await self._value(run, view, job)
-                elif not found.skips_transient:
-                    raise unreadable(view.id)
-                del wanted[view.id]  # Only now, since the time may end during the download.
-
-    async def _warn_of_upstream(self, run: str, jobs: Sequence[Any]) -> None:
-        """A caller may read only the end of its pipeline. This costs one request for each such run."""
-        has_warned = self._has_warned_of_dropped and self._has_warned_of_work
-        if has_warned or run == self._run_with_upstream_read:
-            return
-        if upstream := _upstream(jobs):
-            self._run_with_upstream_read = run
-            with contextlib.suppress(TitanError, TimeoutError):  # the result matters more
-                async with asyncio.timeout(_UPSTREAM_S):
-                    for view in await self._ask_results(run, upstream, stale=False):
-                        self._warn_of_findings(view)
-
-    def _warn_of_dropped(self, view: ResultView) -> None:
-        if CALL_FILES_DROPPED in view.finding and not self._has_warned_of_dropped:
-            self._has_warned_of_dropped = True
-            warn(
-                "discarded_files",
-                f"call {view.id}: {view.reason}. Other calls may do the same. To keep a file, write it"
-                f" inside the project, declare it with @task(artifacts={{'out': ['NAME']}}) and fetch "
-                f"it with client.artifacts.download(run). Put scratch files in $TMPDIR",
-                once=False,
-            )
-
-    def _warn_of_files(self, run: str, view: ResultView) -> None:
-        """Once for each client: a task may have thousands of such calls."""
-        is_known = is_of_call(view.finding) and view.finding[0] != CALL_FILES_UNKNOWN
-        if is_known and not self._has_warned_of_files:
-            self._has_warned_of_files = True
-            warn(
-                "discarded_files",
-                f"call {view.id} changed files in its own copy of the project, not in this task's: "
-                f"{read_call_finding(view.finding)[1]}. Return their contents, or fetch them with "
-                f"client.artifacts.download({str(run)!r}, {view.id!r})",
-                once=False,
-            )
-
-    async def _result_pages(
-        self, run: str, jobs: Sequence[str], *, stale: bool = False
-    ) -> AsyncGenerator[list[ResultView], None]:
-        """Of any number of jobs, in their order. An answer ends early if its outputs are large."""
-        count = 0
-        while asked := jobs[count : count + LIST_PAGE_MAX]:
-            page = await self._ask_results(run, list(asked), stale=stale)
-            count += len(page)
-            yield page
-
-    async def _all_results(self, run: str, jobs: Sequence[str]) -> list[ResultView]:
-        return [view async for page in self._result_pages(run, jobs) for view in page]
-
-    async def _ask_results(self, run: str, jobs: list[str], *, stale: bool) -> list[ResultView]:
-        query = GetResults(run=RunId(run), jobs=tuple(map(JobId, jobs)))
-        reply = await self._transport.call(Read(query=msgspec.msgpack.encode(query), stale=stale))
-        if not isinstance(reply, ReadDone):
-            raise ConnectionLost(f"expected ReadDone, got {type(reply).__name__}")
-        return msgspec.msgpack.decode(reply.value, type=list[ResultView])
-
-    async def _failure(self, run: str, view: ResultView, job: Any) -> CallFailed:
-        reason = await self._reason(run, view) if view.state == "SKIPPED" else view.reason
-        unpickles = isinstance(job, Node) and job.task.is_pickled
-        raised = view.raised
-        if raised and (remote := read_error(raised)) is not None and is_digest(remote.blob):
-            with contextlib.suppress(TitanError):  # it has expired, and the missing parts are named
-                raised = await self._fetched(Digest(remote.blob))
-        return call_failed(view.id, view.state, reason, run, raised=raised, unpickles=unpickles)
-
-    async def _reason(self, run: str, view: ResultView) -> str:
-        """Why a job has no result; of one that was never tried also why the first before it failed."""
-        job = await self.get_job(view.id, run)
-        for _ in range(_ANCESTORS_MAX):
-            if job.state != "SKIPPED":
-                break
-            parents = [await self.get_job(parent, run) for parent in job.parents[:_ANCESTORS_MAX]]
-            failed = [one for one in parents if one.ended_ms and one.state != "COMPLETED"]
-            if not failed:
-                return view.reason  # its own condition
-            job = min(failed, key=lambda one: one.ended_ms)
-        if job.id == view.id or not job.reason:
-            return view.reason
-        return f"{view.reason}; first {job.id} was {job.state}: {job.reason}"
-
-    def _warn_of_output(self, run: str, views: Iterable[ResultView]) -> None:
-        """A process pool would show it, but released programs rely on a standard output without it."""
-        global _has_warned_of_output
-        with_log = (one for one in views if one.has_log and one.state == "COMPLETED")
-        printing = (one.id for one in with_log if not has_lost_work(one.reason))  # Titan logs that
-        if not _has_warned_of_output and (job := next(printing, "")):
-            _has_warned_of_output = True
-            warn(
-                "hidden_output",
-                f"what calls print is not shown here; see `titan logs {run} {job}`, or use task.submit",
-                once=False,
-            )
-
-    def _warn_of_findings(self, view: ResultView) -> None:
-        if SETUP_KILLED in view.finding and not self._has_warned_of_setup:
-            self._has_warned_of_setup = True
-            warn("call_finding", f"call {view.id}: {view.reason}", once=False)
-        elif CHILD_KILLED in view.finding or OUTDATED in view.reason:  # each result may be wrong
-            warn("call_finding", f"call {view.id}: {view.reason}", once=False)
-        elif view.reason and not self._has_warned_of_work and has_lost_work(view.reason):
-            self._has_warned_of_work = True
-            warn(
-                "killed_threads",
-                f"call {view.id}: {view.reason}. That work is lost, and other calls may do the same. "
-                f"Wait for threads and processes before the function returns",
-                once=False,
-            )
-        if LEFT_FINALIZERS in view.reason:
-            warn(
-                "late_finalizer",
-                "a finalizer of multiprocessing runs only when its idle worker process exits, so files "
-                "and results lack its work; commit and close in each call",
-            )
-        if SLOW_STARTS in view.finding:
-            warn(
-                "process_starts",
-                "these calls spend most of their time starting a process each. Edition 3 reuses "
-                "processes: set `edition = 3` under [tool.titan] in pyproject.toml",
-            )
-        self._warn_of_dropped(view)
-
-    async def _result_bytes(self, view: ResultView) -> bytes | bytearray:
-        if view.blob is None:
-            return view.output
-        if view.transient:
-            raise unreadable(view.id)
-        return await self._fetched_value(view.blob)
-
-    async def _value(self, run: str, view: ResultView, job: Any) -> Any:
-        """What a job that has completed has put out."""
-        from titan.calls.arrival import unannotated
-
-        self._warn_of_findings(view)
-        data = await self._result_bytes(view)
-        if isinstance(job, Node):
-            return job.task.typed_result(data, view.notes)
-        await self._has_notes()  # this client need not have submitted it
-        if data.startswith(PICKLED):
-            return await self._unpickled(data, run=run, job=view.id)
-        if isinstance(job, _Call):
-            return without_task(data, view.notes, where=f"the result of {view.id}", unpickles=False)
-        return unannotated(data, view.notes, where=f"the result of {view.id}")
-
 
 def _check_guard(graph: Pipeline) -> None:
     """Raise `UserError` if a worker would send the graph again by importing its functions."""
     main_guard.refuse_while_importing()
     for home in graph.roots():
         if (script := script_of(home)) is not None:
-            main_guard.check(script)
+            behavior().check_script(script)
 
 
 def _as_child(spec: JobSpec, bundle: Digest, *, keeps_files: bool) -> JobSpec:
@@ -827,32 +460,3 @@ def _as_child(spec: JobSpec, bundle: Digest, *, keeps_files: bool) -> JobSpec:
     if keeps_files and call and not (spec.cache_ms or spec.transient or spec.artifacts_out):
         call = msgspec.structs.replace(call, keeps_files=not call.workspace)
     return msgspec.structs.replace(spec, bundle=spec.bundle or bundle, call=call)
-
-
-def _upstream(jobs: Sequence[Any]) -> list[str]:
-    """The nearest calls that these nodes depend on, without themselves."""
-    nodes = [one for one in jobs if isinstance(one, Node) and one.parents]
-    seen, found = set(map(_job_id, jobs)) if nodes else set(), list[str]()
-    for node in nodes:  # it grows
-        for parent in node.parents:
-            if parent.id not in seen:
-                seen.add(parent.id)
-                nodes.append(parent)
-                found.append(parent.id)
-                if len(found) == _UPSTREAM_MAX:
-                    return found
-    return found
-
-
-def _last(wanted: dict[str, Any]) -> tuple[JobId, ...]:
-    """Those that stand for all: a run goes roughly in order."""
-    return tuple(map(JobId, islice(reversed(wanted), WAIT_JOBS_MAX)))
-
-
-def _note_read(view: ResultView) -> None:
-    if (order := current_order()) is not None:
-        order.note_ended(view.id, view.state, is_asked=True)
-
-
-def _job_id(job: Any) -> str:
-    return job.id if isinstance(job, Node) else str(job)

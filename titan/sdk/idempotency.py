@@ -20,7 +20,7 @@ from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import RunId, run_id_of
 from titan.limits import IDEMPOTENCY_KEY_CHARS_MAX
-from titan.sdk.session import ClientCore
+from titan.sdk.cluster import Cluster
 from titan.spec.model import SCHEDULED_TIME, JobSpec
 
 C = TypeVar("C", SubmitRun, SubmitSaved)
@@ -29,7 +29,7 @@ _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
 async def submit_once(
-    client: ClientCore,
+    cluster: Cluster,
     command: C,
     *,
     key: str | None,
@@ -43,18 +43,18 @@ async def submit_once(
     if key is None:
         await send(command)
         return command.run
-    run = await run_of_key(client, key)
+    run = await run_of_key(cluster, key)
     digest = await asyncio.to_thread(_digest_of, command, has_default_time=has_default_time)
     files = command.bundle[:16] if isinstance(command, SubmitRun) else ""
     found = None
     with contextlib.suppress(NotFound):
-        found = await client._read(GetRun(run=run), RunView)
+        found = await cluster.read(GetRun(run=run), RunView)
     if found is None:
         labels = {**command.labels, LABEL: digest + files}
         # Parts staged under the shared id could be mixed with those of another submission.
         own = {"stage": command.run} if isinstance(command, SubmitRun) else {}
         await send(msgspec.structs.replace(command, run=run, labels=labels, **own))
-        found = await client._read(GetRun(run=run), RunView)  # another client may have been first
+        found = await cluster.read(GetRun(run=run), RunView)  # another client may have been first
     check_work(found, key=key, digest=digest)
     if found.files_expired:
         warn(
@@ -71,14 +71,14 @@ async def submit_once(
     return run
 
 
-async def run_of_key(client: ClientCore, key: str) -> RunId:
+async def run_of_key(cluster: Cluster, key: str) -> RunId:
     """Return the ID of the run that a key names. Raises `UserError` for an invalid key."""
     if not isinstance(key, str) or not 0 < len(key) <= IDEMPOTENCY_KEY_CHARS_MAX:
         raise UserError(
             f"an idempotency key must be text of 1 to {IDEMPOTENCY_KEY_CHARS_MAX} characters"
         )
-    await client._transport.cluster_version()  # a master tells the user's default namespace
-    named = hashlib.sha256(f"{client.namespace}\0{key}".encode(errors="surrogatepass")).digest()
+    namespace = await cluster.namespace()
+    named = hashlib.sha256(f"{namespace}\0{key}".encode(errors="surrogatepass")).digest()
     return run_id_of(int.from_bytes(named, "big"))
 
 

@@ -158,7 +158,7 @@ class AsyncLock:
     async def __aenter__(self) -> AsyncLock:
         if not await self.acquire(timeout=self._timeout_s):
             raise TimedOut(f"lock {self.name!r} was not free within {self._timeout_s} s")
-        self._keeper = self._client._beside(self._keep(), name=f"keep lock {self.name}")
+        self._keeper = self._client._cluster.beside(self._keep(), name=f"keep lock {self.name}")
         return self
 
     async def __aexit__(
@@ -187,7 +187,9 @@ class AsyncLock:
                 got = await self._ask(wait=wait) or (wait and await self._wait_turn())
                 if got:
                     waiting.got_lock(self._claim)
-                    self._keeper = self._client._beside(self._keep(), name=f"keep lock {self.name}")
+                    self._keeper = self._client._cluster.beside(
+                        self._keep(), name=f"keep lock {self.name}"
+                    )
         finally:
             await self._stop_keeping()
         return got
@@ -260,7 +262,7 @@ class AsyncLock:
     async def _let_go(self) -> None:
         """Release without a fuss: time does it too."""
         work = self._release_quietly(self._forget_claim())
-        await asyncio.shield(self._client._beside(work, name=f"let go of lock {self.name}"))
+        await asyncio.shield(self._client._cluster.beside(work, name=f"let go of lock {self.name}"))
 
     def _forget_claim(self) -> str:
         claim, self._claim, self._token, self._until_s = self._claim, "", 0, 0.0

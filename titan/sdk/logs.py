@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
-from titan.api.jobs import JobView
+from titan.api.jobs import JobView, newest_attempt
 from titan.api.runs import RunView
 from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import NotFound, UserError
@@ -55,7 +55,7 @@ class JobWatch:
     async def next_attempt(self, told: AttemptId) -> JobView | None:
         """The job once it has another attempt; None once it has ended without one."""
         while True:
-            if self.job is not None and _newest(self.job) != told:
+            if self.job is not None and newest_attempt(self.job) != told:
                 return self.job
             if (self.job and self.job.ended_ms and not self.job.live) or not await self.advance():
                 return None
@@ -156,7 +156,7 @@ class LogsApi(ViewsApi):
         if follow:
             async for part in self._followed(job, marks=True):
                 yield part
-        elif newest := _newest(job):
+        elif newest := newest_attempt(job):
             async for piece in self._attempt_log(job, newest, follow=False, marks=True):
                 yield newest, piece
 
@@ -179,8 +179,10 @@ class LogsApi(ViewsApi):
         found: list[LogLine] = []
         for at in range(0, len(jobs), _SEARCHED_AT_ONCE):
             part = jobs[at : at + _SEARCHED_AT_ONCE]
-            texts = await asyncio.gather(*(self._whole_log(job, _newest(job), wanted) for job in part),
-                                         return_exceptions=True)  # fmt: skip
+            texts = await asyncio.gather(
+                *(self._whole_log(job, newest_attempt(job), wanted) for job in part),
+                return_exceptions=True,
+            )
             for job, answer in zip(part, texts, strict=True):
                 if isinstance(answer, str):
                     found += [LogLine(str(job.id), line) for line in lines_of(answer)]
@@ -227,7 +229,7 @@ class LogsApi(ViewsApi):
         job: JobView | None = begun
         told = AttemptId(0)
         while job is not None:
-            attempt, lost = _newest(job), None
+            attempt, lost = newest_attempt(job), None
             if attempt != told:
                 told = attempt
                 chosen = _of_rank(job, attempt, rank)
@@ -311,16 +313,10 @@ async def last_lines(pieces: AsyncIterator[bytes], count: int) -> tuple[int, byt
     return start, kept
 
 
-def _newest(job: JobView) -> AttemptId:
-    if job.live:
-        return job.live
-    return job.history[-1].attempt if job.history else AttemptId(0)
-
-
 def numbered_attempt(job: JobView, number: int | None) -> AttemptId:
     """The job's `number`-th attempt, the newest without one. Raises `NotFound`."""
     if number is None:
-        return _newest(job)
+        return newest_attempt(job)
     known = [record.attempt for record in job.history] + ([job.live] if job.live else [])
     at = number - 1 - (job.attempts - len(known))
     if not 1 <= number <= job.attempts:

@@ -24,8 +24,9 @@ from titan.common.user_log import warn, warn_caller
 from titan.errors import InvalidSpec, UserError
 from titan.ids import Digest, new_run_id
 from titan.limits import LIST_PAGE_MAX
-from titan.sdk.budgets import Budget, budget_of
+from titan.sdk.budgets import Budget
 from titan.sdk.caller import (
+    budget_of,
     concurrency_of,
     date_of,
     description_of,
@@ -93,8 +94,7 @@ class PipelinesApi(CallsApi):
                 await self._need_version(Since.SAVED_TASKS, what="a task as a pipeline")
                 wanted = _with_signature(own, wanted, parameters or {})
             about = description_of(description or graph.description)
-            specs, bundle, times = await self._store_graph(graph)
-            specs = await self._of_program(specs, EACH_RUN)
+            specs, bundle, times = await self._store_graph(graph, program=EACH_RUN)
             command = save_command(
                 PipelineSpec(name=name, jobs=specs, inputs=wanted, description=about),
                 name=name,
@@ -225,7 +225,7 @@ class PipelinesApi(CallsApi):
             labels=labels_of(labels),
         )
         handle = self._handle(
-            await submit_once(self, command, key=idempotency_key, send=self._write)
+            await submit_once(self._cluster, command, key=idempotency_key, send=self._write)
         )
         if wait:
             await handle.wait(timeout)

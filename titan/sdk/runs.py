@@ -5,35 +5,38 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
-import math
 import os
 import time
-from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Literal, cast
 
-import msgspec
 from msgspec.structs import replace
 
-from titan.api.calls import CallView, GetCall
 from titan.api.files import GetOutputs, OutputsView
 from titan.api.jobs import GetOutput, GetResults, ResultView
 from titan.api.pipeline_commands import run_command
-from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, StageJobs, SubmitRun
-from titan.api.submission import addition, split
+from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
+from titan.api.submission import addition
 from titan.api.transient import unreadable
 from titan.common.concurrently import together
 from titan.common.user_log import is_silenced, warn_caller
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, is_run_id, new_run_id
-from titan.limits import CALL_WAIT_S, CALL_WAITS_MAX, STAGES_IN_FLIGHT_MAX
 from titan.project.bundle import Bundle
 from titan.sdk.artifacts import UPLOADS, ArtifactsApi
-from titan.sdk.budgets import Budget, budget_of
-from titan.sdk.caller import concurrency_of, date_of, description_of, labels_of, notify_of, owner
+from titan.sdk.budgets import Budget
+from titan.sdk.caller import (
+    budget_of,
+    concurrency_of,
+    date_of,
+    description_of,
+    labels_of,
+    notify_of,
+    owner,
+)
 from titan.sdk.gates import GatesApi
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.idempotency import submit_once
@@ -42,12 +45,10 @@ from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import Packed, Project, pack
 from titan.sdk.logs import LogsApi
 from titan.sdk.payloads import blob_of, plain_value
-from titan.sdk.session import _expect
+from titan.sdk.results import Results
+from titan.sdk.sending import start_run
 from titan.sdk.signals import SignalsApi
-from titan.sdk.task.context import identity
-from titan.sdk.user_code import main_guard
 from titan.spec import ancestry, conditions, graph, job_texts
-from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import PICKLED
 from titan.spec.dates import Day, Parameter, as_texts
 from titan.spec.durations import Duration, seconds_of
@@ -57,7 +58,6 @@ from titan.spec.globs import needs_of
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec
 from titan.spec.problems import Problems
 from titan.spec.version_gates import Since
-from titan.wire.messages import Read, ReadDone, WhoAmI, YouAre
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
@@ -71,8 +71,9 @@ _log = logging.getLogger(__name__)
 class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     """Runs of a client. Arguments named `run` take a run id or a handle."""
 
-    _unpickles = True  # the results of its own user's calls
-    _user: tuple[object, str] | None = None  # its name, with the credentials that it was asked for
+    @functools.cached_property
+    def _results(self) -> Results:
+        return Results(self._cluster)
 
     # --- submitting -----------------------------------------------------------------------------
 
@@ -236,7 +237,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         uploading = asyncio.create_task(self._upload(packed), name="upload the project")
         try:
             try:
-                await self._send_run(command, needs=needs)
+                await start_run(self._cluster, command, needs=needs)
             except Conflict as error:
                 if error.reason != "unknown_blob":
                     raise
@@ -377,47 +378,17 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
     async def _submit(
         self, command: SubmitRun, *, key: str | None = None, has_default_time: bool = False
     ) -> AsyncRunHandle:
-        run = await submit_once(
-            self, command, key=key, send=self._send_run, has_default_time=has_default_time
-        )
-        return self._handle(run)
-
-    async def _send_run(self, command: SubmitRun, *, needs: tuple[Digest, ...] = ()) -> None:
-        """Send it, in parts when it is large. The run's id must be new."""
-        main_guard.refuse_while_importing()
         if command.no_cache:  # older masters would ignore it
             await self._refuse_old_masters(Since.INPUT_IDENTITY)
-        if command.date:
-            await self._need_version(Since.RUN_DATES, what="a run for a date")
-        submission = split(command)
-        if submission.final.stage:
-            await self._need_version(Since.OWN_STAGES, what="an idempotency key for so many jobs")
-        try:
-            await self._stage(submission.stages)
-            await self._write(submission.final, needs=needs)
-        except Conflict as error:
-            if error.reason != "run_exists":  # only this call knows the id: an earlier try made it
-                raise
+        send = functools.partial(start_run, self._cluster)
+        run = await submit_once(
+            self._cluster, command, key=key, send=send, has_default_time=has_default_time
+        )
+        return self._handle(run)
 
     def _handle(self, run: str, nodes: Iterable[Node[Any]] = ()) -> AsyncRunHandle:
         client = cast("AsyncClient", self)  # the one client there is has all its parts
         return AsyncRunHandle(client, run, nodes)
-
-    async def _stage(self, stages: tuple[StageJobs, ...]) -> None:
-        """Send the parts in order; a part goes out when the one `STAGES_IN_FLIGHT_MAX` before it is in."""
-        under_way: deque[asyncio.Task[object]] = deque()
-        try:
-            for stage in stages:
-                if len(under_way) == STAGES_IN_FLIGHT_MAX:
-                    await under_way.popleft()
-                sending = asyncio.create_task(self._write(stage), name=f"stage {stage.part}")
-                under_way.append(sending)
-            while under_way:
-                await under_way.popleft()
-        finally:
-            for task in under_way:
-                task.cancel()
-            await asyncio.gather(*under_way, return_exceptions=True)
 
     async def get_output(self, job_id: object, run: object | None = None) -> Any:
         """Returns a job's output, or None if it has none.
@@ -437,7 +408,7 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         job = await self.get_job(str(job_id), run)
         if run is None:  # The bytes and the author must be those of one run.
             return await self.get_output(job.id, job.run)
-        return await self._unpickled(value, run=job.run, job=job.id)
+        return await self._results.unpickled(value, run=job.run, job=job.id)
 
     async def _stored_output(self, job_id: object, run: object | None) -> Any:
         """Return the same, but leave a function's result encoded unless it is JSON."""
@@ -476,45 +447,6 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
                 warn_of_losses(data, view.notes, where=f"the result of {view.id}")
         return without_notes(data)
 
-    async def _unpickled(self, data: Readable, *, run: str, job: JobId) -> Any:
-        """Return a pickled result as far as this client may load it. Raises `UserError`."""
-        is_own = await self._may_unpickle(run, job)
-        return without_task(data, b"", where=f"the result of {job}", unpickles=is_own)
-
-    async def _may_unpickle(self, run: str, job: JobId) -> bool:
-        """Ask this after reading the data, because another user may edit the job at any time."""
-        if self._unpickles and await self._has_version(Since.DETACHED_CALLS):
-            with suppress(NotFound):  # The job is no call.
-                return await self._is_own(await self._get_call(GetCall(run=RunId(run), job=job)))
-        return False
-
-    async def _get_call(self, query: GetCall, *, wait_s: float = 0) -> CallView:
-        """Return a call's state. The master waits for its end for up to `wait_s`, or less."""
-        if not await self._has_version(Since.DETACHED_CALLS):
-            await self._need_version(Since.DETACHED_CALLS, what="a future for an ID")
-        if (wait_s := min(wait_s, CALL_WAIT_S)) <= 0:
-            return await self._read(query, CallView)
-        asked = Read(query=msgspec.msgpack.encode(replace(query, wait_ms=math.ceil(wait_s * 1000))))
-        async with self._call_waits:
-            timeout_s = self._transport.deadline_s + wait_s
-            reply = await self._transport.call(asked, timeout_s=timeout_s, slow_s=wait_s)
-        return msgspec.msgpack.decode(_expect(reply, ReadDone).value, type=CallView)
-
-    @functools.cached_property
-    def _call_waits(self) -> asyncio.Semaphore:
-        return asyncio.Semaphore(CALL_WAITS_MAX)
-
-    async def _is_own(self, call: CallView) -> bool:
-        """Return whether only this client's user has chosen the call's code."""
-        if not self.is_safe:
-            return call.author == owner() or bool(
-                self._attempt and call.author == (await self.get_run(identity().run)).owner
-            )
-        credentials = self._attempt, self._transport._tls
-        if self._user is None or self._user[0] != credentials:
-            self._user = credentials, (await self._ask(WhoAmI(), YouAre)).name
-        return call.author == self._user[1]
-
     # --- changing -------------------------------------------------------------------------------
 
     async def cancel(self, target: object, run: object | None = None, *, reason: str = "") -> None:
@@ -546,29 +478,6 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
         await self._write(
             RetryJob(run=found.run, job=found.id, reason=await self._recordable(reason))
         )
-
-
-def without_task(data: Readable, notes: bytes, *, where: str, unpickles: bool) -> Any:
-    """Decode a value for a reader that does not have its task. Raises `UserError` or `TypeError`.
-
-    Unpickling runs code of the call's author, so without `unpickles` a pickle must be plain data.
-    """
-    from titan.calls.arrival import received
-    from titan.calls.pickles import load_plain, load_result
-    from titan.sdk.user_code.projects import modules_here
-
-    if not has_prefix(data, PICKLED):
-        return received(data, notes, None, where=where)
-    if unpickles:
-        return load_result(data, modules=modules_here())
-    try:
-        return load_plain(bytes(data))
-    except ValueError as error:
-        raise UserError(
-            f"{where} is pickled, and {error}",
-            hint="return plain data; a client unpickles only calls that its own user alone has "
-            "submitted and changed, and tasks that it has saved with pipelines.set",
-        ) from None
 
 
 def _as_bytes(item: object) -> bytes:

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
-from collections.abc import AsyncGenerator, Coroutine, Iterable
-from typing import Any, TypeVar, cast
-from weakref import WeakKeyDictionary
+from collections.abc import AsyncGenerator, Iterable
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import msgspec
 
 from titan.api.base import Command, Query
 from titan.api.commands import encode_command
 from titan.api.paging import rest_of
-from titan.common.singletons import OVERLAPPING, OverlappingCall
-from titan.errors import Conflict, NotLeader, ProtocolError, ReplyTooLarge, UserError
+from titan.common.singletons import OverlappingCall
+from titan.errors import NotLeader, ProtocolError, ReplyTooLarge, UserError
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest
 from titan.limits import CLIENT_DEADLINE_S
 from titan.sdk import caller
+from titan.sdk.client_cluster import ClientCluster, _expect
+from titan.sdk.cluster import Cluster
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.waiting import Waits
 from titan.sdk.transport import omissions
@@ -44,6 +44,9 @@ from titan.wire.messages import (
 from titan.wire.object_transfer import ObjectTransfers
 from titan.wire.refusals import refusal
 from titan.wire.session import ClientSession
+
+if TYPE_CHECKING:
+    from titan.sdk.async_client import AsyncClient
 
 _FIRST_RELEASE = 2  # its cluster version
 
@@ -84,19 +87,13 @@ class ClientCore:
             deadline_s=deadline_of(deadline, deadline_s),
             namespace=namespace,
         )
-        self._stored: set[str] = set()  # bundles that this client has seen in the cluster
-        # The digests of bundle and times, and an event for the end of the first try to store them.
-        self._travelled: WeakKeyDictionary[object, tuple[Digest, Digest]] = WeakKeyDictionary()
-        self._travelling: WeakKeyDictionary[object, asyncio.Event] = WeakKeyDictionary()
         self._splits = False  # the cluster is known to store projects in parts
-        self._own_waits = Waits(self)
         self._objects = ObjectTransfers()
-        self._side_tasks: set[asyncio.Task[None]] = set()
+        self._cluster: Cluster = ClientCluster(cast("AsyncClient", self))
 
     @property
     def _waits(self) -> Waits:
-        call = OVERLAPPING.get()
-        return self._own_waits if call is None else call.own(self._own_waits, lambda: Waits(self))
+        return self._cluster.waits
 
     @property
     def _attempt(self) -> AttemptId:
@@ -115,19 +112,7 @@ class ClientCore:
 
     async def close(self) -> None:
         """Closes the connection and stops background tasks."""
-        tasks = tuple(self._side_tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-        await self._transport.close()
-        self._objects.close()
-
-    def _beside(self, work: Coroutine[Any, Any, None], *, name: str) -> asyncio.Task[None]:
-        """Do something beside the calls until it ends or the client closes. It must not raise."""
-        task = asyncio.create_task(work, name=name)
-        self._side_tasks.add(task)
-        task.add_done_callback(self._side_tasks.discard)
-        return task
+        await self._cluster.aclose()
 
     async def _write(
         self,
@@ -238,14 +223,11 @@ class ClientCore:
                     told, last = update.index, update.value
                     yield msgspec.msgpack.decode(update.value, type=answer)
 
+    async def _has_version(self, needed: int) -> bool:
+        return await self._cluster.has_version(needed)
+
     async def _need_version(self, version: int, *, what: str) -> None:
-        """Raise `Conflict` instead of sending what an older master would ignore or not understand."""
-        if await self._transport.cluster_version() < version:
-            raise Conflict(
-                f"{what} needs cluster version {version}",
-                hint="upgrade all masters",
-                reason="not_yet",
-            )
+        await self._cluster.need_version(version, what=what)
 
     async def _recordable(self, reason: str) -> str:
         """Return the reason for a change. Raises `Conflict` if the masters would drop it."""
@@ -269,9 +251,3 @@ class ClientCore:
                     f"version {master.version}, and the request needs version {needed}",
                     hint="upgrade all masters",
                 ) from None
-
-
-def _expect(reply: Message, kind: type[M]) -> M:
-    if not isinstance(reply, kind):
-        raise ProtocolError(f"expected {kind.__name__}, got {type(reply).__name__}")
-    return reply

@@ -18,11 +18,12 @@ from titan.errors import AccessDenied, Conflict, NotFound, TimedOut, UserError
 from titan.ids import AttemptId, JobId, RunId
 from titan.sdk.fingerprint import of_content
 from titan.sdk.graph.node import Node
-from titan.sdk.runs import without_task
+from titan.sdk.results import Results, _job_id, without_task
+from titan.sdk.task.call_order import current_order
 from titan.spec.call_marks import PICKLED
 
 if TYPE_CHECKING:
-    from titan.sdk.calls import CallsApi
+    from titan.sdk.cluster import Cluster
 
 
 class _Delivered:
@@ -67,32 +68,42 @@ class _Delivered:
 
 
 async def items_of(
-    client: CallsApi, run: str, node: Node[Any] | str, *, timeout: float | None
+    results: Results, run: str, node: Node[Any] | str, *, timeout: float | None
 ) -> AsyncGenerator[Any, None]:
     """Each item once and in order, then the end or the call's error."""
+    async with contextlib.aclosing(_items(results, run, node, timeout=timeout)) as items:
+        async for item in items:
+            if (order := current_order()) is not None:  # an item is a part of its outcome
+                order.note_ended(_job_id(node), "COMPLETED", is_asked=True)
+            yield item
+
+
+async def _items(
+    results: Results, run: str, node: Node[Any] | str, *, timeout: float | None
+) -> AsyncGenerator[Any, None]:
     # The task of a future stands for any function.
     if isinstance(node, Node) and not (node.task.is_generator or node.task._returns_plain):
         raise UserError(f"{node.task.__qualname__} is not a generator", hint="use result()")
-    job = node.id if isinstance(node, Node) else str(node)
-    delivered = _Delivered(job)
+    job = _job_id(node)
+    cluster, delivered = results.cluster, _Delivered(job)
     query = GetStream(run=RunId(run), job=JobId(job))
-    has_streams = await client._transport.cluster_version() >= GetStream.since
+    has_streams = await cluster.version() >= GetStream.since
     if has_streams:
-        async with contextlib.aclosing(_early(client, query, delivered, timeout)) as batches:
+        async with contextlib.aclosing(_early(cluster, query, delivered, timeout)) as batches:
             async for batch in batches:
                 decode: Callable[..., Any] = _plain_item
                 if isinstance(node, Node):
                     decode = node.task.typed_item
                 elif any(data.startswith(PICKLED) for data, _ in batch):
-                    is_own = await client._may_unpickle(run, query.job)
+                    is_own = await results.may_unpickle(run, query.job)
                     decode = functools.partial(without_task, where="an item", unpickles=is_own)
                 for item in delivered.new(itertools.starmap(decode, batch)):
                     yield item
     while True:
         # The result and the attempt that made it are two reads, and a rerun may come between them.
-        before = await client._read(query, StreamView) if has_streams else None
-        items = await client.get_result(run, node, timeout)
-        if before is None or before == await client._read(query, StreamView):
+        before = await cluster.read(query, StreamView) if has_streams else None
+        items = await results.of(run, node, timeout=timeout)
+        if before is None or before == await cluster.read(query, StreamView):
             break
     if not isinstance(items, list):
         raise UserError(f"the output of {job} is not a list of items")
@@ -102,12 +113,12 @@ async def items_of(
     delivered.end()
 
 
-async def items_before_failure(client: CallsApi, run: str, job: str) -> list[tuple[bytes, bytes]]:
+async def items_before_failure(cluster: Cluster, run: str, job: str) -> list[tuple[bytes, bytes]]:
     """What a job that has failed had yielded, with the notes of each item."""
-    if await client._transport.cluster_version() < GetStream.since:
+    if await cluster.version() < GetStream.since:
         return []
     query = GetStream(run=RunId(run), job=JobId(job))
-    async with contextlib.aclosing(_early(client, query, _Delivered(job), None)) as batches:
+    async with contextlib.aclosing(_early(cluster, query, _Delivered(job), None)) as batches:
         return [item async for batch in batches for item in batch]
 
 
@@ -118,13 +129,13 @@ def _plain_item(data: bytes, notes: bytes) -> Any:
 
 
 async def _early(
-    client: CallsApi, query: GetStream, delivered: _Delivered, timeout: float | None
+    cluster: Cluster, query: GetStream, delivered: _Delivered, timeout: float | None
 ) -> AsyncGenerator[list[tuple[bytes, bytes]], None]:
     """Batches until the job has finished, or one of them cannot be read."""
     start = 0
-    async with contextlib.aclosing(client._follow(query, StreamView)) as changes:
+    async with contextlib.aclosing(cluster.follow(query, StreamView)) as changes:
         while True:
-            view = await client._read(msgspec.structs.replace(query, start=start), StreamView)
+            view = await cluster.read(msgspec.structs.replace(query, start=start), StreamView)
             if view.count and view.attempt != delivered.attempt:
                 delivered.restart(view.attempt)
                 if start:
@@ -132,7 +143,7 @@ async def _early(
                     continue
             for batch in view.batches:
                 try:
-                    items = await _opened(client, batch)
+                    items = await _opened(cluster, batch)
                 except (NotFound, AccessDenied):
                     return
                 start += 1
@@ -140,14 +151,14 @@ async def _early(
             if start >= view.count:
                 if view.over:
                     return
-                await _next_change(client, query, changes, timeout)
+                await _next_change(cluster, query, changes, timeout)
 
 
-async def _opened(client: CallsApi, batch: ItemBatch) -> list[tuple[bytes, bytes]]:
+async def _opened(cluster: Cluster, batch: ItemBatch) -> list[tuple[bytes, bytes]]:
     """Each item with its notes."""
     from titan.calls.notes import unsealed
 
-    data = await client._fetched(batch.blob) if batch.blob else batch.data
+    data = await cluster.fetch(batch.blob) if batch.blob else batch.data
     items = msgspec.msgpack.decode(data, type=list[bytes])
     return list(
         zip(items, unsealed(batch.notes) if batch.notes else [b""] * len(items), strict=True)
@@ -155,7 +166,7 @@ async def _opened(client: CallsApi, batch: ItemBatch) -> list[tuple[bytes, bytes
 
 
 async def _next_change(
-    client: CallsApi,
+    cluster: Cluster,
     query: GetStream,
     changes: AsyncGenerator[StreamView, None],
     timeout: float | None,
@@ -163,7 +174,7 @@ async def _next_change(
     """A task lends its slot meanwhile, which the generator may need."""
     try:
         async with asyncio.timeout(timeout):
-            waiting = client._waits.unrecorded(Wait(run=query.run, jobs=(query.job,)))
+            waiting = cluster.waits.unrecorded(Wait(run=query.run, jobs=(query.job,)))
             async with waiting.lending():
                 await anext(changes)
     except TimeoutError:

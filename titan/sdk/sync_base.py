@@ -14,10 +14,10 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
 from titan.common.singletons import fork_safe_lock
-from titan.sdk.default_client import default_client
 from titan.sdk.graph.node import as_argument
 from titan.sdk.nouns.attributes import Nouns
-from titan.sdk.task.context import Identity, TaskFacts
+from titan.sdk.runtime import default_client, runtime
+from titan.sdk.task.context import Identity, TaskFacts, shared_by
 from titan.sdk.task.step_keys import split_key
 
 if TYPE_CHECKING:
@@ -119,7 +119,7 @@ class ClientBase(Nouns):
         """
         from titan.sdk.futures.by_id import FutureById
 
-        return FutureById(cast("TitanClient", self), str(call_id))
+        return FutureById(runtime().link(cast("TitanClient", self)), str(call_id))
 
     def close(self) -> None:
         """Closes the connection and stops the background thread. Safe to call more than once."""
@@ -160,7 +160,33 @@ class LockBase:
         return self._client._call(work)
 
 
-class TaskBase(TaskFacts):
+class AdapterSupport(TaskFacts):
+    """What the adapters of frameworks ask of `current()`, also in a unit test."""
+
+    def _note_if_refusal(self, error: BaseException) -> bool:
+        """For an adapter, whose call ends with the error."""
+        from titan.sdk.task.call_order import note_if_refusal
+
+        return note_if_refusal(error)
+
+    def _find_parts_with(self, find: Callable[[], str]) -> None:
+        """For an adapter: `find` names the running part of its step, such as a node."""
+        shared_by(self.attempt).find_part = find
+
+    def _moved(self, recorded: Any) -> Any:
+        """For an adapter: the value with this attempt's folders in place of earlier ones."""
+        from titan.sdk.task.call_order import moved
+
+        return moved(recorded)
+
+    def _digest_of_inputs(self, *args: Any) -> str:
+        """For an adapter's keys."""
+        from titan.sdk.task.steps import digest_of_inputs
+
+        return digest_of_inputs(args, job=f"{self.run}/{self.job}")
+
+
+class TaskBase(AdapterSupport):
     """A task whose client is made when it is first needed."""
 
     def __init__(self, me: Identity, client: TitanClient | None = None) -> None:
@@ -280,7 +306,7 @@ class CallHandle(Generic[T]):
 
     def done(self) -> bool:
         """Returns whether the call has finished, successfully or not."""
-        from titan.sdk.calls import _ENDED
+        from titan.sdk.results import _ENDED
 
         return self.status() in _ENDED
 

@@ -6,12 +6,10 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, M
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 from typing import Any, NamedTuple, TypeVar, cast
 
-import msgspec
-
 from titan.api import fanouts
 from titan.api.filters import PAUSED, RUN_STATES, state_named
-from titan.api.jobs import GetJob, JobView, ListJobs, ResultView
-from titan.api.runs import GetRun, ListRuns, RunView
+from titan.api.jobs import JobView, ListJobs, ResultView
+from titan.api.runs import ListRuns, RunView
 from titan.api.states import JobState
 from titan.api.steps import ListSteps, StepView
 from titan.api.waits import Wait
@@ -31,7 +29,7 @@ from titan.spec.labels import has_labels, read_filters
 from titan.spec.model import Scalar
 from titan.spec.shown_values import as_text
 from titan.spec.version_gates import Since
-from titan.wire.messages import RunUpdate, WatchRun, decode
+from titan.wire.messages import WatchRun
 
 T = TypeVar("T")
 
@@ -48,21 +46,14 @@ class ViewsApi(ClientCore):
 
     async def get_run(self, run: object) -> RunView:
         """Returns a run. Raises `NotFound`."""
-        return await self._read(GetRun(run=RunId(str(run)), full=True), RunView)
+        return await self._cluster.run(str(run))
 
     async def get_job(self, job_id: str, run: object | None = None) -> JobView:
         """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
 
         Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
         """
-        query = GetJob(job=job_id, run="" if run is None else str(run))
-        job = await self._read(query, JobView)
-        if self._attempt and job.ended_ms:
-            from titan.sdk.task.call_order import current_order
-
-            if (order := current_order()) is not None:
-                order.note_ended(job.id, job.state, is_asked=True)
-        return job
+        return await self._cluster.job(job_id, "" if run is None else str(run))
 
     async def get_job_status(self, job_id: object, run: object | None = None) -> str:
         """Returns the state of a job, such as "COMPLETED", or of a run if given a run id."""
@@ -231,27 +222,14 @@ class ViewsApi(ClientCore):
         run: object,
         *,
         jobs: bool,
-        results: tuple[JobId, ...] = (),
         only: tuple[JobId, ...] | None = None,
         finished: bool = False,
     ) -> AsyncGenerator[tuple[RunChange, list[ResultView]], None]:
-        """The same, with the `results` of a few jobs, or of all `finished` ones, if the master tells."""
-        told: dict[JobId, JobView] = {}
-        last: tuple[RunView, bytes] | None = None
-        request = WatchRun(
-            run=RunId(str(run)), jobs=jobs, results=results, only=only, finished=finished
-        )
-        async for piece in self._transport.stream(lambda: request):
-            update = decode(piece) if isinstance(piece, bytes) else None
-            if not isinstance(update, RunUpdate):
-                return
-            view = msgspec.msgpack.decode(update.run, type=RunView)
-            listed = msgspec.msgpack.decode(update.jobs, type=list[JobView]) if update.jobs else []
-            fresh = tuple(job for job in listed if told.get(job.id) != job)
-            told.update((job.id, job) for job in fresh)
-            if fresh or only or (view, update.results) != last:
-                last = view, update.results
-                yield RunChange(view, fresh), _decode_results(update.results)
+        """The same, with the results of all `finished` jobs if the master tells."""
+        request = WatchRun(run=RunId(str(run)), jobs=jobs, only=only, finished=finished)
+        async with aclosing(self._cluster.changes(request)) as changes:
+            async for view, fresh, results in changes:
+                yield RunChange(view, fresh), results
 
     async def wait(self, run: object, timeout: Duration | None = None) -> str:
         """Waits for the run to finish and returns its state.
@@ -293,7 +271,3 @@ def _check_filtered(runs: Sequence[RunView], filters: tuple[str, ...]) -> None:
                 "the master is too old to filter runs by labels",
                 hint="finish upgrading the masters",
             )
-
-
-def _decode_results(data: bytes) -> list[ResultView]:
-    return msgspec.msgpack.decode(data, type=list[ResultView]) if data else []

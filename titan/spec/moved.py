@@ -5,7 +5,6 @@ call `forward` serve those imports. Type checkers do not see the forwarded names
 """
 
 import importlib
-import sys
 
 
 def forward(module: str, *, to: str) -> None:
@@ -16,4 +15,9 @@ def forward(module: str, *, to: str) -> None:
             raise AttributeError(name)
         return getattr(importlib.import_module(to), name)
 
-    vars(sys.modules[module])["__getattr__"] = find
+    vars(importlib.import_module(module))["__getattr__"] = find
+
+
+def forward_frozen(module: str) -> None:
+    """Forward a module that only the calls of editions 1 and 2 use to its namesake in their package."""
+    forward(module, to=f"titan.compat.calls.{module.rpartition('.')[2]}")

@@ -23,9 +23,9 @@ from titan.cli.submit.embedded import embedded_slots
 from titan.errors import Conflict, Fatal, InvalidSpec, TitanError
 from titan.limits import NAMESPACES_MAX
 from titan.sdk import RunHandle, TitanClient
-from titan.sdk.default_client import default_client
 from titan.sdk.futures import session
 from titan.sdk.payloads import json_bytes
+from titan.sdk.runtime import default_client
 from titan.spec.durations import Duration
 from titan.spec.model import Scalar
 from titan.testing.stubs import Stub, Stubs, names_gate

@@ -25,8 +25,9 @@ from titan.sdk.jobs.job import TitanJob
 from titan.sdk.payloads import json_bytes, plain_value
 from titan.sdk.signals import Signal
 from titan.sdk.store_arguments import Fence
+from titan.sdk.sync_base import AdapterSupport
 from titan.sdk.sync_client import RunHandle, TitanClient
-from titan.sdk.task.context import STAND_IN, Identity, TaskFacts
+from titan.sdk.task.context import STAND_IN, Identity
 from titan.sdk.task.step_function import is_async
 from titan.sdk.task.step_keys import split_key
 from titan.spec.dates import Day
@@ -36,7 +37,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-class FakeTask(TaskFacts):
+class FakeTask(AdapterSupport):
     """What `current()` returns inside `task_context`. It has the methods of `TaskContext`, and records:
 
     - `output`: the last output, after a JSON round trip.

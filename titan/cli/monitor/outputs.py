@@ -204,7 +204,8 @@ def _text(value: Any) -> str:
 async def print_items(client: AsyncClient, *, target: Target) -> None:
     """Until the job has finished. Bytes are base64, and arrays are lists."""
     job = await found_job(client, target)
-    client._unpickles = False  # A command lacks the user's classes, and prints only plain data.
+    # A command lacks the user's classes, and prints only plain data.
+    client._cluster.unpickles = False
     has_told = False
     async for item in client.stream(job.run, job.id):
         if not has_told and list(_bytes_in(item)):  # a line is the item, with no room for a mark

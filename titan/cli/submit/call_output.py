@@ -32,7 +32,7 @@ class CallOutput:
             return one.id != job and one.group.endswith("()")
 
         self._client, self._run, self._job = client, run, job
-        self._echo = Echo(client, write=write, is_wanted=is_call)
+        self._echo = Echo(client._cluster, write=write, is_wanted=is_call)
         self._ended: set[str] = {job}
         self._has_calls = False
         self._turn = asyncio.Lock()
@@ -70,7 +70,9 @@ class CallOutput:
             jobs = await self._client.list_jobs(self._run)
             printing = (one.id for one in jobs if any(it.log_bytes for it in one.history))
             names = [one for one in printing if one not in self._ended]
-            async with contextlib.aclosing(self._client._result_pages(self._run, names)) as pages:
+            async with contextlib.aclosing(
+                self._client._cluster.result_pages(self._run, names)
+            ) as pages:
                 async for page in pages:
                     await self._show(page)
             await self._show([])  # waits for what the watch is showing

@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from titan.compat.agents import keep_released_name
-from titan.sdk import current, step
+from titan.sdk.task.context import current
+from titan.sdk.task.step_function import step
 
 keep_released_name(globals())
 

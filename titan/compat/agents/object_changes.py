@@ -43,7 +43,7 @@ from titan.compat.steps import adapters
 from titan.compat.steps.open_objects import open_state
 from titan.errors import UserError
 from titan.limits import OUTSIDE_OBJECTS_MAX
-from titan.sdk import current
+from titan.sdk.task.context import current
 
 keep_released_name(globals())
 

@@ -16,7 +16,8 @@ from titan.common.user_log import warn
 from titan.compat.agents import langgraph_parts
 from titan.compat.steps import adapters
 from titan.errors import Conflict
-from titan.sdk import current, step
+from titan.sdk.task.context import current
+from titan.sdk.task.step_function import step
 
 TESTED: Final[dict[str, dict[str, tuple[int, ...]]]] = {
     "pydantic-ai": {"pydantic-ai-slim": (2, 85)},

@@ -1,4 +1,4 @@
-"""Everything that the SDK asks of this package when a program of edition 1 or 2 makes a call."""
+"""Everything that `OlderBehavior` asks of this package when a program of edition 1 or 2 makes a call."""
 
 from __future__ import annotations
 
@@ -66,11 +66,9 @@ def check_function(task: Task[..., Any], *, is_by_name: bool) -> None:
 def submit_call(
     task: Task[..., Any],
     code: Callable[[], Callable[..., Any]],
-    args: Sequence[Any],
-    kwargs: Mapping[str, Any],
+    submit: Callable[..., JobFuture[Any]],
 ) -> JobFuture[Any]:
     """Submit a call of the function that `code` returns, with the globals that it carries."""
-    from titan.sdk.futures import session
 
     def send(function: Callable[..., Any]) -> JobFuture[Any]:
         def with_globals(beside: Sequence[object]) -> Sequence[Any] | None:
@@ -83,7 +81,7 @@ def submit_call(
             variant = (function, *dict.fromkeys(_users_code(beside)))
             return maps.once(task.__wrapped__, "globals", make, variant=variant)
 
-        return session.submit(task._sent_form.task, (function, *args), kwargs, revise=revise)
+        return submit(function, revise=revise)
 
     return _sent_or_imported(task, send, code)
 

@@ -101,7 +101,7 @@ def begin_call(key: str, *, name: str, is_strict: bool = True) -> BaseException 
     if kept is not None:
         return kept
     if (kept := older_history(order).error_before_kill(key, name, is_strict=is_strict)) is not None:
-        current()._call(order.history.flush(current().client._there()))
+        current()._call(order.history.flush(current().client._there()._cluster))
     return kept
 
 
@@ -119,13 +119,13 @@ def note_stage(key: str, stage: str, *, is_urgent: bool = False) -> None:
     if (order := current_order()) is not None:
         older_history(order).note_stage(key, stage, is_urgent=is_urgent)
         if is_urgent:
-            current()._call(order.history.flush(current().client._there()))
+            current()._call(order.history.flush(current().client._there()._cluster))
 
 
 def load_history() -> None:
     """Read what earlier attempts have left, once."""
     if (order := current_order()) is not None:
-        current()._call(order.load(current().client._there()))
+        current()._call(order.load(current().client._there()._cluster))
 
 
 def note_agent_run(key: str) -> None:
@@ -143,13 +143,13 @@ def note_failed_call(key: str, error: Exception, *, is_raised: bool = True) -> N
         order.history.note_error(key, error, place=b"", is_refused=holds_secret)
         if is_raised:
             older_history(order).keep_if_killed(key)
-            current()._call(order.history.flush(current().client._there()))
+            current()._call(order.history.flush(current().client._there()._cluster))
 
 
 def note_cancelled_call() -> None:
     """For an adapter. If the task is killed next, its replay waits for the same cancellation."""
     if (order := current_order()) is not None and cast("Any", order.history).keep_cancellations():
-        current()._call(order.history.flush(current().client._there()))
+        current()._call(order.history.flush(current().client._there()._cluster))
 
 
 def first_value(key: str, value: bytes) -> bytes:

@@ -34,7 +34,7 @@ from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 
 if TYPE_CHECKING:
-    from titan.sdk.runs import RunsApi
+    from titan.sdk.cluster import Cluster
 
 _FORK: Final = "fork "  # before the path at which a replay was refused: see `note_fork`
 _LAST_ERROR: Final = "last "  # before the key of an adapter's call: see `keep_if_killed`
@@ -64,11 +64,11 @@ class OlderHistory(History):
         self._open: dict[str, bytes] = {}  # adapters' calls that it has yet to continue
         self.check_files: Callable[[], object] = bool  # raises `Conflict` if some are missing
 
-    async def prepare(self, client: RunsApi, earlier: EarlierCalls) -> None:
+    async def prepare(self, cluster: Cluster, earlier: EarlierCalls) -> None:
         """Read the job's edition, if the names of its steps can matter."""
         if earlier.history and not earlier.has_futures:
             query = GetJobSpec(run=RunId(identity().run), job=JobId(identity().job))
-            if Rule.UNDOING_WORDS.applies((await client._read(query, JobSpec)).edition):
+            if Rule.UNDOING_WORDS.applies((await cluster.read(query, JobSpec)).edition):
                 self._compensates, self._undoes = _COMPENSATES, _UNDOES
 
     def _apply_edition(self, earlier: EarlierCalls) -> None:
@@ -202,7 +202,7 @@ class OlderHistory(History):
         warn("skipped_steps", f"the task may lack some effects: {why}; {hint}", once=False)
 
     async def note_fork(
-        self, client: RunsApi, path: str, why: str, *, is_harmless: bool = False
+        self, cluster: Cluster, path: str, why: str, *, is_harmless: bool = False
     ) -> None:
         """An agent is about to repeat its recorded steps. Raises `Conflict`, unless it is free to.
 
@@ -213,7 +213,7 @@ class OlderHistory(History):
             return
         with self._lock:
             self._due[_FORK + path], self._must_flush = b"", True
-        await self.flush(client)
+        await self.flush(cluster)
         self.leave(why)
 
     def _warn_of_replaced(self) -> None:

@@ -20,7 +20,7 @@ from titan.sdk.task.steps import _KEY_CHARS, Doing, Steps, _recorded_label
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster
 
 _TOOL_PATH: Final = re.compile("[/.]")  # the path of a model request is a bare digest
 
@@ -35,8 +35,8 @@ def older_history(order: CallOrder) -> OlderHistory:
 class OlderSteps(Steps):
     """The steps of one task."""
 
-    def __init__(self, client: AsyncClient, me: Identity) -> None:
-        super().__init__(client, me)
+    def __init__(self, cluster: Cluster, me: Identity) -> None:
+        super().__init__(cluster, me)
         self._on_paths: dict[str, list[str]] = {}  # recorded label → keys
         self._following: dict[str, list[str]] = {}  # a path, up to and with its "/" → keys
         self._versions = NewestVersions()
@@ -74,7 +74,7 @@ class OlderSteps(Steps):
         self._following.setdefault(start, []).append(key)
 
     async def _follow_history(self, doing: Doing, order: CallOrder, *, is_known: bool) -> None:
-        await order.load(self._client)
+        await order.load(self._cluster)
         history = older_history(order)
         history.note_places()
         holds_secret, spec = (await self.secrets()).found_in, await self._job_spec()
@@ -82,7 +82,7 @@ class OlderSteps(Steps):
         if doing.place is None and not is_known:
             history.note_adapters_step(is_awaited=doing.is_awaited)
         if self._can_release is None:
-            self._can_release = await self._client._has_version(Since.RELEASED_VERSIONS)
+            self._can_release = await self._cluster.has_version(Since.RELEASED_VERSIONS)
         if self._can_release and isinstance(doing.effects, StepEffects):
             doing.effects.files.use_spare_room(self._versions)
         await super()._follow_history(doing, order, is_known=is_known)
@@ -91,14 +91,14 @@ class OlderSteps(Steps):
         if isinstance(doing.effects, StepEffects) and doing.is_sequential:
             for key, ids in self._versions.confirm(step, doing.effects.files.changes).items():
                 await self._versions.release(
-                    self._client, attempt=self._me.attempt, key=key, ids=ids
+                    self._cluster, attempt=self._me.attempt, key=key, ids=ids
                 )
 
     async def _check_path(self, doing: Doing) -> None:
         """Only once it has succeeded: this attempt may still cancel it."""
         if doing.was_cancelled and doing.place is None and doing.order is not None:
             why = f"step '{doing.name}' has finished, and an earlier attempt had cancelled it"
-            await older_history(doing.order).note_fork(self._client, doing.key, why)
+            await older_history(doing.order).note_fork(self._cluster, doing.key, why)
 
     async def check_replayed(self, paths: Sequence[str]) -> None:
         """Raises `Conflict` if a recorded step on one is unused. "a/" stands for all that begin so."""
@@ -109,7 +109,7 @@ class OlderSteps(Steps):
             why = (
                 "an agent has left out a tool call or request that an earlier attempt had finished"
             )
-            await older_history(order).note_fork(self._client, paths[0], why)
+            await older_history(order).note_fork(self._cluster, paths[0], why)
 
     def _has_unclaimed(self, doing: Doing, path: str) -> bool:
         keys = self._on_paths.get(_recorded_label(doing, path), [])
@@ -121,7 +121,7 @@ class OlderSteps(Steps):
             history = older_history(doing.order)
             is_strict = history.is_strict or await self.is_of_strict_edition()
             is_harmless = not (is_strict or self._may_repeat_tools(doing, history))
-            await history.note_fork(self._client, doing.path, why, is_harmless=is_harmless)
+            await history.note_fork(self._cluster, doing.path, why, is_harmless=is_harmless)
 
     def _may_repeat_tools(self, doing: Doing, history: OlderHistory) -> bool:
         """Tell whether a finished tool, or a step inside an unfinished one, has not been replayed."""
@@ -138,4 +138,4 @@ class OlderSteps(Steps):
     async def recorded_by(self, function: str) -> bytes:
         """The encoded results of the steps whose function has this in its name, for a search."""
         found = [one for one in (await self._all()).values() if function in one.work]
-        return b" ".join([one.value or await self._client._fetched(one.blob) for one in found])
+        return b" ".join([one.value or await self._cluster.fetch(one.blob) for one in found])

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-from io import BytesIO
 from typing import TYPE_CHECKING, Final
 
 from titan.api.steps import RecordStep
@@ -18,7 +17,7 @@ from titan.limits import JOB_STEP_FILES_BYTES_MAX
 from titan.sdk.task.files.changes import FileChange
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster
 
 RELEASED: Final = "only a later version of it was kept"
 
@@ -51,18 +50,18 @@ class NewestVersions:
             self._uncommitted.discard(change.id)
         return superseded
 
-    async def release(self, client: AsyncClient, *, attempt: int, key: str, ids: set[str]) -> None:
+    async def release(self, cluster: Cluster, *, attempt: int, key: str, ids: set[str]) -> None:
         """Replace a step's record by one without the content of these changes."""
         old_blob = self._blobs[key]
-        effects = pickles.load_result(await client._fetched(old_blob))
+        effects = pickles.load_result(await cluster.fetch(old_blob))
         files = [
             change._replace(content=b"", loss=RELEASED) if change.id in ids else change
             for change in effects.files
         ]
         data = pickles.dump_result(effects._replace(files=files))
         blob = Digest(hashlib.sha256(data).hexdigest())
-        await client._put(blob, len(data), lambda: BytesIO(data))
+        await cluster.put({blob: data})
         command = RecordStep(key=key, name="", work="", blob=blob, replaces=old_blob)
-        await client._write(command, attempt=AttemptId(attempt))
+        await cluster.write(command, attempt=AttemptId(attempt))
         self._blobs[key] = blob
         self.room_bytes += sum(len(change.content) for change in effects.files if change.id in ids)

@@ -41,11 +41,10 @@ from titan.sdk.futures.future import ItemStream, JobFuture, TaskFuture
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
-from titan.sdk.runs import without_task
+from titan.sdk.results import Results, without_task
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
-    from titan.sdk.sync_client import TitanClient
+    from titan.sdk.cluster import Cluster, Link
     from titan.spec.call_buffers import Readable
 
 R = TypeVar("R")
@@ -106,8 +105,8 @@ class _ServedStream(ItemStream):
 class FutureById(JobFuture[R]):
     """Works in any thread and event loop, and after a fork."""
 
-    def __init__(self, client: TitanClient, call_id: str) -> None:
-        super().__init__(_unknown_task(is_own=False), client, cancel=lambda _: False)
+    def __init__(self, link: Link, call_id: str) -> None:
+        super().__init__(_unknown_task(is_own=False), link, cancel=lambda _: False)
         self._order = None  # The call is no part of the history that a task replays.
         self._is_taken = True
         self._followed_in = 0  # the process that waits for it in the background
@@ -165,7 +164,7 @@ class FutureById(JobFuture[R]):
             run, job = self._query.run, self._query.job
             command = CancelJob(run=run, job=job) if job else CancelRun(run=run)
             with contextlib.suppress(Conflict):  # It has ended meanwhile.
-                self._client._call(self._client._there()._write(command))
+                self._link.call(self._link.cluster.write(command))
             self._wait(math.inf)
         return Future.cancelled(self)
 
@@ -207,8 +206,8 @@ class FutureById(JobFuture[R]):
 
     def _task_of_items(self) -> Task[..., Any]:
         """Ask again, because another user may have repaired the call with other code."""
-        asking = self._client._there()._may_unpickle(self._run, JobId(self.job_id))
-        return _unknown_task(is_own=self._client._call(asking))
+        asking = Results(self._link.cluster).may_unpickle(self._run, JobId(self.job_id))
+        return _unknown_task(is_own=self._link.call(asking))
 
     def _parts(self) -> Iterator[TaskFuture[Any]]:
         if self.exception() is None:
@@ -224,7 +223,7 @@ class FutureById(JobFuture[R]):
             raise Expired(f"the result of call {self._id} has expired with its files") from None
 
     def _has_lost_files(self) -> bool:
-        return self._client.get_run(self._run).files_expired
+        return self._link.call(self._link.cluster.run(self._run)).files_expired
 
     # --- asking the cluster ---------------------------------------------------------------------
 
@@ -233,42 +232,42 @@ class FutureById(JobFuture[R]):
         self._note_used()
         if Future.done(self):
             return self._final_state()
-        asking = self._ask(self._client._there(), wait_s)
+        asking = self._ask(self._link.cluster, wait_s)
         if is_bounded:
             asking = asyncio.wait_for(asking, max(wait_s, 0) + FIRST_LOOK_S)
-        return self._take(self._client._call(asking))
+        return self._take(self._link.call(asking))
 
     async def _wait_async(self, wait_s: float) -> str:
         self._note_used()
         if Future.done(self):
             return self._final_state()
-        asking = self._ask(self._client._there(), wait_s)
-        return self._take(await asyncio.wrap_future(self._client._thread_loop.start(asking)))
+        asking = self._ask(self._link.cluster, wait_s)
+        return self._take(await asyncio.wrap_future(self._link.start(asking)))
 
     def _final_state(self) -> str:
         if not self._ending:
             Future.result(self)  # It raises why the call could not be followed.
         return self._ending
 
-    async def _ask(self, client: AsyncClient, wait_s: float) -> _Seen:
+    async def _ask(self, cluster: Cluster, wait_s: float) -> _Seen:
         """Ask at least once, and until the call has ended or the time is up."""
-        until_s = time.monotonic() + wait_s
-        call = await client._get_call(self._query, wait_s=0 if client._attempt else wait_s)
+        results, until_s = Results(cluster), time.monotonic() + wait_s
+        call = await results.call(self._query, wait_s=0 if cluster.attempt else wait_s)
         if not call.result.over and time.monotonic() < until_s:
-            call = await self._ask_until(client, call, until_s=until_s)
+            call = await self._ask_until(cluster, call, until_s=until_s)
         view, error = call.result, None
-        task = _unknown_task(is_own=await client._is_own(call))
+        task = _unknown_task(is_own=await results.is_own(call))
         if view.state == "COMPLETED":
-            client._warn_of_findings(view)
+            results.warn_of_findings(view)
         elif view.over:
-            error = error_of(await client._failure(self._run, view, Node(view.id, task, ())))
+            error = error_of(await results.failure(self._run, view, Node(view.id, task, ())))
         return _Seen(view, task, error)
 
-    async def _ask_until(self, client: AsyncClient, call: CallView, *, until_s: float) -> CallView:
-        waiting = client._waits.unrecorded(Wait(run=self._query.run, jobs=(call.result.id,)))
+    async def _ask_until(self, cluster: Cluster, call: CallView, *, until_s: float) -> CallView:
+        waiting = cluster.waits.unrecorded(Wait(run=self._query.run, jobs=(call.result.id,)))
         async with waiting.lending():  # A task lends its slot, which the call may need.
             while not call.result.over and (left_s := until_s - time.monotonic()) > 0:
-                call = await client._get_call(self._query, wait_s=left_s)
+                call = await Results(cluster).call(self._query, wait_s=left_s)
         return call
 
     def _take(self, seen: _Seen) -> str:
@@ -294,11 +293,11 @@ class FutureById(JobFuture[R]):
     def _follow(self) -> None:
         """Resolve the future in the background. The caller holds its lock."""
         if self._followed_in != os.getpid() and not Future.done(self):
-            following = self._resolve(self._client._there())
-            self._client._thread_loop.start(following)
+            following = self._resolve(self._link.cluster)
+            self._link.start(following)
             self._followed_in = os.getpid()
 
-    async def _resolve(self, client: AsyncClient) -> None:
+    async def _resolve(self, cluster: Cluster) -> None:
         """Listeners cannot be told of an outage, so this waits for as long as the client is open."""
         end: Callable[[], object] = functools.partial(
             self._give_up, ProtocolError("this client has been closed")
@@ -306,7 +305,7 @@ class FutureById(JobFuture[R]):
         try:
             while True:
                 try:
-                    end = functools.partial(self._take, await self._ask(client, math.inf))
+                    end = functools.partial(self._take, await self._ask(cluster, math.inf))
                     return
                 except Exception as error:
                     if not (isinstance(error, TitanError) and error.retryable):

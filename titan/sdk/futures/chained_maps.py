@@ -6,14 +6,14 @@ outcomes itself.
 
 from __future__ import annotations
 
-import os
 from typing import Any, NamedTuple
 
-from titan.sdk.default_client import default_client
 from titan.sdk.futures.future import ItemsFailed
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
+from titan.sdk.results import Results
+from titan.sdk.runtime import default_link
 from titan.sdk.task.context import identity
 
 
@@ -31,23 +31,23 @@ class EarlierMap(NamedTuple):
 
     def outcomes(self, reader: Task[..., Any]) -> list[Any]:
         """Runs on a worker. Gives the result or `Failed` for each item."""
-        client, me = default_client(os.getpid()), identity()
-        there = client._there()
+        link, me = default_link(), identity()
+        results = Results(link.cluster)
 
         def read(jobs: list[str]) -> list[Any]:
             found = []
-            for view in client._call(there._all_results(me.run, jobs)):
+            for view in link.call(results.cluster.result_views(me.run, jobs)):
                 node = Node(view.id, reader, ())
                 if view.state == "COMPLETED":
-                    data = client._call(there._result_bytes(view))
+                    data = link.call(results.content(view))
                     found.append(reader.typed_result(data, view.notes))
                 else:
-                    failed = client._call(there._failure(me.run, view, node))
+                    failed = link.call(results.failure(me.run, view, node))
                     found.append(Failed(view.id, error_of(failed)))
             return found
 
         # A map in another run has a job here that copies its result.
-        parents: list[str] = list(client._call(there.get_job(me.job, me.run)).parents)
+        parents: list[str] = list(link.call(link.cluster.job(me.job, me.run)).parents)
         (own,) = (one for one in parents if self.job in (one, one.rpartition(".from.")[0]))
         *others, whole = read([*(one for one in parents if one != own), own])
         for one in others:

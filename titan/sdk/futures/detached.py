@@ -15,11 +15,10 @@ from titan.common.singletons import fork_safe_lock
 from titan.errors import UserError
 from titan.ids import new_run_id
 from titan.sdk import idempotency
-from titan.sdk.budgets import budget_of
-from titan.sdk.caller import owner
+from titan.sdk.caller import budget_of, owner
 from titan.sdk.fingerprint import Walk, digest, name_of
 from titan.sdk.futures.by_id import FutureById, _unknown_task
-from titan.sdk.futures.cache_key import as_one_call
+from titan.sdk.graph.cache_key import as_one_call
 from titan.sdk.graph.node import placing
 from titan.sdk.graph.pipeline import numbered_call
 from titan.sdk.graph.project_layout import settle_in
@@ -27,15 +26,15 @@ from titan.sdk.graph.task import _marked
 from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of
 from titan.sdk.open_runs.run import CallerProject
+from titan.sdk.sending import prepare, start_run, upload_project
 from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.isolation import needs_provisioning
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster, Link
     from titan.sdk.graph.pipeline import Revise
     from titan.sdk.graph.task import Task
-    from titan.sdk.sync_client import TitanClient
 
 R = TypeVar("R")
 _choosing_project = fork_safe_lock()
@@ -46,14 +45,14 @@ class DetachedCall(FutureById[R]):
 
     def __init__(
         self,
-        client: TitanClient,
+        link: Link,
         sent: Task[..., Any],
         args: Sequence[Any],
         kwargs: Mapping[str, Any],
         *,
         revise: Revise | None,
     ) -> None:
-        super().__init__(client, new_run_id())
+        super().__init__(link, new_run_id())
         project = _project_of((args[0] if sent._carries_globals else sent).__module__)
         self._budget = budget_of(sent.task_options.get("budget"))
         edges = Edges(self)
@@ -85,22 +84,19 @@ class DetachedCall(FutureById[R]):
         """Start to submit the call as the user wrote it. The future ends once the call is durable."""
         key = task.task_options.get("idempotency_key")
         work = "" if key is None else _digest_of(task, args, kwargs)
-        sending = self._send(self._client._there(), key=key, work=work)
-        return self._client._thread_loop.start(sending)
+        sending = self._send(self._link.cluster, key=key, work=work)
+        return self._link.start(sending)
 
-    async def _send(self, client: AsyncClient, *, key: str | None, work: str) -> None:
+    async def _send(self, cluster: Cluster, *, key: str | None, work: str) -> None:
         graph = self._graph
         del self._graph  # The future must not keep large arguments in memory.
-        if not await client._has_version(Since.DETACHED_CALLS):
-            await client._need_version(Since.DETACHED_CALLS, what="a detached call")
-        client._forget_old_uploads()
-        bundle, times = await client._bundle_of(self._layout)
-        await client._store_arguments([graph])
-        specs = await client._readable((*graph.specs(), *self._copies), bundle=bundle)
+        await cluster.need_version(Since.DETACHED_CALLS, what="a detached call")
+        bundle, times = await upload_project(cluster, self._layout)
+        specs, program = (*graph.specs(), *self._copies), DETACHED_PREFIX + graph.name
         command = SubmitRun(
             run=self._query.run,
             name=graph.name,
-            jobs=await client._of_program(specs, DETACHED_PREFIX + graph.name),
+            jobs=await prepare(cluster, [graph], specs, bundle=bundle, program=program),
             bundle=bundle,
             bundle_times=times,
             owner=owner(),
@@ -108,11 +104,11 @@ class DetachedCall(FutureById[R]):
             is_detached=True,
         )
         if key is None:
-            await client._send_run(command)
+            await start_run(cluster, command)
             return
-        run = await idempotency.run_of_key(client, key)
-        await client._send_run(replace(command, run=run, labels={idempotency.LABEL: work}))
-        found = await client.get_run(run)
+        run = await idempotency.run_of_key(cluster, key)
+        await start_run(cluster, replace(command, run=run, labels={idempotency.LABEL: work}))
+        found = await cluster.run(run)
         idempotency.check_work(found, key=key, digest=work)
         self._set_id(f"{run}.{found.created_ms}")
 

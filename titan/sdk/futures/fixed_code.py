@@ -9,13 +9,13 @@ from __future__ import annotations
 import operator
 import os
 from collections.abc import Callable
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, Final
 
 from titan.calls.pickled_function import PickledFunction
 from titan.calls.variables import variables_of
 from titan.common.lazy_annotations import read_annotations
-from titan.project.edition import follows_contract
+from titan.sdk.edition import behavior
 from titan.sdk.fingerprint import is_importable
 from titan.sdk.task.context import attempt_id
 
@@ -56,22 +56,13 @@ class FixedCode:
         ):
             is_fixed = (
                 all(map(_is_constant, used))
-                and _may_reuse(function.__code__)
+                and behavior().may_reuse_pickle(function.__code__)
                 and all(map(_is_named, read_annotations(function).values()))
             )
             pickled = PickledFunction(function) if is_fixed else None
             sent = pickled if pickled and len(pickled.data) <= _BYTES_MAX else function
             known = self._known = (state, sent)
         return known[1]
-
-
-def _may_reuse(code: CodeType) -> bool:
-    """In editions 1 and 2, the calls of a process share one copy, so it must assign no variable."""
-    if follows_contract():
-        return True
-    from titan.compat.calls import lookups
-
-    return lookups.only_reads(code)
 
 
 def _is_named(annotation: object) -> bool:

@@ -9,7 +9,6 @@ import copy
 import functools
 import operator
 import os
-import sys
 import threading
 import weakref
 import zlib
@@ -31,21 +30,23 @@ from titan.common.singletons import of_attempt
 from titan.errors import TitanError, UserError
 from titan.ids import JobId
 from titan.limits import BLOB_CACHED_BYTES_MAX, SMALL_FILES_AT_ONCE, SMALL_RESULTS_AT_ONCE
-from titan.project.edition import follows_contract
 from titan.sdk.call_failed import CallFailed
+from titan.sdk.edition import behavior
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
 from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
 from titan.sdk.open_runs.edges import CallFuture, error_of
+from titan.sdk.results import Results
+from titan.sdk.runtime import runtime
+from titan.sdk.streams import items_before_failure, items_of
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.looks import AskedFuture
 from titan.sdk.task.unseen_failures import unseen_failures
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Link
     from titan.sdk.graph.task import Task
     from titan.sdk.open_runs.sender import Sender
-    from titan.sdk.sync_client import TitanClient
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -233,16 +234,10 @@ class TaskFuture(AskedFuture[R]):
         return _marked(self._parts(), self._parts_use)
 
     def _parts(self) -> Iterator[TaskFuture[Any]]:
-        from titan.sdk.futures.submitting import length_of, submit_beside
-
         concurrent.futures.wait([self])
         if yielded := self._before_failure():
             return _then_failure(yielded, self)
-        if self._is_at_hand():
-            count = length_of(self._unchanged_result())
-        else:
-            count = submit_beside(self._task(), "length", length_of, self).result()
-        return (self[at] for at in range(count))
+        return (self[at] for at in range(runtime().count_items(self)))
 
     @overload
     def __aiter__(self: TaskFuture[list[T]]) -> AsyncIterator[T]: ...
@@ -283,12 +278,7 @@ class TaskFuture(AskedFuture[R]):
     __bool__ = __contains__ = __format__ = _refuse
 
     def __str__(self) -> str:
-        """Describe the future. Editions 1 and 2 allow that only in a call of `print`."""
-        if follows_contract():
-            return repr(self)
-        from titan.compat.calls import entry
-
-        return repr(self) if entry.is_printing(sys._getframe(1)) else self._refuse()
+        return repr(self) if behavior().may_describe_future() else self._refuse()
 
     if not TYPE_CHECKING:  # which would accept every attribute
         __add__ = __radd__ = __lt__ = __gt__ = __le__ = __ge__ = _refuse
@@ -352,11 +342,11 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
     _downloaded: bytes | bytearray | None = None  # by `_downloading`, until it is decoded
 
     def __init__(
-        self, task: Task[..., R], client: TitanClient, *, cancel: Callable[[JobFuture[R]], bool]
+        self, task: Task[..., R], link: Link, *, cancel: Callable[[JobFuture[R]], bool]
     ) -> None:
         super().__init__()
         self._made_by = task
-        self._client = client
+        self._link = link
         self._cancel = cancel
         self._is_taken = False
         self._is_seen = bool(task.task_options.get("allow_failure"))
@@ -396,7 +386,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         """See `TaskFuture.state`."""
         if not self.run_id:
             return "CANCELLED" if self.cancelled() else "FAILED"
-        return self._client.get_job(self.job_id, self.run_id).state
+        return self._link.call(self._link.cluster.job(self.job_id, self.run_id)).state
 
     def running(self) -> bool:
         """Whether the call is in the cluster, where it runs or waits."""
@@ -423,7 +413,9 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         has_items = False
         if self.run_id:
             with contextlib.suppress(CallFailed):  # the call's own error follows
-                for item in self._client.stream(self.run_id, self._streamed_node()):
+                results = Results(self._link.cluster)
+                items = items_of(results, self.run_id, self._streamed_node(), timeout=None)
+                for item in self._link.iterate(items):
                     has_items = True
                     yield item
         if has_items:
@@ -435,13 +427,11 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         return Node(self.job_id, self._made_by, ())
 
     def _before_failure(self) -> Sequence[TaskFuture[Any]]:
-        from titan.sdk.streams import items_before_failure
-
         if self.cancelled() or self._failure() is None or not self.run_id:
             return ()
         try:
-            items = self._client._call(
-                items_before_failure(self._client._there(), self.run_id, self.job_id)
+            items = self._link.call(
+                items_before_failure(self._link.cluster, self.run_id, self.job_id)
             )
             task = self._task_of_items()
         except TitanError:  # the call's own error says more
@@ -499,7 +489,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         if (ahead := self._downloaded) is not None:
             data, self._downloaded = bytearray(ahead), None
         elif view.blob is not None:
-            data = self._client._call(self._client._there()._result_bytes(view))
+            data = self._link.call(Results(self._link.cluster).content(view))
         return self._made_by.typed_result(data, view.notes)
 
     def _needs_small_download(self) -> bool:
@@ -508,8 +498,8 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         view = self._view()
         return view.blob is not None and view.blob.size <= BLOB_CACHED_BYTES_MAX
 
-    async def _download(self, client: AsyncClient) -> None:
-        self._downloaded = await client._result_bytes(self._view())
+    async def _download(self, results: Results) -> None:
+        self._downloaded = await results.content(self._view())
 
     def _is_at_hand(self) -> bool:
         return bool(self._loaded) or self._failure() is not None or self._view().blob is None
@@ -626,9 +616,9 @@ def _downloading(items: Sequence[TaskFuture[T]]) -> Iterator[TaskFuture[T]]:
             item for item in batch if isinstance(item, JobFuture) and item._needs_small_download()
         ]
         if due:
-            client = due[0]._client
-            download = functools.partial(JobFuture._download, client=client._there())
-            client._call(each(due, download, at_once=SMALL_FILES_AT_ONCE))
+            link = due[0]._link
+            download = functools.partial(JobFuture._download, results=Results(link.cluster))
+            link.call(each(due, download, at_once=SMALL_FILES_AT_ONCE))
         yield from batch
 
 
@@ -708,13 +698,13 @@ class MapFuture(JobFuture[list[T]]):
     def __init__(
         self,
         task: Task[..., Any],
-        client: TitanClient,
+        link: Link,
         *,
         cancel: Callable[..., bool],
         of: Task[..., T],
         follows: MapFuture[Any] | None = None,
     ) -> None:
-        super().__init__(task, client, cancel=cancel)
+        super().__init__(task, link, cancel=cancel)
         self._mapped, self._follows = of, follows
         self._items: ListFuture[T] | None = None
 
@@ -737,7 +727,7 @@ class MapFuture(JobFuture[list[T]]):
             one._use = use
         return _handed_out(items, use)
 
-    async def _explain(self, error: BaseException, client: AsyncClient) -> BaseException:
+    async def _explain(self, error: BaseException, results: Results) -> BaseException:
         earlier = self._follows
         if not isinstance(error, ItemsFailed) or len(error.args) != 2:
             if earlier is None or self.wants_cancel or (before := earlier._failure()) is None:
@@ -746,8 +736,8 @@ class MapFuture(JobFuture[list[T]]):
             return before
         if earlier is not None:  # its failed calls are among these items
             _note_seen([earlier])
-        views = await client._all_results(self._run, error.args[1])
-        items = [await self._item(view, client) for view in views]
+        views = await results.cluster.result_views(self._run, error.args[1])
+        items = [await self._item(view, results) for view in views]
         failed = [one for one in items if one._failure() is not None]
         if self._items is not None:  # its end was told twice
             _note_seen(failed)
@@ -760,14 +750,14 @@ class MapFuture(JobFuture[list[T]]):
             _note_seen(failed)
         return failed[0]._failure() or error
 
-    async def _item(self, view: ResultView, client: AsyncClient) -> JobFuture[T]:
-        item = JobFuture(self._mapped, self._client, cancel=lambda _: False)
+    async def _item(self, view: ResultView, results: Results) -> JobFuture[T]:
+        item = JobFuture(self._mapped, self._link, cancel=lambda _: False)
         item.job_id, item._run, item._sender = view.id, self._run, self._sender
         if view.state == "COMPLETED":
             item.set_result(cast("T", view))
         else:
             node = Node(view.id, self._mapped, ())
-            item.set_exception(error_of(await client._failure(self._run, view, node)))
+            item.set_exception(error_of(await results.failure(self._run, view, node)))
         return item
 
 

@@ -18,24 +18,24 @@ from titan.common.singletons import of_attempt, singleton
 from titan.common.user_log import warn
 from titan.errors import LimitExceeded
 from titan.limits import CALL_RUNS_TRIED_MAX, CALLBACK_ROUNDS_MAX
-from titan.sdk.edition import current_edition
+from titan.sdk.edition import behavior
 from titan.sdk.futures import temporary_cluster, unread_maps
 from titan.sdk.futures.detached import DetachedCall
 from titan.sdk.futures.future import JobFuture, TaskFuture, live_futures
 from titan.sdk.futures.holders import Resolved
+from titan.sdk.graph.node import _graph
 from titan.sdk.graph.pipeline import Pipeline
-from titan.sdk.graph.task import _graph
 from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
+from titan.sdk.runtime import runtime
 from titan.sdk.task.context import attempt_id, current_step
 from titan.sdk.task.unseen_failures import raise_first, unseen_failures
 from titan.sdk.user_code import main_guard
-from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import VARIABLE
 
 if TYPE_CHECKING:
+    from titan.sdk.cluster import Link
     from titan.sdk.graph.pipeline import Revise
     from titan.sdk.graph.task import Task
-    from titan.sdk.sync_client import TitanClient
 
 NewFuture = Callable[..., JobFuture[Any]]
 
@@ -48,7 +48,7 @@ class _ProcessRun(OpenRun):
     def __init__(self) -> None:
         super().__init__(_name(), keep_files=True)
         self.reader = _reader(_key())
-        if Rule.CAUGHT_CALL_ERRORS.applies(current_edition()) and not attempt_id(os.environ):
+        if behavior().tolerates_caught_errors and not attempt_id(os.environ):
             self._sender.has_program_succeeded = _has_handled_errors
 
 
@@ -74,9 +74,9 @@ def submit(
         graph._submitted = graph._submitted or task.job_name
     if task.task_options.get("detach"):
         main_guard.refuse_while_importing()
-        client = _reader(_key())
-        temporary_cluster.require_lasting(is_connected=client._there()._transport.known_version > 0)
-        return DetachedCall(client, task, args, kwargs, revise=revise)
+        link = _reader(_key())
+        temporary_cluster.require_lasting(is_connected=link.cluster.is_connected)
+        return DetachedCall(link, task, args, kwargs, revise=revise)
     for _ in range(CALL_RUNS_TRIED_MAX):
         run = _current()
         made = future(task, run.reader, cancel=run._thread.cancel_call)
@@ -95,15 +95,13 @@ def submit(
 def _key() -> tuple[object, ...]:
     """A notebook or a test may choose another cluster or namespace at any time."""
     variables = ("TITAN_MASTERS", "TITAN_HOST", "TITAN_PORT", VARIABLE)
-    return (os.getpid(), *map(os.environ.get, variables))
+    return (os.getpid(), runtime(), *map(os.environ.get, variables))
 
 
 @singleton
-def _reader(_key: tuple[object, ...]) -> TitanClient:
-    """Return the client for large results and detached calls, in the current cluster and namespace."""
-    from titan.sdk.sync_client import TitanClient
-
-    return TitanClient()
+def _reader(_key: tuple[object, ...]) -> Link:
+    """Return the link for large results and detached calls, in the current cluster and namespace."""
+    return runtime().link(runtime().client())
 
 
 def _current() -> _ProcessRun:
@@ -112,7 +110,7 @@ def _current() -> _ProcessRun:
     main_guard.refuse_while_importing()  # before a cluster is looked for or started
     with _lock:
         if not attempt_id(os.environ):
-            temporary_cluster.start_if_needed()
+            runtime().provide_cluster()
         if (run := of_attempt(_runs).get(_key())) is None or run._sender.is_closing:
             run = of_attempt(_runs)[_key()] = _ProcessRun()
             _report_after_cells()
@@ -137,7 +135,7 @@ def resolved(value: Any) -> Any:
     return Resolved(value, TaskFuture._unchanged_result).value
 
 
-def call_directly(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+def call_directly(task: Task[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Calls the function in this process, with results in place of futures. Raises the error of one."""
     after: Any = task.task_options.get("after")
     for one in after if type(after) in (list, tuple, set) else [after]:

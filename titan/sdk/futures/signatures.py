@@ -19,6 +19,8 @@ from typing import (
     overload,
 )
 
+from titan.sdk.runtime import runtime
+
 if TYPE_CHECKING:
     from titan.sdk.futures.future import TaskFuture
 
@@ -92,16 +94,6 @@ class _Begins2(Protocol[A_contra, B_contra, R_co]):
     def __call__(self, a: A_contra, b: B_contra, /, *args: Any, **kwargs: Any) -> R_co: ...
 
 
-_is_submitting_loaded = False
-
-
-def _load_submitting() -> None:
-    global _is_submitting_loaded
-    import titan.sdk.futures.submitting  # noqa: F401
-
-    _is_submitting_loaded = True
-
-
 def no_attribute(kind: str, name: str, *, instead: Mapping[str, str]) -> AttributeError:
     """`instead`: what to use for the attributes of other libraries."""
     hint = f"; use {instead[name]}" if name in instead else ""
@@ -173,10 +165,8 @@ class Submits(Generic[P, R]):
         With the option `detach`, it returns once the call is durable. It then raises `Unavailable`
         without a cluster, and `UnknownOutcome` if an outage leaves open whether the call was accepted.
         """
-        from titan.sdk.futures.submitting import submit
-
         task, first = self._unbound()
-        return submit(task, (*first, *args), kwargs)
+        return runtime().submit(task, (*first, *args), kwargs)
 
     @overload
     async def submit_async(
@@ -187,14 +177,8 @@ class Submits(Generic[P, R]):
 
     async def submit_async(self: Any, /, *args: Any, **kwargs: Any) -> TaskFuture[Any]:
         """Does what `submit` does without blocking the event loop, and returns the call's future."""
-        import asyncio
-
-        if not _is_submitting_loaded:  # Importing the client takes tenths of a second.
-            await asyncio.to_thread(_load_submitting)
-        from titan.sdk.futures.submitting import submit_async
-
         task, first = self._unbound()
-        return await submit_async(task, (*first, *args), kwargs)
+        return await runtime().submit_async(task, (*first, *args), kwargs)
 
     @overload
     def map(
@@ -236,7 +220,5 @@ class Submits(Generic[P, R]):
         call gets the same keyword arguments, and those that are not iterable. If there are only keywords,
         one of them must be iterable. Raises `ValueError` if the iterables differ in length.
         """
-        from titan.sdk.futures.submitting import map_over
-
         task, first = self._unbound()
-        return map_over(task, iterables, kwargs, first=first)
+        return runtime().map(task, iterables, kwargs, first=first)

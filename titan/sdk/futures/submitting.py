@@ -7,7 +7,6 @@ sent by name if workers can import it, and otherwise by value.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import copy
 import functools
 import inspect
@@ -26,9 +25,8 @@ from titan.calls import maps
 from titan.common.lazy_annotations import read_signature
 from titan.common.user_log import warn
 from titan.errors import UserError
-from titan.project.edition import follows_contract
+from titan.sdk.edition import behavior
 from titan.sdk.futures import session
-from titan.sdk.futures.cache_key import as_one_call, key_of
 from titan.sdk.futures.chained_maps import EarlierMap, Failed
 from titan.sdk.futures.detached import DetachedCall
 from titan.sdk.futures.fixed_code import FixedCode, unpickled
@@ -41,6 +39,7 @@ from titan.sdk.futures.future import (
     TaskFuture,
 )
 from titan.sdk.futures.holders import Resolved, has_futures
+from titan.sdk.graph.cache_key import as_one_call, key_of
 from titan.sdk.graph.pipeline import Revise
 from titan.sdk.graph.task import (
     OPTIONS_ELSEWHERE,
@@ -106,6 +105,13 @@ class _ByName:
 
 def sent_form(task: Task[..., Any]) -> Sent:
     """The task with the defaults of `submit`."""
+    sent: Sent | None = task._sent_form
+    if sent is None:
+        sent = task._sent_form = _derive_sent_form(task)
+    return sent
+
+
+def _derive_sent_form(task: Task[..., Any]) -> Sent:
     options = without_default_retries(task.task_options)
     if (after := options.get("after")) is not None:
         given = list(_listed(after))
@@ -114,7 +120,11 @@ def sent_form(task: Task[..., Any]) -> Sent:
             del options["after"]
     function = _portable(task)
     # A repair can give new code only to a call that names its function.
-    is_repairable = options.get("detach") and isinstance(function, _ByName) and follows_contract()
+    is_repairable = (
+        options.get("detach")
+        and isinstance(function, _ByName)
+        and behavior().names_detached_functions
+    )
     if task.is_pickled or task.setup is not None or "python" in options or is_repairable:
         # Bytecode is specific to a version of Python, and a setup function shares the task's globals.
         has_file = hasattr(sys.modules.get(task.__module__), "__file__")
@@ -144,11 +154,6 @@ def sent_form(task: Task[..., Any]) -> Sent:
 def _key_of_named(
     task: Task[..., Any], is_by_name: bool, args: Any, kwargs: Any, *, place: Any
 ) -> tuple[bytes, ...]:
-    variables: Mapping[str, bytes] = {}
-    if not follows_contract():
-        from titan.compat.calls import entry
-
-        variables = entry.variables_of(task)
     return key_of(
         task.__wrapped__,
         args,
@@ -156,7 +161,7 @@ def _key_of_named(
         place=place,
         setup=task.setup,
         is_by_name=is_by_name,
-        variables=variables,
+        variables=behavior().key_variables(task),
     )
 
 
@@ -235,26 +240,24 @@ def _new_call(
     args, kwargs = _values_if_kept(task, args, kwargs)
     if task.task_options.get("cache"):
         args, kwargs = as_one_call(task.__wrapped__, task._signature, args, kwargs)
-    sent, code, is_by_name = task._sent_form
-    if not follows_contract():
-        from titan.compat.calls import entry
-
-        entry.check_function(task, is_by_name=is_by_name)
+    sent, code, is_by_name = sent_form(task)
+    behavior().check_function(task, is_by_name=is_by_name)
     if code is None:
         return session.submit(sent, args, kwargs)
     if sent._key_of is not None and not task.task_options.get("detach"):
         args, kwargs = _with_parts_selected(task, args, kwargs)
-    if follows_contract():
-        function = maps.once(maps.CALLER_STATE, "function", code.now, variant=code)
-        return session.submit(sent, (function, *args), kwargs)
-    return entry.submit_call(task, code.now, args, kwargs)
+
+    def send(function: Callable[..., Any], revise: Revise | None = None) -> JobFuture[Any]:
+        return session.submit(sent, (function, *args), kwargs, revise=revise)
+
+    return behavior().submit_call(task, code.now, send)
 
 
 def _values_if_kept(
     task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> tuple[Sequence[Any], Mapping[str, Any]]:
     """A later attempt knows a call with `after=[]` by its arguments, and its futures are other jobs."""
-    is_kept = task._sent_form.task.task_options.get("after") == []
+    is_kept = sent_form(task).task.task_options.get("after") == []
     if not is_kept or not (attempt := attempt_id(os.environ)):
         return args, kwargs
     if is_call(job := identity().job) and not shared_by(attempt).replays:
@@ -349,7 +352,7 @@ def submit_beside(
     if "setup" in given and not callable(given["setup"]):
         options["setup"] = given["setup"]
     options |= {"id": f"{task.job_name}.{name}", "retries": 0}
-    if function is not map_on_worker or task._sent_form.task.task_options.get("after") == []:
+    if function is not map_on_worker or sent_form(task).task.task_options.get("after") == []:
         options["after"] = []  # it reads nothing but its arguments
     if follows is not None:
         options |= {"after": [follows], "trigger_rule": "all_done"}
@@ -408,19 +411,15 @@ def map_over(
             )
         _check(task, (*first, *iterables), kwargs)
         options = {key: one for key, one in task.task_options.items() if key != "after"}
-        after = task._sent_form.task.task_options.get("after", ())
+        after = sent_form(task).task.task_options.get("after", ())
         follows = _chained(task, iterables, (kwargs, first))
-        future = functools.partial(MapFuture, of=task._sent_form.task, follows=follows)
+        future = functools.partial(MapFuture, of=sent_form(task).task, follows=follows)
         items = _bounded(iterables) if follows is None else EarlierMap(follows.job_id)
         rest = (options, items, kwargs, first, after)
         send = functools.partial(
             submit_beside, task, "map", map_on_worker, future=future, follows=follows
         )
-        if follows_contract():
-            return send((_portable(task), {}), *rest)
-        from titan.compat.calls import entry
-
-        return entry.submit_map(task, _portable(task), rest, send)
+        return behavior().submit_map(task, _portable(task), rest, send)
     if not all(map(_has_items, iterables)):
         kind = type(iterables[0]).__name__
         raise TypeError(f"{task.__qualname__}.map: {kind!r} object is not iterable")
@@ -428,12 +427,12 @@ def map_over(
     _check_lengths(task, sizes)
     rows = _rows(task, iterables) if iterables[1:] else zip(*iterables, strict=False)
     arguments = (*first, *kwargs.values())
-    shared = [task._sent_form.task, task.__wrapped__, *arguments]
+    shared = [sent_form(task).task, task.__wrapped__, *arguments]
     # Detached calls and the calls of a task also read the project in other ways, which must agree.
     is_ordinary = not (task.task_options.get("detach") or attempt_id(os.environ))
     if (
         is_ordinary
-        and follows_contract()
+        and behavior().shares_state_in_maps
         and all(map(maps.has_only_scalars, (arguments, *iterables)))
     ):
         shared.append(maps.CALLER_STATE)
@@ -506,7 +505,7 @@ def _check_lengths(task: Task[..., Any], sizes: Sequence[int]) -> None:
 def _chained(task: Task[..., Any], iterables: Sequence[Any], shared: Any) -> MapFuture[Any] | None:
     """The map over a future whose results are the items, if the calls wait for nothing else."""
     is_alone = len(iterables) == 1 and isinstance(iterables[0], MapFuture)
-    if not is_alone or "after" in task._sent_form.task.task_options or has_futures(shared):
+    if not is_alone or "after" in sent_form(task).task.task_options or has_futures(shared):
         return None
     return cast("MapFuture[Any]", iterables[0])
 
@@ -563,11 +562,7 @@ def map_on_worker(
         items = iterables.outcomes(_invoking("map", {}))
         earlier = {at: one for at, one in enumerate(items) if type(one) is Failed}
         iterables = [[one for one in items if type(one) is not Failed]]
-    with contextlib.ExitStack() as carried:
-        if code[1]:  # the changed globals that editions 1 and 2 send
-            from titan.compat.calls import entry
-
-            carried.enter_context(entry.applied(code[1]))
+    with behavior().applied(code[1]):
         calls = list(map_over(Task(code[0], options), iterables, kwargs, first=first)._calls())
     failed = [Failed(one.job_id, error) for one in calls if (error := one.exception()) is not None]
     if failed and not all(one.run_id for one in calls):  # it could not be sent
@@ -578,6 +573,13 @@ def map_on_worker(
             jobs.insert(at, one.job)
         raise ItemsFailed(f"{failed[0].job}: {failed[0].error!r}", jobs)
     return [one.result() for one in calls]
+
+
+def count_items(future: TaskFuture[Any]) -> int:
+    """A job counts the items of a large result, which so stays in the cluster."""
+    if future._is_at_hand():
+        return length_of(future._unchanged_result())
+    return int(submit_beside(future._task(), "length", length_of, future).result())
 
 
 def length_of(value: Any) -> int:

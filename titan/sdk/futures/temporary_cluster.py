@@ -12,7 +12,7 @@ from typing import Final
 
 from titan.config import split_address
 from titan.errors import Unavailable
-from titan.sdk.default_client import default_client
+from titan.sdk.runtime import default_client
 from titan.sdk.transport.discovery import first_masters
 
 _CHOICES: Final = ("TITAN_MASTERS", "TITAN_HOST", "TITAN_PORT")

@@ -1,5 +1,5 @@
 """The pickles and cache keys of calls in editions 1 and 2 name this path."""
 
-from titan.spec.moved import forward
+from titan.spec.moved import forward_frozen
 
-forward(__name__, to="titan.compat.calls.variables")
+forward_frozen(__name__)

@@ -16,17 +16,16 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 from msgspec.structs import replace
 
-from titan.calls.signature import inputs_of, summary_of, with_json_types
+from titan.calls.signature import inputs_of, summary_of
 from titan.calls.variables import IMPORTING
 from titan.errors import InvalidSpec, TitanError, UserError
 from titan.project.edition import edition_for
 from titan.project.layout import is_no_project
-from titan.sdk.edition import current_edition, follows_contract, use_edition
+from titan.sdk.edition import behavior, use_edition
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.graph.project_layout import environment_root, layout_of
 from titan.sdk.graph.task import Task, TaskOptions, by_its_name, without_default_retries
 from titan.sdk.user_code.projects import home_of
-from titan.spec.edition_rules import Rule
 from titan.spec.isolation import needs_provisioning
 from titan.spec.model import Input
 from titan.spec.problems import did_you_mean
@@ -49,16 +48,11 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     task: Task[..., Any] = given if isinstance(given, Task) else Task(given, {})
     function, options = task.__wrapped__, without_default_retries(task.task_options)
     inputs = inputs_of(function)
-    if Rule.TYPED_COLLECTIONS.applies(current_edition()):
-        inputs = with_json_types(function, inputs)
     options.pop("detach", None)  # Each run of a saved task is independent already.
     if options.get("after"):
         raise UserError(f"{task.__qualname__}: a pipeline cannot run `after` another call")
     options["serializer"] = "" if _is_importable(task) else "cloudpickle"
-    if not follows_contract():
-        from titan.compat.calls.entry import prepare_saved
-
-        prepare_saved(task, options, inputs)
+    inputs = behavior().saved_inputs(task, options, inputs)
     entry: Task[..., Any] = Task(function, cast("TaskOptions", options))
     entry._signature = inspect.Signature()  # its arguments come later
     entry._is_entry = True

@@ -25,7 +25,7 @@ from titan.project.bundle import Bundle, bundle_files
 from titan.project.ignore_rules import IGNORE_FILES
 from titan.project.layout import is_no_project
 from titan.project.watch import ProjectWatch
-from titan.sdk.edition import IMPORT_WATCHER
+from titan.sdk.edition import behavior
 from titan.sdk.graph.project_layout import ProjectLayout, packed, start_of
 from titan.sdk.user_code.early_edits import differs_from_import
 from titan.sdk.user_code.loaded_code import Loaded
@@ -87,7 +87,7 @@ def _loaded(
     module: Any, path: str, file: str, known: Loaded | None, *, reloaded_s: float | None
 ) -> Loaded:
     """Warns if the source that runs here is lost. Raises `OSError`."""
-    imports = sys.modules.get(IMPORT_WATCHER)  # editions 1 and 2 keep the source at each import
+    imports = behavior().import_watcher
     imported = imports.of(module) if imports else None
     found = known or (imported.loaded if imported else None)
     if found is None or (

@@ -6,7 +6,7 @@ import contextvars
 import operator
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar
 
 from titan.errors import UserError
 from titan.sdk.task.context import attempt_id
@@ -15,6 +15,7 @@ from titan.spec.call_values import NoValue
 if TYPE_CHECKING:
     from titan.sdk.graph.task import Task
 
+F = TypeVar("F")
 R_co = TypeVar("R_co", covariant=True)
 
 
@@ -43,14 +44,28 @@ def as_argument(future: Any) -> tuple[Any, ...]:
     raise TypeError(f"{future!r} can be an argument only of task.submit or task.map")
 
 
+class Graph(Protocol):
+    """Where calls become nodes: the pipeline of a `with` block."""
+
+    def add(self, task: Task[..., F], args: Any, kwargs: Any) -> Node[F]:
+        """Make a node of a call."""
+
+
+_graph: contextvars.ContextVar[Graph | None] = contextvars.ContextVar("titan_graph", default=None)
+
+
 def _is_building() -> bool:
     """Whether this is a pipeline's block, where a node looks like its value."""
-    from titan.sdk.graph.task import _graph
-
     return _graph.get() is not None
 
 
-class Node(Generic[R_co]):
+class Pending:
+    """A node or the future of one call. As an argument, it stands for the result of its job."""
+
+    __slots__ = ()
+
+
+class Node(Pending, Generic[R_co]):
     """A task call in a pipeline's DAG: a job, and a placeholder for its result.
 
     Passing a node to another task, even inside a list or dictionary, creates a dependency.

@@ -12,14 +12,13 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from titan.calls import maps, reductions
-from titan.calls.by_value import INVOKE
 from titan.errors import LimitExceeded, TitanError, UserError
 from titan.limits import CALL_BLOBS_MAX
-from titan.project.edition import follows_contract
-from titan.sdk.default_client import default_client
-from titan.sdk.graph.node import Node, placing
-from titan.sdk.graph.task import Graph, Task, _graph, _marked, opened
+from titan.sdk.edition import behavior
+from titan.sdk.graph.node import Graph, Node, _graph, placing
+from titan.sdk.graph.task import Task, _marked, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
+from titan.sdk.runtime import default_client
 from titan.sdk.task.context import attempt_id
 from titan.sdk.user_code.projects import FunctionHome, home_by_name, home_by_value, home_in_module
 from titan.spec.call_marks import EMPTY_NOTES
@@ -27,7 +26,7 @@ from titan.spec.call_values import Large, Ref
 
 if TYPE_CHECKING:
     from titan.ids import Digest
-    from titan.sdk.budgets import Budget
+    from titan.sdk.caller import Budget
     from titan.sdk.graph.moments import Moment, Moments
     from titan.sdk.graph.project_layout import ProjectLayout
     from titan.sdk.sync_client import RunHandle, TitanClient
@@ -49,10 +48,14 @@ class _Function(NamedTuple):
     fingerprint: bytes = b""
 
 
-@functools.cache
 def _invoking() -> _Function:
-    """That of an executor's calls outside of tasks."""
+    """That of an executor's calls."""
+    from titan.calls.by_value import INVOKE
+
     return _Function(home_in_module("builtins", INVOKE))
+
+
+_invoking_outside_tasks = functools.cache(_invoking)
 
 
 class _Placeholders:
@@ -103,7 +106,7 @@ class _Placeholders:
 
 
 def _alias(task: Task[..., Any], args: Any, kwargs: Any, where: _Placeholders) -> tuple[bytes, ...]:
-    from titan.sdk.futures.aliases import alias_of
+    from titan.sdk.graph.aliases import alias_of
 
     return () if task._key_of is not None else alias_of(task, args, kwargs, place=where)
 
@@ -210,7 +213,7 @@ class Pipeline:
         if not task.is_by_value:
             return _Function(home_by_name(function))
         if function is operator.call and not callable(task.task_options.get("setup")):
-            return _Function(home_in_module("builtins", INVOKE)) if self._attempt else _invoking()
+            return _invoking() if self._attempt else _invoking_outside_tasks()
         from titan.sdk.fingerprint import of_content
         from titan.spec.model import BlobRef
 
@@ -258,17 +261,12 @@ class Pipeline:
         given = task.encode(args, kwargs, where=where, stored=where.stored)
         inputs = where.inputs
         self._inherits = task._inherits or bool(inherited.running)
-        variables, state = dict[str, str](), b""
-        if not follows_contract():
-            from titan.compat.calls import entry
-
-            code = entry.code_in(given.contents, has_inputs=bool(inputs))
-            variables = entry.inherited_variables(task, args, given.contents, code=code)
-            if self._inherits:
-                state = inherited.of_process(variables, with_decimals=task._sets_decimals)
-            if self._revise is not None and (first := self._revise(code)) is not None:
-                args = (*first, *args[len(first) :])
-                given = task.encode(args, kwargs, where=where, stored=where.stored)
+        variables, state, first = behavior().carried(
+            task, args, given.contents, has_inputs=bool(inputs), revise=self._revise
+        )
+        if first is not None:
+            args = (*first, *args[len(first) :])
+            given = task.encode(args, kwargs, where=where, stored=where.stored)
         call_warnings.check_call(task, given.contents, args=args, inherited=variables)
         after = [self._own(one) for one in task.task_options.get("after", ())]
         parents = {one.id: one for one in (*inputs.values(), *after)}

@@ -1,5 +1,5 @@
 """Running jobs of release 0.4.0 import this path on first use."""
 
-from titan.spec.moved import forward
+from titan.spec.moved import forward_frozen
 
-forward(__name__, to="titan.compat.calls.sources")
+forward_frozen(__name__)

@@ -7,7 +7,6 @@ static type is that of its value: so type checkers check every edge, as if the f
 from __future__ import annotations
 
 import contextlib
-import contextvars
 import functools
 import inspect
 import operator
@@ -21,7 +20,6 @@ from typing import (
     Any,
     Final,
     ParamSpec,
-    Protocol,
     TypedDict,
     TypeVar,
     Unpack,
@@ -40,11 +38,12 @@ from titan.limits import (
     CALL_KEEP_WARM_S_MAX,
     CALL_PROCESS_IDLE_S,
 )
-from titan.sdk.edition import IMPORT_WATCHER, current_edition, follows_contract
+from titan.sdk.edition import behavior, note_task
 from titan.sdk.futures.signatures import Submits
-from titan.sdk.graph.node import Node
+from titan.sdk.graph.node import Node, _graph
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, describe_older_names, given_twice, with_delay
+from titan.sdk.runtime import runtime
 from titan.sdk.user_code.callables import signature_of, with_name
 from titan.spec.call_values import CannotTravel
 
@@ -52,14 +51,12 @@ if TYPE_CHECKING:
     from titan.calls.arguments import Arguments
     from titan.calls.parameters import Parameters
     from titan.ids import Digest
-    from titan.sdk.futures.submitting import Sent
     from titan.spec.call_buffers import Readable
     from titan.spec.durations import Duration
     from titan.spec.model import Call, JobSpec
 
 P = ParamSpec("P")
 R = TypeVar("R")
-F = TypeVar("F")
 _CONTAINERS: Final = frozenset((list, tuple, dict))
 _SHAPES_MAX: Final = 64
 _WALKED: Final = _CONTAINERS | {Node, ValueRef}
@@ -194,14 +191,6 @@ _OWN: Final = (
 )
 
 
-class Graph(Protocol):
-    """Where calls become nodes: the pipeline of a `with` block."""
-
-    def add(self, task: Task[..., F], args: Any, kwargs: Any) -> Node[F]:
-        """Make a node of a call."""
-
-
-_graph: contextvars.ContextVar[Graph | None] = contextvars.ContextVar("titan_graph", default=None)
 _called_directly: weakref.WeakSet[Task[..., Any]] = weakref.WeakSet()
 
 
@@ -217,6 +206,7 @@ class Task(Submits[P, R]):
     _inherits = False  # see `Call.inherited`
     _sets_decimals = False  # so each call needs a context of its own
     _maps: tuple[Any, ...] = ()  # the function that its job submits for each item
+    _sent_form: Any = None  # `submit` keeps here what it has derived from the task
     _returns_plain = False  # see `Call.returns_plain`
 
     def __init__(self, function: Callable[P, R], options: TaskOptions) -> None:
@@ -225,8 +215,7 @@ class Task(Submits[P, R]):
         functools.update_wrapper(self, function, updated=() if is_class else ("__dict__",))
         for name in _CACHED.intersection(vars(self)):  # of another task, which the function wraps
             del vars(self)[name]
-        if (imports := sys.modules.get(IMPORT_WATCHER)) and not follows_contract():
-            imports.note_script(function)
+        note_task(function)
         _note_variables(function)
         self.task_options = options
         self.is_pickled = bool(options.get("serializer"))
@@ -247,9 +236,7 @@ class Task(Submits[P, R]):
                 self._note_direct_call()
             if self.task_options:
                 self._warn_of_ignored()
-            if (session := sys.modules.get("titan.sdk.futures.session")) is not None:
-                return cast("R", session.call_directly(self, args, kwargs))
-            return self.__wrapped__(*args, **kwargs)
+            return cast("R", runtime().direct(self)(*args, **kwargs))
         return cast("R", graph.add(self, args, kwargs))
 
     def _note_direct_call(self) -> None:
@@ -361,12 +348,6 @@ class Task(Submits[P, R]):
 
     # --- for the graph --------------------------------------------------------------------------
 
-    @functools.cached_property
-    def _sent_form(self) -> Sent:
-        from titan.sdk.futures.submitting import sent_form
-
-        return sent_form(self)
-
     @property
     def job_name(self) -> str:
         """The base name of the task's jobs."""
@@ -385,7 +366,7 @@ class Task(Submits[P, R]):
             depends_on=tuple(map(JobId, parents)),
             argv=(),
             call=call,
-            edition=current_edition() if follows_contract() else 1,
+            edition=behavior().edition_of_calls(),
         )
         if spec.calls_per_process != 1:
             from titan.spec.warm_calls import why_not_overlapping
@@ -463,10 +444,7 @@ class Task(Submits[P, R]):
                 serialize(one, name, with_code=True)
             raise
         made.contents.warn_of_copies([*parts, ("initializer", function)], name="initializer")
-        if not follows_contract():
-            from titan.compat.calls import entry
-
-            entry.warn_of_initializer(self, function, made.contents)
+        behavior().check_initializer(self, function, made.contents)
         return functools.partial(loads, bytes(made.data))
 
     @staticmethod
@@ -480,12 +458,10 @@ class Task(Submits[P, R]):
 
     @staticmethod
     def _imported(function: object, *, is_initializer: bool = False) -> Callable[..., Any] | None:
-        """Return a script's function for workers to import, where editions 1 and 2 allow that."""
-        if follows_contract() or not inspect.isfunction(function):
+        """Return a script's function for workers to import, if the edition does that unasked."""
+        if not inspect.isfunction(function):
             return None
-        from titan.compat.calls import entry
-
-        return entry.imported_for_executor(function, is_initializer=is_initializer)
+        return behavior().imported(function, is_initializer=is_initializer)
 
     def _refuse_by_name(self, bound: inspect.BoundArguments) -> None:
         """Raises `CannotTravel` for the first argument that cannot be pickled."""
@@ -512,7 +488,7 @@ class Task(Submits[P, R]):
                         " and use it as `module.name`. Calls share no memory or lock, so return what"
                         " they write"
                     )
-                    if follows_contract() and self._inherits:
+                    if behavior().imports_only_on_request and self._inherits:
                         error.add_note(
                             "hint: with @task(serializer='pickle'), workers import the script and"
                             " make their own; submit under `if __name__ == '__main__':`"
@@ -639,7 +615,7 @@ class Task(Submits[P, R]):
 VARIABLES_AT_FIRST_TASK: Final[dict[str, dict[str, str]]] = {}  # by module
 _CACHED: Final = frozenset(
     name for name, one in vars(Task).items() if isinstance(one, functools.cached_property)
-)
+) | {"_sent_form"}
 
 
 class _Method(functools.partial[Any], Submits[..., Any]):

@@ -17,7 +17,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any, Final
 
 from titan.errors import InvalidSpec
-from titan.project.edition import current_edition, follows_contract
+from titan.sdk.edition import with_edition
 
 if TYPE_CHECKING:
     from titan.spec.durations import Duration
@@ -430,11 +430,7 @@ class TitanJob:
         spec, before = self._spec
         if before is None or not _is_as_kept(before, vars(self).values()):
             spec = self._read()
-        if follows_contract():
-            from titan.project.defaults import with_edition
-
-            spec = with_edition(spec, current_edition())
-        spec = with_delay(spec, self.delay)
+        spec = with_delay(with_edition(spec), self.delay)
         if file is None and bundle is None:
             return spec
         from msgspec.structs import replace

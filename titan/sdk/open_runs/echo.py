@@ -10,17 +10,16 @@ from collections.abc import Awaitable, Callable, Iterable
 from itertools import groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from titan.api.jobs import JobView, ListJobs, ResultView
+from titan.api.jobs import JobView, ListJobs, ResultView, newest_attempt
 from titan.calls.exceptions import read_error
 from titan.common.user_log import warn
 from titan.errors import TitanError
 from titan.ids import AttemptId, RunId
-from titan.sdk.logs import numbered_attempt
 from titan.sdk.source_lines import with_source
 from titan.wire.log_streams import MARKS, Splitter
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster
 
 _FOLLOWED_MAX: Final = 64  # running calls; the others are shown when they end
 _READS_AT_ONCE: Final = 16
@@ -43,13 +42,13 @@ class Echo:
 
     def __init__(
         self,
-        client: AsyncClient,
+        cluster: Cluster,
         *,
         write: Callable[[bytes], Awaitable[object]] | None = None,
         is_wanted: Callable[[JobView], bool] = lambda _: True,
     ) -> None:
         self.mixes_streams = False  # some calls cannot mark their stderr
-        self._client = client
+        self._cluster = cluster
         self._elsewhere, self._is_wanted = write, is_wanted
         self._shown: dict[tuple[str, str], _Position] = {}
         self._turn = asyncio.Lock()
@@ -61,7 +60,7 @@ class Echo:
         """What running calls have printed since the last time."""
         async with self._turn:
             query = ListJobs(run=run, state="RUNNING", limit=_FOLLOWED_MAX)
-            jobs = await self._client._read(query, list[JobView])
+            jobs = await self._cluster.read(query, list[JobView])
             news = (self._news(one, is_over=False) for one in jobs)
             await self._write(await asyncio.gather(*news))
 
@@ -73,7 +72,7 @@ class Echo:
 
     async def _rest(self, run: RunId, view: ResultView) -> bytes:
         try:
-            text = await self._news(await self._client.get_job(view.id, run), is_over=True)
+            text = await self._news(await self._cluster.job(view.id, run), is_over=True)
         except TitanError:
             return b""
         raised = read_error(view.raised) if view.raised else None
@@ -83,7 +82,7 @@ class Echo:
         """Also of the attempts that have ended since the last time."""
         if not self._is_wanted(job):
             return b""
-        newest, known = numbered_attempt(job, None), self._shown.get((job.run, job.id))
+        newest, known = newest_attempt(job), self._shown.get((job.run, job.id))
         first = known.attempt if known else 0
         ended = (one.attempt for one in job.history if one.log_bytes)
         texts = [
@@ -97,10 +96,7 @@ class Echo:
         text = bytearray()
         with contextlib.suppress(TitanError, TimeoutError):
             async with self._reads, asyncio.timeout(_READ_S):
-                pieces = self._client._attempt_log(
-                    job, attempt, follow=False, offset=start.offset, marks=True
-                )
-                async for piece in pieces:
+                async for piece in self._cluster.log(job, attempt, offset=start.offset):
                     text += piece
         is_held = not is_over and _TRACEBACK in text and not (known and known.is_held)
         if is_held:

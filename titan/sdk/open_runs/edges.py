@@ -15,22 +15,22 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
 
 from titan.calls.values import Noted
 from titan.errors import UserError
-from titan.sdk.default_client import default_client
-from titan.sdk.graph.node import Node, as_argument
+from titan.sdk.graph.node import Node, Pending, as_argument
 from titan.sdk.graph.task import Task
+from titan.sdk.results import Results
+from titan.sdk.runtime import default_link
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.task.looks import AskedFuture
 from titan.spec.model import Call, JobSpec
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
     from titan.sdk.call_failed import CallFailed
 
 R = TypeVar("R")
 _NAME_CHARS: Final = 100
 
 
-class CallFuture(Future[R]):
+class CallFuture(Future[R], Pending):
     """The future of a call in an open run."""
 
     job_id = ""
@@ -67,7 +67,7 @@ class CallFuture(Future[R]):
         self._needed = [one for one in sources.values() if isinstance(one, CallFuture)]
         Future.set_exception(self, error)
 
-    async def _explain(self, error: BaseException, _client: AsyncClient) -> BaseException:
+    async def _explain(self, error: BaseException, _results: Results) -> BaseException:
         """What to raise for the error of its job."""
         return error
 
@@ -155,12 +155,12 @@ def _copying() -> Task[..., Any]:
 
 def copy_result(run: str, job: str) -> Any:
     """Runs on a worker. The value is not decoded, so this needs none of the user's packages."""
-    client = default_client(os.getpid())
-    return client._call(_raw_result(client._there(), run, job))
+    link = default_link()
+    return link.call(_raw_result(Results(link.cluster), run, job))
 
 
-async def _raw_result(client: AsyncClient, run: str, job: str) -> Noted:
-    view = await client._end_of(run, job, None)
+async def _raw_result(results: Results, run: str, job: str) -> Noted:
+    view = await results.end_of(run, job, None)
     if view.state != "COMPLETED":
-        raise await client._failure(run, view, job)
-    return Noted(bytes(await client._result_bytes(view)), view.notes)
+        raise await results.failure(run, view, job)
+    return Noted(bytes(await results.content(view)), view.notes)

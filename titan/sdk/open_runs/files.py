@@ -13,9 +13,9 @@ import shutil
 import stat
 import tempfile
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -27,7 +27,6 @@ from titan.files.fileset import digest_of
 from titan.ids import RunId
 from titan.project.ignore import walk
 from titan.project.stat_index import Status
-from titan.sdk.artifacts import _Download, _FileSet
 from titan.sdk.replaced_files import keep_copies
 from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.manifest import is_inside
@@ -43,9 +42,23 @@ from titan.wire.attempt_details import (
 )
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.artifacts import JobFile, _FileSet
+    from titan.sdk.cluster import Cluster
+    from titan.wire.messages.left_files import LeftFile
 
 _DONE: Final = {"file": "wrote", "folder": "used", "deleted": "deleted"}
+
+
+class JobFiles(Protocol):
+    """The files that jobs have stored as artifacts or left on their workers. `ArtifactsApi` has these."""
+
+    async def _file_sets(self, run: RunId, job: str, /) -> list[_FileSet]: ...
+    async def _get_outputs(self, files: dict[Path, JobFile], /) -> object: ...
+    async def _save_sets(self, sets: Iterable[_FileSet], to: Path) -> list[Path]: ...
+    async def _left_listing(self, job: JobView) -> list[LeftFile]: ...
+    async def _download_left_files(
+        self, job: JobView, to: Path, *, only: Container[str]
+    ) -> list[Path]: ...
 
 
 class Sent(NamedTuple):
@@ -179,14 +192,14 @@ class CallFiles:
         self._warn_of_unseen()
 
     async def download(
-        self, client: AsyncClient, to: Path, *, overwrite: bool, is_project: bool
+        self, cluster: Cluster, to: Path, *, overwrite: bool, is_project: bool
     ) -> list[Path]:
         """See `OpenRun.download_files`."""
         calls = list(self._calls)
-        stored = await _stored(client, calls)
+        stored = await _stored(cluster, calls)
         history: dict[str, list[_Version]] = {}
-        for call, changes in (await _changes(client, stored)).items():
-            for path, version in (await _versions(client, call, stored[call], changes)).items():
+        for call, changes in (await _changes(cluster, stored)).items():
+            for path, version in (await _versions(cluster, call, stored[call], changes)).items():
                 history.setdefault(path, []).append(version)
         # What the project has received is the user's, who may have changed or deleted it since.
         first = self._delivered if is_project else 0
@@ -222,7 +235,7 @@ class CallFiles:
         await asyncio.to_thread(
             _arrange, to, {it: one for it, one in final.items() if it not in last}
         )
-        written = await _fetch(client, to, final, stored)
+        written = await _fetch(cluster, to, final, stored)
         incomplete = {it for it, one in last.items() if one.call.code == CALL_FILES_LOST}
         last = {it: one for it, one in last.items() if it not in incomplete}
         await asyncio.to_thread(_save_deleted, to, last, final)
@@ -252,22 +265,22 @@ def _state_of(path: Path) -> object:
     return "folder" if stat.S_ISDIR(found.st_mode) else Status.of(found)
 
 
-async def _stored(client: AsyncClient, calls: list[_Call]) -> dict[_Call, _Stored]:
+async def _stored(cluster: Cluster, calls: list[_Call]) -> dict[_Call, _Stored]:
     sets = {
         (run, one.job): one
         for run in dict.fromkeys(call.run for call in calls)
-        for one in await client._file_sets(run, "")
+        for one in await cluster.files()._file_sets(run, "")
     }
     return {
         call: _Stored(
             sets.get((call.run, call.job)),
-            await client.get_job(call.job, call.run) if call.code == CALL_FILES_ON_WORKER else None,
+            await cluster.job(call.job, call.run) if call.code == CALL_FILES_ON_WORKER else None,
         )
         for call in calls
     }
 
 
-async def _changes(client: AsyncClient, stored: dict[_Call, _Stored]) -> dict[_Call, CallChanges]:
+async def _changes(cluster: Cluster, stored: dict[_Call, _Stored]) -> dict[_Call, CallChanges]:
     """What each call has done besides writing files."""
     found = dict.fromkeys(stored, CallChanges())
     with tempfile.TemporaryDirectory(prefix="titan-") as scratch:
@@ -277,7 +290,7 @@ async def _changes(client: AsyncClient, stored: dict[_Call, _Stored]) -> dict[_C
             for file in (artifacts.files if artifacts else ())
             if file.path == CALL_CHANGES_FILE
         }
-        await client._get_outputs(dict(records.values()))
+        await cluster.files()._get_outputs(dict(records.values()))
         for call, (path, _) in records.items():
             found[call] = changes = msgspec.json.decode(path.read_bytes(), type=CallChanges)
             if not all(is_inside(to_name(one)) for one in (*changes.deleted, *changes.folders)):
@@ -286,13 +299,13 @@ async def _changes(client: AsyncClient, stored: dict[_Call, _Stored]) -> dict[_C
 
 
 async def _versions(
-    client: AsyncClient, call: _Call, stored: _Stored, changes: CallChanges
+    cluster: Cluster, call: _Call, stored: _Stored, changes: CallChanges
 ) -> dict[str, _Version]:
     found = dict.fromkeys(changes.folders, _Version(call, "folder"))
     for file in stored.artifacts.files if stored.artifacts else ():
         if file.path != CALL_CHANGES_FILE:
             found[file.path] = _Version(call, "file", file.size, file.digest)
-    for large in await client._left_listing(stored.large) if stored.large else ():
+    for large in await cluster.files()._left_listing(stored.large) if stored.large else ():
         found[large.path] = _Version(call, "file", large.size)
     above = dict.fromkeys(_folders_above(found), _Version(call, "folder"))
     return dict.fromkeys(changes.deleted, _Version(call, "deleted")) | above | found
@@ -463,20 +476,18 @@ def _is_deleted_link(local: Path, version: _Version) -> bool:
 
 
 async def _fetch(
-    client: AsyncClient, to: Path, final: dict[str, _Version], stored: dict[_Call, _Stored]
+    cluster: Cluster, to: Path, final: dict[str, _Version], stored: dict[_Call, _Stored]
 ) -> list[Path]:
     wanted: dict[_Call, set[str]] = {}
     for path, version in final.items():
         if version.kind == "file":
             wanted.setdefault(version.call, set()).add(path)
-    download, written = _Download(), list[Path]()
+    sets, written = [], list[Path]()
     for call, paths in wanted.items():
         artifacts, large = stored[call]
         if artifacts is not None:
             files = [one for one in artifacts.files if one.path in paths]
-            download.add(artifacts._replace(files=files), pattern="**", root=to)
+            sets.append(artifacts._replace(files=files))
         if large is not None and not all(final[path].digest for path in paths):
-            written += await client._download_left_files(large, to, only=paths)
-    await client._get_outputs(download.files)
-    await asyncio.to_thread(download.finish)
-    return [*written, *download.files]
+            written += await cluster.files()._download_left_files(large, to, only=paths)
+    return [*written, *await cluster.files()._save_sets(sets, to)]

@@ -15,11 +15,12 @@ from titan.common.user_log import UserLog
 from titan.ids import JobId, RunId
 from titan.limits import CALL_UPLOADS_AT_ONCE
 from titan.sdk.open_runs.edges import CallFuture, Source, error_of
+from titan.sdk.results import Results
 from titan.sdk.task.call_order import current_order
-from titan.wire.messages import RunUpdate, WatchRun, decode
+from titan.wire.messages import WatchRun
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster
     from titan.sdk.graph.node import Node
     from titan.sdk.open_runs.echo import Echo
     from titan.sdk.open_runs.files import CallFiles
@@ -42,7 +43,7 @@ class RunResults:
 
     def __init__(
         self,
-        client: AsyncClient,
+        cluster: Cluster,
         run: RunId,
         *,
         on_done: Callable[[int], None],
@@ -56,7 +57,8 @@ class RunResults:
         self._decodes = decodes
         self.pending: dict[str, Awaited] = {}
         self.submitted = 0
-        self._client = client
+        self._cluster = cluster
+        self._results = Results(cluster)
         self._on_done = on_done
         self._files = files
         self._order = current_order()
@@ -82,10 +84,10 @@ class RunResults:
         self._unconfirmed.difference_update(names)
         missed, self._missed = self._missed, set()
         if self._watching is None or self._watching.done():
-            self._watching = self._client._beside(self._watch(), name=f"results of {self.run}")
+            self._watching = self._cluster.beside(self._watch(), name=f"results of {self.run}")
         else:  # an earlier attempt of a task may have left them finished
             with self._failing():
-                await self._ask(names if self._client._attempt else missed)
+                await self._ask(names if self._cluster.attempt else missed)
 
     def stop(self) -> None:
         """Nothing is pending, and nothing will be added."""
@@ -98,19 +100,16 @@ class RunResults:
     async def _watch(self) -> None:
         with self._failing():
             while jobs := [JobId(one) for one in self.pending if one not in self._unconfirmed]:
-                waiting = self._client._waits.unrecorded(Wait(run=self.run, jobs=(jobs[-1],)))
+                waiting = self._cluster.waits.unrecorded(Wait(run=self.run, jobs=(jobs[-1],)))
                 async with waiting.lending():
                     await self._follow()
 
     async def _follow(self) -> None:
         """Ends when an old master closes the watch, and in a task when it needs its slot back."""
         request = WatchRun(run=self.run, jobs=False, finished=True)
-        is_task = bool(self._client._attempt)
-        async with contextlib.aclosing(self._client._transport.stream(lambda: request)) as pieces:
-            async for piece in pieces:
-                update = decode(piece) if isinstance(piece, bytes) else None
-                if not isinstance(update, RunUpdate):
-                    return
+        is_task = bool(self._cluster.attempt)
+        async with contextlib.aclosing(self._cluster.watch(request)) as updates:
+            async for update in updates:
                 views = _decode_results(update.results) if update.results else []
                 if not update.is_gapless:
                     await self._ask(self.pending)
@@ -125,7 +124,7 @@ class RunResults:
         wanted = [name for name in names if name in self.pending]
         self._missed.update(self._unconfirmed.intersection(wanted))
         asked = [name for name in wanted if name not in self._unconfirmed]
-        async with contextlib.aclosing(self._client._result_pages(self.run, asked)) as pages:
+        async with contextlib.aclosing(self._cluster.result_pages(self.run, asked)) as pages:
             async for page in pages:
                 await self._resolve(page)
 
@@ -133,7 +132,7 @@ class RunResults:
         if self._echo is not None:
             await self._echo.show_ended(self.run, views)
         elif self._order is None:
-            self._client._warn_of_output(self.run, views)
+            self._results.warn_of_output(self.run, views)
         large = []
         for view in views:
             if view.over and view.blob is not None and self._decodes:
@@ -155,12 +154,12 @@ class RunResults:
         inherited: BaseException | None = None
         try:
             if view.state == "COMPLETED" and self._decodes:
-                value = await self._client._value(self.run, view, call.node)
+                value = await self._results.value(self.run, view, call.node)
             elif view.state == "COMPLETED":
-                self._client._warn_of_findings(value := view)
+                self._results.warn_of_findings(value := view)
             elif (inherited := await self._parents_error(call, view)) is None:
-                failed = await self._client._failure(self.run, view, call.node)
-                error = await call.future._explain(error_of(failed), self._client)
+                failed = await self._results.failure(self.run, view, call.node)
+                error = await call.future._explain(error_of(failed), self._results)
         except Exception as problem:  # such as a result that cannot be unpickled here
             error = problem
         if self.pending.pop(view.id, None) is not None:

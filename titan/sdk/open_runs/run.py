@@ -27,8 +27,8 @@ from titan.files.quick_calls import working_directory
 from titan.ids import Digest
 from titan.limits import CALL_SNAPSHOTS_BYTES_MAX
 from titan.project.bundle import Bundle
-from titan.sdk.async_client import AsyncClient
 from titan.sdk.caller import labels_of
+from titan.sdk.cluster import Cluster
 from titan.sdk.graph.live_project import live_project
 from titan.sdk.graph.pipeline import Revise, numbered_call
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
@@ -38,6 +38,8 @@ from titan.sdk.open_runs.edges import CallFuture, Edges, NestedFuture
 from titan.sdk.open_runs.files import Sent
 from titan.sdk.open_runs.sender import Queued, Sender, Uploaded
 from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
+from titan.sdk.runtime import runtime
+from titan.sdk.sending import upload_project
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.folder import changed_project
@@ -46,7 +48,6 @@ from titan.sdk.user_code.projects import FunctionHome, bundle_here, home_in_modu
 from titan.spec.isolation import needs_provisioning
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
     from titan.sdk.sync_client import TitanClient
 
 P = ParamSpec("P")
@@ -87,7 +88,7 @@ class OpenRun:
         if labels and attempt_id(os.environ):
             raise UserError("labels: the calls would join this task's own run")
         main_guard.refuse_while_importing()
-        connect = AsyncClient if client is None else client._new_async_client
+        connect = partial(runtime().connect, client)
         self._sender = Sender(
             connect(),
             name,
@@ -211,9 +212,9 @@ class OpenRun:
         is_project = folder.resolve() == self._root
 
         async def download() -> list[Path]:
-            async with self._connect() as client:
+            async with contextlib.aclosing(self._connect()) as cluster:
                 return await self._sender.files.download(
-                    client, folder, overwrite=overwrite, is_project=is_project
+                    cluster, folder, overwrite=overwrite, is_project=is_project
                 )
 
         with ThreadPoolExecutor(1, "titan-download") as thread:  # a notebook already runs a loop
@@ -438,7 +439,7 @@ class CallProjects:
     """A small project waits in memory. A large one is uploaded at once, because its files are read only
     when the cluster turns out to lack them, and by then they could have changed."""
 
-    def __init__(self, connect: Callable[[], AsyncClient]) -> None:
+    def __init__(self, connect: Callable[[], Cluster]) -> None:
         self._connect = connect
         self._uploaded: WeakKeyDictionary[Bundle, Uploaded] = WeakKeyDictionary()
         self._postponed: WeakSet[Bundle] = WeakSet()
@@ -472,5 +473,5 @@ class CallProjects:
         return self._uploaded[bundle]
 
     async def _upload(self, layout: ProjectLayout) -> Uploaded:
-        async with self._connect() as client:
-            return Uploaded(*await client._bundle_of(layout))
+        async with contextlib.aclosing(self._connect()) as cluster:
+            return Uploaded(*await upload_project(cluster, layout))

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from titan.api.calls import KeepRunOpen
 from titan.api.runs import CancelJob, CancelRun, SubmitRun
 from titan.api.submission import addition
+from titan.api.workers import ListWorkers, WorkerView
 from titan.calls import console
 from titan.common.user_log import warn
 from titan.errors import Conflict, LimitExceeded, NotFound, TitanError
@@ -31,6 +32,7 @@ from titan.limits import (
     STAGE_JOBS_MAX,
 )
 from titan.project.bundle import Bundle
+from titan.sdk import sending
 from titan.sdk.caller import execution, owner
 from titan.sdk.open_runs.echo import Echo
 from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
@@ -43,7 +45,7 @@ from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster
     from titan.sdk.graph.node import Node
     from titan.sdk.graph.pipeline import Pipeline
 
@@ -78,7 +80,7 @@ class Sender:
 
     def __init__(
         self,
-        client: AsyncClient,
+        cluster: Cluster,
         name: str,
         *,
         labels: dict[str, str],
@@ -89,7 +91,7 @@ class Sender:
         self.is_implicit = is_implicit
         self.files = CallFiles(has_executor=not is_implicit)
         self.cancelling: deque[CallFuture[Any]] = deque()
-        self._echo = Echo(client) if is_implicit and not client._attempt else None
+        self._echo = Echo(cluster) if is_implicit and not cluster.attempt else None
         self._keeps_files = keeps_files
         self.queue: deque[Queued] = deque()
         self.wake = asyncio.Event()
@@ -99,7 +101,7 @@ class Sender:
         self.seen: set[JobId] = set()  # calls whose error the program has received
         self.has_program_succeeded: Callable[[], bool] = lambda: False
         self.run_ids: list[RunId] = []
-        self._client = client
+        self._cluster = cluster
         self._name = name
         self._labels = labels
         self._calls_max = sys.maxsize if is_implicit else calls_max
@@ -142,10 +144,10 @@ class Sender:
                 one.set_exception(BrokenExecutor("the thread that sends calls has stopped"))
 
     async def _serve(self) -> None:
-        async with self._client:
-            self._client._beside(self._maintain(), name=f"lease of {self._name}")
+        async with contextlib.aclosing(self._cluster):
+            self._cluster.beside(self._maintain(), name=f"lease of {self._name}")
             if self._echo is not None:
-                self._client._beside(self._show_output(self._echo), name=f"output of {self._name}")
+                self._cluster.beside(self._show_output(self._echo), name=f"output of {self._name}")
             has_cancelled = False
             while not (self.is_closing and not self.queue and not self._in_flight()):
                 if self.is_cancelled and not has_cancelled:
@@ -205,37 +207,40 @@ class Sender:
                     call.future.set_exception(error)
 
     async def _submit(self, batch: list[Queued]) -> None:
-        client = self._client
+        cluster = self._cluster
         projects = {
-            one: one if isinstance(one, Uploaded) else Uploaded(*await client._store_project(one))
+            one: one if isinstance(one, Uploaded) else Uploaded(*await cluster.put_project(one))
             for one in {call.project for call in batch}
         }
-        await client._store_arguments([call.graph for call in batch])
         if self._current is not None and self._current.submitted >= OPEN_RUN_JOBS_MAX:
             await self._close_run()
-        is_new = self._current is None and not client._attempt
+        is_new = self._current is None and not cluster.attempt
         if is_new:
             self._project = projects[batch[0].project]
         specs = [self._spec(one, projects[one.project]) for one in batch]
-        if self._keeps_files and await client._has_version(Since.CALL_FILES):
+        if self._keeps_files and await cluster.has_version(Since.CALL_FILES):
             specs = [
                 replace(one, call=one.call and replace(one.call, keeps_files=True)) for one in specs
             ]
         elif self._keeps_files:
             self.files.note_unknown("this cluster's upgrade is not finished")
-            client._has_warned_of_dropped = True  # that would repeat it
-        specs = list(await client._readable(specs, bundle=self._project.bundle))
+            cluster.warned.add("dropped")  # that would repeat it
         if self.is_implicit:
             specs = await self._with_console(specs)
-        if not (self._keeps_files and all(it.call and it.call.serializer for it in specs)):
-            specs = list(await client._of_program(specs, execution()))  # others go by their run
+        goes_by_run = self._keeps_files and all(it.call and it.call.serializer for it in specs)
+        graphs, program = [call.graph for call in batch], "" if goes_by_run else execution()
+        specs = list(
+            await sending.prepare(
+                cluster, graphs, specs, bundle=self._project.bundle, program=program
+            )
+        )
         is_for_caller = (
-            self.is_implicit and client._attempt and await client._has_version(Since.HANDLED_CALLS)
+            self.is_implicit and cluster.attempt and await cluster.has_version(Since.HANDLED_CALLS)
         )
         if not self.is_implicit and (order := current_order()) is not None:
-            await order.warn_of_outdated(client, [one.node.id for one in batch])
+            await order.warn_of_outdated(cluster, [one.node.id for one in batch])
         results = self._current or RunResults(
-            client,
+            cluster,
             new_run_id() if is_new else RunId(identity().run),
             on_done=self._on_done,
             files=self.files,
@@ -257,7 +262,7 @@ class Sender:
             results.withdraw(calls)
             # A notebook goes on after its run was cancelled, once the run's calls have ended.
             is_over = self.is_implicit and isinstance(error, Conflict) and not results.pending
-            if not (isinstance(error, NotFound) or is_over) or is_new or client._attempt:
+            if not (isinstance(error, NotFound) or is_over) or is_new or cluster.attempt:
                 raise
             self._current = None  # or its lease lapsed, and retention has deleted it
             await self._submit(batch)
@@ -276,20 +281,20 @@ class Sender:
     async def _add(
         self, run: RunId, specs: list[JobSpec], batch: list[Queued], *, is_for_caller: bool
     ) -> None:
-        client = self._client
+        cluster = self._cluster
         detached = [name for call in batch for name in call.graph.detached()]
         command = addition(run, specs, by=owner(), detached=detached)
-        if _may_undo(batch) and await client._has_version(Since.ORDERED_CALLS):
+        if _may_undo(batch) and await cluster.has_version(Since.ORDERED_CALLS):
             command = replace(command, follows_failure=True)
-        if is_for_caller and shared_by(client._attempt).replays:
+        if is_for_caller and shared_by(cluster.attempt).replays:
             command = replace(command, replays=True)
-        await send_with_history(client, command)
+        await send_with_history(cluster, command)
 
     async def _with_console(self, specs: list[JobSpec]) -> list[JobSpec]:
         """A mark inside a secret would hide it from the worker's masking."""
         if not (sealed := (own := console.of_process()).sealed()):
             return specs
-        is_known = await self._client._has_version(Since.CALL_CONSOLE)
+        is_known = await self._cluster.has_version(Since.CALL_CONSOLE)
         if self._echo and own.separates and (not is_known or any(one.secrets for one in specs)):
             self._echo.mixes_streams = True
         if not is_known:
@@ -306,11 +311,15 @@ class Sender:
         (spec,) = call.graph.specs()
         if call.folder and not spec.cache_ms:  # another process has another folder
             spec = replace(spec, env={**spec.env, "TITAN_FOLDER_NUMBER": str(call.folder)})
-        return spec if project == self._project else self._client._with_project(spec, *project)
+        return (
+            spec
+            if project == self._project
+            else sending.with_project(self._cluster, spec, *project)
+        )
 
     async def _start(self, run: RunId, specs: list[JobSpec]) -> None:
         """In an older cluster, the run finishes whenever its calls have, and the next call reopens it."""
-        can_stay_open = await self._client._transport.cluster_version() >= KeepRunOpen.since
+        can_stay_open = await self._cluster.version() >= KeepRunOpen.since
         command = SubmitRun(
             run=run,
             name=self._name,
@@ -321,39 +330,39 @@ class Sender:
             owner=owner(),
             open_ms=round(OPEN_RUN_LEASE_S * 1000) if can_stay_open else 0,
         )
-        await self._client._submit(command)
+        await sending.start_run(self._cluster, command)
         self._is_open, self._has_lapsed = can_stay_open, False
 
     async def _close_run(self) -> None:
-        if self._client._attempt:
+        if self._cluster.attempt:
             return
         current, self._current = self._current, None
         if current is not None and self._is_open:
             self._is_open = False
             with _logged("the run stays open until its lease ends"):
                 await self._report_handled(current.run)
-                await self._client._write(KeepRunOpen(run=current.run, open_ms=0))
+                await self._cluster.write(KeepRunOpen(run=current.run, open_ms=0))
 
     async def _report_handled(self, run: RunId) -> None:
         names = sorted(self.seen) if self.has_program_succeeded() else []
         renewal = KeepRunOpen(run=run, open_ms=round(OPEN_RUN_LEASE_S * 1000))
         for start in range(0, len(names), STAGE_JOBS_MAX):
             part = tuple(names[start : start + STAGE_JOBS_MAX])
-            await self._client._write(replace(renewal, handled=part))
+            await self._cluster.write(replace(renewal, handled=part))
 
     async def _cancel(self) -> None:
         with _logged("calls may still be running"):
             for results in list(self._runs):
-                if not self._client._attempt:
-                    await self._client._write(CancelRun(run=results.run))
+                if not self._cluster.attempt:
+                    await self._cluster.write(CancelRun(run=results.run))
                     continue
                 for name in list(results.pending):
-                    await self._client._write(CancelJob(run=results.run, job=JobId(name)))
+                    await self._cluster.write(CancelJob(run=results.run, job=JobId(name)))
 
     async def _cancel_call(self, future: CallFuture[Any]) -> None:
         if future._run and not Future.done(future):
             with _logged(f"{future.job_id} may still be running"), contextlib.suppress(Conflict):
-                await self._client._write(
+                await self._cluster.write(
                     CancelJob(run=RunId(future._run), job=JobId(future.job_id))
                 )
 
@@ -370,11 +379,12 @@ class Sender:
             with contextlib.suppress(TitanError):  # the calls report an outage
                 if (current := self._current) is not None and self._is_open:
                     renewal = KeepRunOpen(run=current.run, open_ms=round(OPEN_RUN_LEASE_S * 1000))
-                    is_open = await self._client._write(renewal)
+                    is_open = await self._cluster.write(renewal)
                     self._has_lapsed = not is_open and current is self._current
                 await self._keep_projects()
                 if self._calls_max is None and (self.queue or not self._slots):
-                    self._slots = sum(one.slots for one in await self._client.list_workers())
+                    workers = await self._cluster.read(ListWorkers(), list[WorkerView])
+                    self._slots = sum(one.slots for one in workers)
                     self.wake.set()
             await asyncio.sleep(OPEN_RUN_LEASE_S / 6)
 
@@ -383,7 +393,7 @@ class Sender:
         projects = {call.project for call in self.queue.copy()} - {self._project}
         digests = [one for each in projects if isinstance(each, Uploaded) for one in each if one]
         for start in range(0, len(digests), INDEX_PARTS_MAX):
-            await self._client._renew_leases(tuple(digests[start : start + INDEX_PARTS_MAX]))
+            await self._cluster.renew(tuple(digests[start : start + INDEX_PARTS_MAX]))
 
 
 def _with_parents(batch: list[Queued]) -> list[Queued]:

@@ -65,7 +65,8 @@ class AsyncTaskContext(TaskFacts):
     def __init__(self, client: AsyncClient, me: Identity | None = None) -> None:
         super().__init__(me or identity())
         self.client = client
-        self.steps = steps_of(client, me or identity())
+        self._cluster = client._cluster
+        self.steps = steps_of(self._cluster, me or identity())
         self._newest: ReportProgress | None = None  # waits for its turn
         self._reporting: asyncio.Task[None] | None = None
         self._trouble: TitanError | None = None  # with a report that nobody waited for
@@ -119,7 +120,7 @@ class AsyncTaskContext(TaskFacts):
             self._newest = report
             return
         await self._write(report)
-        self._reporting = self.client._beside(self._report(), name=f"progress of {self.attempt}")
+        self._reporting = self._cluster.beside(self._report(), name=f"progress of {self.attempt}")
 
     async def _report(self) -> None:
         """Send the newest report once a second, until there is none."""
@@ -224,7 +225,7 @@ class AsyncTaskContext(TaskFacts):
         """
         timeout = seconds_of(timeout)
         try:
-            waiting = await self.client._waits.begin(Wait(signal=name), timeout)
+            waiting = await self._cluster.waits.begin(Wait(signal=name), timeout)
             history = await self._history() if ack and not waiting.is_kept else None
             if history and not waiting.is_known and (earlier := history.earlier_signal(name)):
                 return _signal(msgspec.msgpack.decode(earlier, type=SignalView))
@@ -242,8 +243,8 @@ class AsyncTaskContext(TaskFacts):
         order = current_order()
         if order is None or "TITAN_HOSTS" in os.environ or order.history.is_in_child():
             return None
-        await order.load(self.client)
-        return order.history if await self.client._has_version(Since.ORDERED_CALLS) else None
+        await order.load(self._cluster)
+        return order.history if await self._cluster.has_version(Since.ORDERED_CALLS) else None
 
     async def _take(
         self, view: SignalView, waiting: Waiting, history: History | None, *, ack: bool
@@ -273,13 +274,13 @@ class AsyncTaskContext(TaskFacts):
         if not seconds >= 0:
             raise ValueError(f"the sleep duration must be 0 seconds or more, not {seconds}")
         with contextlib.suppress(TimeoutError):
-            waiting = await self.client._waits.begin(Wait(), seconds)
+            waiting = await self._cluster.waits.begin(Wait(), seconds)
             async with waiting.lending():
                 await asyncio.Event().wait()
 
     async def _next_signal(self, name: str) -> SignalView:
         query = PeekSignal(run=RunId(self.run), job=JobId(self.job), name=name)
-        views = self.client._follow(query, SignalView | None)  # type: ignore[arg-type]
+        views = self._cluster.follow(query, SignalView | None)  # type: ignore[arg-type]
         async with contextlib.aclosing(views):
             async for view in views:
                 if view is not None:
@@ -295,7 +296,7 @@ class AsyncTaskContext(TaskFacts):
         self.steps.note_output(data)
 
     async def _write(self, command: Any) -> Any:
-        return await self.client._write(command, attempt=AttemptId(self.attempt))
+        return await self._cluster.write(command, attempt=AttemptId(self.attempt))
 
 
 def _signal(view: SignalView) -> Signal:

@@ -44,18 +44,19 @@ from titan.common.user_log import warn
 from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
-from titan.project.edition import follows_contract
-from titan.sdk.default_client import default_client
+from titan.sdk.edition import behavior
+from titan.sdk.runtime import default_link
 from titan.sdk.task.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.sdk.task.history import UNDONE, History, error_chain
 from titan.sdk.task.retried_errors import ContractHistory
 from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.spec.version_gates import Since
+from titan.wire.messages import WatchRun
 
 if TYPE_CHECKING:
+    from titan.sdk.cluster import Cluster
     from titan.sdk.graph.pipeline import Pipeline
-    from titan.sdk.runs import RunsApi
 
 R = TypeVar("R")
 _REFUSALS: Final = ("step_not_replayable", "replay_diverged", "step_changed")
@@ -68,11 +69,12 @@ class CallOrder:
     An outcome is *read* once the task has asked for it and the call has ended, in either order.
     """
 
+    _history_class: type[History] = ContractHistory
+
     def __init__(self) -> None:
         self._number, self._shared = identity().number, shared_by(identity().attempt)
         self._lock = threading.RLock()
-        self._is_declared = follows_contract()  # steps say what they undo
-        self.history = ContractHistory() if self._is_declared else _older_history()
+        self.history = self._history_class()
         self._watches_exit = False
         self._flushes = 0  # under way
         self.looks: Counter[str] = Counter()  # equal ones so far: see `looks.py`
@@ -112,16 +114,17 @@ class CallOrder:
 
         A framework's adapter may record an error in a step, which undoes nothing.
         """
-        if self._is_declared:
-            error = sys.exception()
-            if not self._watches_exit and FOLDER_VARIABLE not in os.environ:
-                self._watches_exit = True
-                atexit.register(self._note_script_error)
-        else:
-            error = self._note_handling() if is_users else None
+        error = self._error_of_step(is_users)
         if not self._steps_for[1:] and not _is_among(error, self._steps_for):
             self._steps_for.append(error)
         return self._has_read_failure
+
+    def _error_of_step(self, _is_users: bool, /) -> BaseException | None:
+        """Return the error that the step's caller is handling. Steps say themselves what they undo."""
+        if not self._watches_exit and FOLDER_VARIABLE not in os.environ:
+            self._watches_exit = True
+            atexit.register(self._note_script_error)
+        return sys.exception()
 
     def _note_handling(self) -> BaseException | None:
         if (error := sys.exception()) is not None and not _is_among(error, self._handled):
@@ -191,13 +194,13 @@ class CallOrder:
         """Whether an effect in this process has to wait for `flush`."""
         return self.history.must_flush or self._has_new_failure or self._flushes > 0
 
-    async def flush(self, client: RunsApi, *, may_undo: bool = False) -> None:
+    async def flush(self, cluster: Cluster, *, may_undo: bool = False) -> None:
         """Records what the task has observed, before an effect in its own process."""
         with self._lock:
             self._flushes += 1
             follows_failure, self._has_new_failure = may_undo or self._has_new_failure, False
         try:
-            await self.history.flush(client, follows_failure=follows_failure)
+            await self.history.flush(cluster, follows_failure=follows_failure)
         finally:
             with self._lock:
                 self._flushes -= 1
@@ -324,10 +327,10 @@ class CallOrder:
             warn("repeated_call", f"call {latest} runs again, because {cause} has", once=False)
         return following
 
-    async def name_graph(self, client: RunsApi, graph: Pipeline) -> None:
+    async def name_graph(self, cluster: Cluster, graph: Pipeline) -> None:
         """The same for the calls of a graph, which count from now and not from when they were added."""
         self._shared.repeats_after = self._shared.direct_call or self._shared.repeats_after
-        earlier = await self._await_replaced(client)
+        earlier = await self._await_replaced(cluster)
         names: dict[str, str] = {}
         for node in graph:
             is_independent = node.task.task_options.get("after") == []
@@ -338,12 +341,12 @@ class CallOrder:
         if earlier.has_futures:
             graph.rename(names)
 
-    async def load(self, client: RunsApi) -> EarlierCalls:
+    async def load(self, cluster: Cluster) -> EarlierCalls:
         """Reads what earlier attempts have left, once."""
         if (loaded := self._earlier) is not None:
             return loaded
-        found = await read_earlier(client)
-        await self.history.prepare(client, found)
+        found = await read_earlier(cluster)
+        await self.history.prepare(cluster, found)
         with self._lock:
             if self._earlier is None:
                 self.history.load(found)
@@ -379,9 +382,9 @@ class CallOrder:
                 self._none_live_before = oldest
             return found
 
-    async def _await_replaced(self, client: RunsApi) -> EarlierCalls:
+    async def _await_replaced(self, cluster: Cluster) -> EarlierCalls:
         """Returns the earlier calls, as they have ended."""
-        earlier, run = await self.load(client), RunId(identity().run)
+        earlier, run = await self.load(cluster), RunId(identity().run)
         if not (jobs := self._replaced()):
             return earlier
         warn(
@@ -391,8 +394,8 @@ class CallOrder:
         )
         deadline = asyncio.get_running_loop().time() + REPLACED_CALLS_WAIT_S
         for job in map(JobId, reversed(jobs)):
-            await _await_end(client, run, job, deadline=deadline)
-        ended = (await read_earlier(client)).calls
+            await _await_end(cluster, run, job, deadline=deadline)
+        ended = (await read_earlier(cluster)).calls
         with self._lock:
             for job in map(JobId, jobs):
                 self._live.pop(job, None)
@@ -411,11 +414,11 @@ class CallOrder:
             is_behind_code = is_behind_direct or (step not in ("", *earlier.replayed_steps))
             return self._number if is_behind_code and earlier.has_futures else self._newest
 
-    async def warn_of_outdated(self, client: RunsApi, jobs: Iterable[str]) -> None:
+    async def warn_of_outdated(self, cluster: Cluster, jobs: Iterable[str]) -> None:
         """Of calls that `namer` has left as they are."""
         if self._number == 1 or self._has_warned:
             return
-        earlier = await self.load(client)
+        earlier = await self.load(cluster)
         newest = 0 if earlier.has_futures else self._newest_read(earlier)
         for job in jobs:
             known = earlier.calls.get(JobId(job))
@@ -431,12 +434,6 @@ class CallOrder:
                 return
 
 
-def _older_history() -> History:
-    from titan.compat.steps.history import OlderHistory
-
-    return OlderHistory()
-
-
 def moved(recorded: R) -> R:
     """Return a recorded value with this attempt's folders in place of earlier ones."""
     return order.history.move(recorded) if (order := current_order()) else recorded
@@ -446,19 +443,19 @@ def _is_among(error: BaseException | None, errors: Iterable[BaseException | None
     return any(one is error for one in errors)
 
 
-async def _record(cleanup: RecordStep, client: RunsApi) -> None:
-    if (await read_earlier(client)).has_futures:
-        await client._write(cleanup, attempt=AttemptId(identity().attempt))
+async def _record(cleanup: RecordStep, cluster: Cluster) -> None:
+    if (await read_earlier(cluster)).has_futures:
+        await cluster.write(cleanup, attempt=AttemptId(identity().attempt))
 
 
-async def _await_end(client: RunsApi, run: RunId, job: JobId, *, deadline: float) -> None:
-    updates = client._watch_run(run, jobs=True, only=(job,))
-    waiting = client._waits.unrecorded(Wait(run=run, jobs=(job,)))
+async def _await_end(cluster: Cluster, run: RunId, job: JobId, *, deadline: float) -> None:
+    updates = cluster.changes(WatchRun(run=run, jobs=True, only=(job,)))
+    waiting = cluster.waits.unrecorded(Wait(run=run, jobs=(job,)))
     limit = asyncio.timeout_at(deadline)
     try:
         async with waiting.lending(), limit, contextlib.aclosing(updates):
-            async for change, _ in updates:
-                if any(one.id == job and one.ended_ms for one in change.jobs):
+            async for _, jobs, _ in updates:
+                if any(one.id == job and one.ended_ms for one in jobs):
                     break
     except TimeoutError:
         if not limit.expired():
@@ -522,27 +519,27 @@ def prepare_attempt() -> str:
     return ""
 
 
-def _blocking(work: Callable[[RunsApi], Coroutine[Any, Any, R]]) -> R:
-    client = default_client(os.getpid())
-    return client._call(work(client._there()))
+def _blocking(work: Callable[[Cluster], Coroutine[Any, Any, R]]) -> R:
+    link = default_link()
+    return link.call(work(link.cluster))
 
 
-async def send_with_history(client: RunsApi, command: AddJobs) -> None:
+async def send_with_history(cluster: Cluster, command: AddJobs) -> None:
     """Adds the jobs of a task."""
     order = current_order()
     sent = {} if order is None else order.history.due()
-    has_history = sent and await client._has_version(Since.ORDERED_CALLS)
-    await client._write(replace(command, history=sent) if has_history else command)
+    has_history = sent and await cluster.has_version(Since.ORDERED_CALLS)
+    await cluster.write(replace(command, history=sent) if has_history else command)
     if order is not None:
         order.history.confirm(sent)
 
 
-async def read_earlier(client: RunsApi) -> EarlierCalls:
+async def read_earlier(cluster: Cluster) -> EarlierCalls:
     """The calls of this task so far."""
     me = identity()
-    if not await client._has_version(GetEarlierCalls.since):
+    if not await cluster.has_version(GetEarlierCalls.since):
         return EarlierCalls(first_attempt=me.number)
-    return await client._read(GetEarlierCalls(run=RunId(me.run), job=JobId(me.job)), EarlierCalls)
+    return await cluster.read(GetEarlierCalls(run=RunId(me.run), job=JobId(me.job)), EarlierCalls)
 
 
 def current_order() -> CallOrder | None:
@@ -554,11 +551,15 @@ def current_order() -> CallOrder | None:
 _current: dict[int, CallOrder] = {}
 
 
+def _new_order() -> CallOrder:
+    return behavior().order_class(CallOrder)()
+
+
 def _of(attempt: int) -> CallOrder:
     if (call := OVERLAPPING.get()) is not None:
-        return call.own(CallOrder, CallOrder)
+        return call.own(CallOrder, _new_order)
     if (order := _current.get(attempt)) is None:
-        order = _current.setdefault(attempt, CallOrder())  # atomic: threads must get the same one
+        order = _current.setdefault(attempt, _new_order())  # atomic: threads must get the same one
         for other in _current.keys() - {attempt}:
             _current.pop(other, None)
     return order

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.common.singletons import OVERLAPPING, OverlappingCall, attempt_variables, per_attempt
 from titan.errors import UserError
+from titan.sdk.runtime import runtime
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext
@@ -127,28 +128,6 @@ class TaskFacts:
         shared_by(self.attempt).suspend_after_s = seconds
         MAY_SUSPEND.set(self.attempt)
 
-    def _note_if_refusal(self, error: BaseException) -> bool:
-        """For an adapter, whose call ends with the error."""
-        from titan.sdk.task.call_order import note_if_refusal
-
-        return note_if_refusal(error)
-
-    def _find_parts_with(self, find: Callable[[], str]) -> None:
-        """For an adapter: `find` names the running part of its step, such as a node."""
-        shared_by(self.attempt).find_part = find
-
-    def _moved(self, recorded: Any) -> Any:
-        """For an adapter: the value with this attempt's folders in place of earlier ones."""
-        from titan.sdk.task.call_order import moved
-
-        return moved(recorded)
-
-    def _digest_of_inputs(self, *args: Any) -> str:
-        """For an adapter's keys."""
-        from titan.sdk.task.steps import digest_of_inputs
-
-        return digest_of_inputs(args, job=f"{self.run}/{self.job}")
-
     @property
     def run_date(self) -> datetime.date:
         """The date that the run is for. Raises `UserError` if it has none."""
@@ -196,9 +175,7 @@ def current() -> TaskContext:
 
 @per_attempt
 def _context(me: Identity, pid: int) -> TaskContext:  # noqa: ARG001 - a fork is another process
-    from titan.sdk.sync_client import TaskContext
-
-    return TaskContext(me)
+    return runtime().context(me)
 
 
 def attempt_id(environment: Mapping[str, str]) -> int:

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Container, Sequence
 from typing import TYPE_CHECKING
 
-from titan.sdk.default_client import default_client
+from titan.sdk.runtime import default_link
 
 if TYPE_CHECKING:
     from titan.api.jobs import ResultView
@@ -17,8 +16,8 @@ def fetch_inputs(run: str, jobs: Sequence[str], *, large: Container[int]) -> lis
 
     Raises `LookupError` if one of the jobs has no result, and the client's errors.
     """
-    client = default_client(os.getpid())
-    views = client._call(client._there()._all_results(run, jobs))
+    link = default_link()
+    views = link.call(link.cluster.result_views(run, jobs))
     for place, view in enumerate(views):
         if place not in large and (view.state != "COMPLETED" or view.blob is not None):
             raise LookupError(f"{view.id}, whose result is an argument, is {view.state}")

@@ -46,7 +46,7 @@ from titan.spec.file_names import readable
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.sdk.runs import RunsApi
+    from titan.sdk.cluster import Cluster
     from titan.sdk.task.steps import Doing
 
 _ERROR: Final = "e "
@@ -136,7 +136,7 @@ class History:
         if earlier.has_checkpoint:
             self._lost_signals = "resumes from a checkpoint"
 
-    async def prepare(self, client: RunsApi, earlier: EarlierCalls) -> None:
+    async def prepare(self, cluster: Cluster, earlier: EarlierCalls) -> None:
         """Read from the cluster what `load` needs besides `earlier`."""
 
     def _apply_edition(self, earlier: EarlierCalls) -> None:
@@ -450,16 +450,16 @@ class History:
         """Whether an effect in this process has to wait for `flush`."""
         return self._must_flush
 
-    async def flush(self, client: RunsApi, *, follows_failure: bool = False) -> None:
+    async def flush(self, cluster: Cluster, *, follows_failure: bool = False) -> None:
         """Records the observations that an effect is about to follow."""
         async with self._flushing.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
             if self._must_flush or follows_failure:
                 sent = self.due()
-                if await client._has_version(Since.ORDERED_CALLS):
+                if await cluster.has_version(Since.ORDERED_CALLS):
                     alone = RecordStep(
                         key="", name="", work="", history=sent, follows_failure=follows_failure
                     )
-                    await client._write(alone, attempt=AttemptId(self._attempt))
+                    await cluster.write(alone, attempt=AttemptId(self._attempt))
                 self.confirm(sent)
 
     def reach_step(self, key: str) -> None:

@@ -7,7 +7,6 @@ generator, and any problem ends the sending, not the call.
 from __future__ import annotations
 
 import hashlib
-import io
 import os
 import threading
 from collections import deque
@@ -91,10 +90,10 @@ class ItemSender:
 
     async def _emit(self, task: AsyncTaskContext, items: list[tuple[bytes, bytes]]) -> None:
         if not self._has_sent:
-            await task.client._need_version(EmitItems.since, what="streaming")
+            await task._cluster.need_version(EmitItems.since, what="streaming")
         self._has_sent = True
         data, each = msgspec.msgpack.encode([one for one, _ in items]), [one for _, one in items]
-        is_noted = any(each) and await task.client._has_version(Since.VALUE_NOTES)
+        is_noted = any(each) and await task._cluster.has_version(Since.VALUE_NOTES)
         notes = sealed(each) if is_noted else b""
         self._inline_bytes += len(notes)
         if variable := (await task.steps.secrets()).found_in(data):
@@ -104,5 +103,5 @@ class ItemSender:
             batch = ItemBatch(data, notes=notes)
         else:
             batch = ItemBatch(blob=Digest(hashlib.sha256(data).hexdigest()), notes=notes)
-            await task.client._put(batch.blob, len(data), lambda: io.BytesIO(data))
+            await task._cluster.put({batch.blob: data})
         await task._write(EmitItems(batch=batch))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import io
 from typing import TYPE_CHECKING
 
 from titan.errors import TitanError
@@ -27,5 +26,5 @@ async def _store(task: AsyncTaskContext, data: bytes) -> str:
     if (await task.steps.secrets()).found_in(data):
         return ""
     digest = Digest(hashlib.sha256(data).hexdigest())
-    await task.client._put(digest, len(data), lambda: io.BytesIO(data))
+    await task._cluster.put({digest: data})
     return digest

@@ -13,7 +13,7 @@ import math
 import sys
 import time
 from itertools import islice
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from titan.api.waits import CountReturns, LendSlot, RecallSlot, SuspendAttempt, Wait
 from titan.common.backoff import Backoff
@@ -32,8 +32,7 @@ from titan.sdk.task.foreground import is_foreground
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.sdk.runs import RunsApi
-    from titan.sdk.session import ClientCore
+    from titan.sdk.cluster import Cluster
     from titan.sdk.task.waiting import Waiting
 
 _BUSY: Final = 0.2  # of a core: a process whose other threads use more is working, not waiting
@@ -43,16 +42,16 @@ _log = logging.getLogger(__name__)
 class Lender:
     """The waits of one client in one attempt."""
 
-    def __init__(self, client: ClientCore, attempt: AttemptId) -> None:
+    def __init__(self, cluster: Cluster, attempt: AttemptId) -> None:
         self.attempt = attempt
-        self._client = client
+        self._cluster = cluster
         self._shared = shared_by(attempt)
         self._waits: dict[Waiting, None] = {}
         self._task: asyncio.Task[None] | None = None
         self._turn = asyncio.Lock()  # a recall must not overtake a loan that is on its way
         self._is_lent = False
         self._stays = False  # it is never suspended
-        self._version = 0  # of the cluster, when last asked
+        self._finds_deadlocks = False  # the cluster, when last asked
 
     def begin(self, waiting: Waiting) -> None:
         """One more wait."""
@@ -76,16 +75,16 @@ class Lender:
 
     def _start(self) -> None:
         if self._task is None and self._waits:
-            self._task = self._client._beside(self._lend(), name=f"loan of {self.attempt}")
+            self._task = self._cluster.beside(self._lend(), name=f"loan of {self.attempt}")
 
     async def _recall(self) -> None:
         with contextlib.suppress(Conflict):  # superseded: its next write says so
-            await self._returned(await self._client._write(RecallSlot(), attempt=self.attempt))
+            await self._returned(await self._cluster.write(RecallSlot(), attempt=self.attempt))
         self._is_lent = False
 
     async def _returned(self, times: int) -> None:
         """Until the attempt has had its slot back so often, or has ended."""
-        counts = self._client._follow(CountReturns(attempt=self.attempt), int | None)  # type: ignore[arg-type]
+        counts = self._cluster.follow(CountReturns(attempt=self.attempt), int | None)  # type: ignore[arg-type]
         async with contextlib.aclosing(counts):
             async for count in counts:
                 if count is None or count >= times:
@@ -109,21 +108,21 @@ class Lender:
     async def _may_lend(self) -> bool:
         """Asked first: a write that masters cannot read yet would be repeated until its deadline."""
         query = CountReturns(attempt=self.attempt)
-        return await self._client._read(query, int | None) is not None  # type: ignore[arg-type]
+        return await self._cluster.read(query, int | None) is not None  # type: ignore[arg-type]
 
     async def _lend_once(self) -> None:
         """Until another part of the task has taken the slot back."""
         await self._suspend_if_due()
-        if self._version < Since.DEADLOCKS and self._is_endless():
-            self._version = await self._client._transport.greeted_version()
+        if not self._finds_deadlocks and self._is_endless():
+            self._finds_deadlocks = await self._cluster.has_version(Since.DEADLOCKS)
         async with self._turn:
             if not self._waits:
                 return None
             was_lent, self._is_lent = self._is_lent, True  # also when the answer is lost
             try:
-                is_endless = self._version >= Since.DEADLOCKS and self._is_endless()
+                is_endless = self._finds_deadlocks and self._is_endless()
                 command = LendSlot(waits=self._told(), is_endless=is_endless)
-                times = await self._client._write(command, attempt=self.attempt)
+                times = await self._cluster.write(command, attempt=self.attempt)
             except TitanError as error:
                 self._is_lent = was_lent or isinstance(error, UnknownOutcome)
                 raise
@@ -157,8 +156,8 @@ class Lender:
         from titan.sdk.task.call_order import read_earlier
 
         name = self._shared.repeats_after
-        client = cast("RunsApi", self._client)
-        if self._shared.has_raced and not self._stays and (await read_earlier(client)).has_futures:
+        cluster = self._cluster
+        if self._shared.has_raced and not self._stays and (await read_earlier(cluster)).has_futures:
             self._stays = True
             warn(
                 "not_suspended",
@@ -166,7 +165,7 @@ class Lender:
                 "as_completed, which may give other answers when it resumes",
                 once=False,
             )
-        if name and not self._stays and (await read_earlier(client)).has_futures:
+        if name and not self._stays and (await read_earlier(cluster)).has_futures:
             self._stays = True
             warn(
                 "not_suspended",
@@ -182,7 +181,7 @@ class Lender:
 
         if (order := current_order()) is not None:
             order.history.commit()
-            await order.history.flush(cast("RunsApi", self._client))
+            await order.history.flush(self._cluster)
 
     async def _suspend_if_due(self) -> None:
         """Only when these waits are all that the task does: a step under way would be paid for twice."""
@@ -201,7 +200,7 @@ class Lender:
             _flush()
             await self._record_observations()
             command = SuspendAttempt(waits=self._told(), within_ms=within_ms)
-            if await self._client._write(command, attempt=self.attempt):
+            if await self._cluster.write(command, attempt=self.attempt):
                 await (
                     asyncio.Event().wait()
                 )  # with the turn, so that no wait ends before the process

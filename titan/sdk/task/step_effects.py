@@ -1,4 +1,4 @@
-"""The effects that editions 1 and 2 infer for a step. `titan.compat.steps.effects` observes them."""
+"""The effects that editions 1 and 2 infer for a step. Their records name this module."""
 
 from __future__ import annotations
 

@@ -33,7 +33,6 @@ from collections.abc import (
     Sequence,
 )
 from contextvars import ContextVar
-from io import BytesIO
 from itertools import islice
 from pathlib import Path
 from types import CodeType, FunctionType
@@ -62,7 +61,7 @@ from titan.limits import (
     STEP_PREVIEW_BYTES_MAX,
     STEPS_BYTES_PER_JOB_MAX,
 )
-from titan.project.edition import follows_contract
+from titan.sdk.edition import behavior
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
@@ -86,7 +85,7 @@ from titan.spec.secrets import values_in
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.cluster import Cluster
     from titan.sdk.task.context import Identity
 
 _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part of", default=None)
@@ -275,7 +274,9 @@ def spend_with_step(units: Mapping[str, int]) -> None:
 
 def digest_of_inputs(args: Sequence[Any], *, job: str) -> str:
     """Compares them as the arguments of a step."""
-    objects = StepInputs(_by_key, args, {}, job=job, is_agent=follows_contract()).digest
+    objects = StepInputs(
+        _by_key, args, {}, job=job, is_agent=behavior().compares_agent_inputs
+    ).digest
     return digest(objects, *map(of_data, to_labels()(args))).hex()
 
 
@@ -283,9 +284,9 @@ class Steps:
     """The steps of one task."""
 
     def __init__(
-        self, client: AsyncClient, me: Identity, *, asked: Counter[str] | None = None
+        self, cluster: Cluster, me: Identity, *, asked: Counter[str] | None = None
     ) -> None:
-        self._client = client
+        self._cluster = cluster
         self._me = me
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
         self._asked: Counter[str] = Counter() if asked is None else asked
@@ -385,7 +386,7 @@ class Steps:
     async def recall(self, doing: Doing) -> Doing:
         """Give the step the value that an earlier attempt has left, if any. Raises as `begin`."""
         if doing.has_begun and doing.order is not None:
-            await doing.order.flush(self._client)
+            await doing.order.flush(self._cluster)
             return doing
         recorded, doing.steps = await self._all(), self
         known = recorded.get(doing.key) or recorded.get(doing.old_key)
@@ -396,7 +397,7 @@ class Steps:
         if known is None:
             if name_of(doing.work) != WAIT_WORK:
                 if self._previews is None:
-                    self._previews = await self._client._has_version(Since.STEP_PREVIEWS)
+                    self._previews = await self._cluster.has_version(Since.STEP_PREVIEWS)
                 self._preview_input(doing, await self.secrets())
                 self._has_begun = True
             if doing.files:
@@ -444,13 +445,11 @@ class Steps:
 
     async def _files_of(self, key: str) -> WithFiles:
         step = (await self._all())[key]
-        record: WithFiles = pickles.load_result(
-            step.value or await self._client._fetched(step.blob)
-        )
+        record: WithFiles = pickles.load_result(step.value or await self._cluster.fetch(step.blob))
         return record
 
     async def _follow_history(self, doing: Doing, order: CallOrder, *, is_known: bool) -> None:
-        await order.load(self._client)
+        await order.load(self._cluster)
         order.history.note_places()
         if doing.place is not None:
             doing.secrets = secrets = None if is_known else await self.secrets()
@@ -462,7 +461,7 @@ class Steps:
                 doing.earlier = pickle.loads(data) if data else Effects()  # noqa: S301 - its own
                 raise
         if not is_known:
-            await order.flush(self._client)
+            await order.flush(self._cluster)
 
     def _explain_miss(self, doing: Doing) -> None:
         """An earlier attempt may have a step of this name and arguments that nothing has claimed."""
@@ -530,13 +529,13 @@ class Steps:
                 step = await self._record_of(doing, value)
                 if others:
                     both = CommitEffects(effects=(step, *others))
-                    first, *_ = await self._client._write(both, attempt=attempt)
+                    first, *_ = await self._cluster.write(both, attempt=attempt)
                 else:
-                    first = await self._client._write(step, attempt=attempt)
+                    first = await self._cluster.write(step, attempt=attempt)
             except UserError as error:
                 doing.fail(error)
                 for cost in costs:  # the work was done, although it is refused
-                    await self._client._write(cost, attempt=attempt)
+                    await self._cluster.write(cost, attempt=attempt)
                 raise
             if first is None:
                 await self._confirm(doing, step)
@@ -568,9 +567,9 @@ class Steps:
             self._inline_bytes += len(data)
         else:
             blob = Digest(hashlib.sha256(data).hexdigest())
-            await self._client._put(blob, len(data), lambda: BytesIO(data))
+            await self._cluster.put({blob: data})
         history = {}
-        if doing.order is not None and await self._client._has_version(Since.ORDERED_CALLS):
+        if doing.order is not None and await self._cluster.has_version(Since.ORDERED_CALLS):
             history = doing.order.history.with_step(doing.key, name, place=doing.place or b"")
             history |= doing.order.history.turns.times_of(doing.turn_key)
             if paths and doing.is_in_node:
@@ -590,7 +589,7 @@ class Steps:
             input=doing.input or "",
             result="" if doing.input is None else preview_of_value(shown, mask=secrets.masked),
             follows_failure=doing.follows_failure
-            and await self._client._has_version(Since.ORDERED_CALLS),
+            and await self._cluster.has_version(Since.ORDERED_CALLS),
         )
 
     async def secrets(self) -> OwnSecrets:
@@ -607,14 +606,14 @@ class Steps:
     async def _job_spec(self) -> JobSpec:
         if self._spec is None:
             query = GetJobSpec(run=RunId(self._me.run), job=JobId(self._me.job))
-            self._spec = await self._client._read(query, JobSpec)
+            self._spec = await self._cluster.read(query, JobSpec)
         return self._spec
 
     async def _all(self) -> dict[str, StepValue]:
         if self._known is None:
             found: dict[str, StepValue] = {}
             query = GetStepValues(run=RunId(self._me.run), job=JobId(self._me.job))
-            while page := await self._client._read(query, list[StepValue]):
+            while page := await self._cluster.read(query, list[StepValue]):
                 found.update((step.key, step) for step in page)
                 query = msgspec.structs.replace(query, after=page[-1].key)
             if self._known is None:  # another step may have asked meanwhile
@@ -630,19 +629,15 @@ class Steps:
     async def _loaded(
         self, doing: Doing, value: bytes, blob: str
     ) -> tuple[Any, Effects | WithFiles]:
-        found = _decoded(await self._client._fetched(Digest(blob)) if blob else value, doing)
+        found = _decoded(await self._cluster.fetch(Digest(blob)) if blob else value, doing)
         if isinstance(found, Effects | WithFiles):
             return moved(_decoded(found.result, doing)), found
         return moved(found), Effects()
 
 
-def steps_of(client: AsyncClient, me: Identity) -> Steps:
+def steps_of(cluster: Cluster, me: Identity) -> Steps:
     """Return the steps of a task, with the rules of this program's edition."""
-    if follows_contract():
-        return Steps(client, me)
-    from titan.compat.steps.steps import OlderSteps
-
-    return OlderSteps(client, me)
+    return behavior().steps_class(Steps)(cluster, me)
 
 
 def _pass_files_up(doing: Doing, paths: Iterable[str]) -> None:

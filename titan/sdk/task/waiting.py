@@ -13,7 +13,7 @@ import math
 import os
 import time
 from collections.abc import AsyncIterator, Callable
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -32,8 +32,7 @@ from titan.sdk.transport.thread_loop import BLOCKS_MAIN
 
 if TYPE_CHECKING:
     from titan.api.effects import Effect
-    from titan.sdk.async_client import AsyncClient
-    from titan.sdk.session import ClientCore
+    from titan.sdk.cluster import Cluster
     from titan.sdk.task.steps import Doing, Steps
 
 _LENDS: Final = "TITAN_LEND"  # 1 from workers that can; a job that keeps its slot declares 0
@@ -150,22 +149,22 @@ def wait() -> Any:
 class Waits:
     """The waits of a client. A function's process is one attempt after the other."""
 
-    def __init__(self, client: ClientCore) -> None:
-        self._client = client
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
         self._lender: Lender | None = None
         self._steps: Steps | None = None
 
     def released_lock(self, claim: str) -> None:
         """Undo `Waiting.got_lock`."""
-        if self._lender is not None and self._lender.attempt == self._client._attempt:
+        if self._lender is not None and self._lender.attempt == self._cluster.attempt:
             shared_by(self._lender.attempt).background_locks.discard(claim)
 
     def _own_lender(self) -> Lender | None:
-        attempt = self._client._attempt
+        attempt = self._cluster.attempt
         if not attempt or os.environ.get(_LENDS) != "1":
             return None
         if self._lender is None or self._lender.attempt != attempt:
-            self._lender, self._steps = Lender(self._client, attempt), None
+            self._lender, self._steps = Lender(self._cluster, attempt), None
         return self._lender
 
     def unrecorded(self, what: Wait) -> Waiting:
@@ -176,13 +175,13 @@ class Waits:
 
     async def begin(self, what: Wait, timeout_s: float | None = None) -> Waiting:
         """Raises `TimeoutError` when the same wait of an earlier attempt has."""
-        attempt, lender = self._client._attempt, self._own_lender()
+        attempt, lender = self._cluster.attempt, self._own_lender()
         waiting = Waiting(what, timeout_s, lender)
         if lender is not None and shared_by(attempt).suspend_after_s < math.inf and not what.lock:
             from titan.sdk.task.steps import Steps
 
             self._steps = self._steps or Steps(
-                cast("AsyncClient", self._client), identity(), asked=shared_by(attempt).waited
+                self._cluster, identity(), asked=shared_by(attempt).waited
             )
             under_way = shared_by(attempt).doing
             under_way.add(waiting)  # suspended now, the job would not be resumed for this wait
@@ -194,6 +193,6 @@ class Waits:
             from titan.sdk.task.call_order import current_order
 
             if (order := current_order()) is not None:
-                await order.load(cast("AsyncClient", self._client))
+                await order.load(self._cluster)
                 waiting.note_timeout = order.history.begin_wait(f"{what.run} {what}")
         return waiting

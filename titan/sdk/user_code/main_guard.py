@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from typing import Final
 
 from titan.calls.variables import IMPORTING
 from titan.common.singletons import attempt_variables
 from titan.errors import UserError
-from titan.project.edition import follows_contract
 
 _HINT: Final = 'move the submitting code under `if __name__ == "__main__":`'
 
@@ -20,11 +18,3 @@ def refuse_while_importing() -> None:
             f"{module} submits work while a worker imports it for one of its functions",
             hint=_HINT,
         )
-
-
-def check(script: Path) -> None:
-    """In editions 1 and 2, refuse such a script before it submits anything. Raises `UserError`."""
-    if not follows_contract():
-        from titan.compat.calls import entry
-
-        entry.check_guard(script)

@@ -20,7 +20,7 @@ from typing import Any, Final, NamedTuple
 
 from titan.calls.variables import SCRIPT_MODULE
 from titan.errors import UserError
-from titan.project.edition import follows_contract
+from titan.sdk.edition import behavior
 from titan.sdk.user_code.callables import Nameless
 from titan.spec.call_marks import BY_VALUE
 
@@ -61,11 +61,8 @@ def home_by_name(function: Callable[..., Any]) -> FunctionHome:
     for part in function.__qualname__.split("."):
         found = getattr(found, part, None)
     if found is not None and not _is_same(_without_task(found), _without_task(function)):
-        if not follows_contract():
-            from titan.compat.calls import entry
-
-            if name := entry.assigned_name(function):
-                return _home_in(function.__module__, name)
+        if name := behavior().other_name(function):
+            return _home_in(function.__module__, name)
         raise UserError(
             f"workers would import other code by the name {home.name}",
             hint=f"put @task and other decorators above its only definition, or {_SEND_CODE}",

@@ -1,4 +1,4 @@
-"""The stored form of a change to a file in editions 1 and 2. `titan.compat.steps` writes it."""
+"""The stored form of a change to a file in editions 1 and 2. Their records name this module."""
 
 from __future__ import annotations
 

@@ -1,0 +1,145 @@
+"""The sending stage of a call: upload what it needs, fit its job to the cluster, and start a run.
+
+Graphs (`calls.py`), open runs (`open_runs/sender.py`) and detached calls (`futures/detached.py`) share it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from titan.api.runs import StageJobs, SubmitRun
+from titan.api.submission import split
+from titan.errors import Conflict, NotFound
+from titan.ids import Digest
+from titan.limits import LIST_PAGE_MAX, PROJECT_PACK_TRIES_MAX, STAGES_IN_FLIGHT_MAX
+from titan.sdk.cluster import Cluster
+from titan.sdk.results import has_notes
+from titan.sdk.task.folder import changed_project
+from titan.sdk.user_code import main_guard
+from titan.sdk.user_code.projects import bundle_here
+from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
+
+if TYPE_CHECKING:
+    from titan.sdk.graph.pipeline import Pipeline
+    from titan.sdk.graph.project_layout import ProjectLayout
+
+
+async def upload_project(cluster: Cluster, layout: ProjectLayout | None) -> tuple[Digest, Digest]:
+    """Upload the project. Returns the digests of its files and their times, "" without one."""
+    if layout is None:
+        return Digest(""), Digest("")
+    if here := bundle_here(layout.root):
+        own = await asyncio.to_thread(changed_project)
+        return (Digest(here), Digest("")) if own is None else await cluster.put_project(own)
+    from titan.sdk.graph.live_project import live_project
+
+    project = live_project(layout, split=await cluster.has_version(Since.SPLIT_BUNDLES))
+    tries_left = PROJECT_PACK_TRIES_MAX
+    while True:
+        bundle = project.unchanged()
+        if bundle is None:
+            bundle = await asyncio.to_thread(project.now)
+        try:
+            return await cluster.put_project(bundle)
+        except Conflict as error:  # a part that is read only if the cluster lacks it
+            tries_left -= 1
+            if error.reason != "file_changed" or not tries_left:
+                raise
+            await asyncio.to_thread(project.discard)
+
+
+def with_project(cluster: Cluster, spec: JobSpec, bundle: Digest, times: Digest) -> JobSpec:
+    """For a job whose project is not that of its run."""
+    times = Digest("") if cluster.attempt else times
+    return replace(spec, bundle=bundle, bundle_times=times)
+
+
+async def prepare(
+    cluster: Cluster,
+    graphs: Sequence[Pipeline],
+    specs: Sequence[JobSpec],
+    *,
+    bundle: Digest,
+    program: str,
+) -> tuple[JobSpec, ...]:
+    """Upload the large arguments of the graphs, and return their jobs as this cluster takes them.
+
+    `program` keeps a program that runs again from finding what its earlier calls did to modules.
+    """
+    await cluster.put({key: data for one in graphs for key, data in one.blobs().items()})
+    stored = tuple(dict.fromkeys(digest for one in graphs for digest in one.references()))
+    for start in range(0, len(stored), LIST_PAGE_MAX):
+        if gone := await cluster.renew(stored[start : start + LIST_PAGE_MAX]):
+            raise NotFound(
+                f"the value {gone[0][:12]} from client.put is not in this cluster",
+                hint="a value that no run uses expires; put it again",
+            )
+    readable = await _readable(cluster, specs, bundle=bundle)
+    if not program or not await cluster.has_version(Since.CALL_PROGRAM):
+        return readable
+    return tuple([replace(one, program=program) if one.call else one for one in readable])
+
+
+async def _readable(
+    cluster: Cluster, specs: Sequence[JobSpec], *, bundle: Digest
+) -> tuple[JobSpec, ...]:
+    """The calls as the cluster can store them: before version 8, without notes and cache keys.
+
+    `bundle`: the project of those that name none.
+    """
+    calls = [one.call for one in specs if one.call is not None]
+    is_new = any(one.key or one.alias or one.returns_plain for one in calls)
+    has_keys = not is_new or await cluster.has_version(Since.CALL_CACHE)
+    if (all(one.serializer for one in calls) or await has_notes(cluster)) and has_keys:
+        return tuple(_with_project_in_alias(one, bundle) for one in specs)
+    older: dict[str, Any] = {"notes": b"", "key": (), "alias": (), "returns_plain": False}
+    return tuple(replace(one, call=one.call and replace(one.call, **older)) for one in specs)
+
+
+def _with_project_in_alias(spec: JobSpec, bundle: Digest) -> JobSpec:
+    """An alias tells what the source says, so it does not hold once the job is given other code."""
+    if spec.call is None or not spec.call.alias:
+        return spec
+    alias = ((spec.bundle or bundle).encode(), *spec.call.alias)
+    return replace(spec, call=replace(spec.call, alias=alias))
+
+
+async def start_run(
+    cluster: Cluster, command: SubmitRun, *, needs: tuple[Digest, ...] = ()
+) -> None:
+    """Send it, in parts when it is large. The run's id must be new."""
+    main_guard.refuse_while_importing()
+    if command.date:
+        await cluster.need_version(Since.RUN_DATES, what="a run for a date")
+    submission = split(command)
+    if submission.final.stage:
+        await cluster.need_version(Since.OWN_STAGES, what="an idempotency key for so many jobs")
+    try:
+        await _stage(cluster, submission.stages)
+        await cluster.write(submission.final, needs=needs)
+    except Conflict as error:
+        if error.reason != "run_exists":  # only this call knows the id: an earlier try made it
+            raise
+
+
+async def _stage(cluster: Cluster, stages: tuple[StageJobs, ...]) -> None:
+    """Send the parts in order; a part goes out when the one `STAGES_IN_FLIGHT_MAX` before it is in."""
+    under_way: deque[asyncio.Task[object]] = deque()
+    try:
+        for stage in stages:
+            if len(under_way) == STAGES_IN_FLIGHT_MAX:
+                await under_way.popleft()
+            sending = asyncio.create_task(cluster.write(stage), name=f"stage {stage.part}")
+            under_way.append(sending)
+        while under_way:
+            await under_way.popleft()
+    finally:
+        for task in under_way:
+            task.cancel()
+        await asyncio.gather(*under_way, return_exceptions=True)
