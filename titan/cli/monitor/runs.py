@@ -157,7 +157,7 @@ def _print_tasks(tasks: list[DetachedTask]) -> None:
         return ", ".join(f"{task.calls[state]} {state.lower()}" for state in states)
 
     rows = [(task.name, output.ago(task.last_ms), calls(task)) for task in tasks]
-    output.print_table(("task", "age", "detached calls"), rows, empty="")
+    output.print_table(("task", "age", "recent detached calls"), rows, empty="")
 
 
 def shown_state(run: RunView) -> Text:
