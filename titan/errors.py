@@ -21,6 +21,8 @@
     ├── NotSignedIn          authentication required; exit 77
     └── Fatal                this process must stop rather than serve wrong answers; exit 70
 
+    TaskCancelled            no error: it unwinds a task that has to clean up
+
 Clients decide on `code` and `retryable`, never on the text. `hint` says how to fix it.
 """
 
@@ -236,3 +238,7 @@ def wire_detail(error: TitanError) -> str:
     if isinstance(error, StillVerifying):
         return error.detail
     return ""
+
+
+class TaskCancelled(BaseException):
+    """Unwinds a task that has to clean up. Like `SystemExit`, it passes `except Exception`."""

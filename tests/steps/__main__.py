@@ -1,4 +1,5 @@
 """`python -m tests.steps FIRST END` plays these seeds, and shows the shortest case for each violation."""
+# ruff: noqa: T201
 
 import logging
 import sys

@@ -22,7 +22,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.queries.views import read
 from titan.master.dispatch.orders import run_message
 from titan.sdk.default_client import default_client
-from titan.sdk.task import lending
+from titan.sdk.task import lending, turns
 from titan.sdk.transport.retry import Transport
 from titan.wire import messages
 
@@ -108,3 +108,13 @@ class Connection:
             finally:
                 default_client(os.getpid()).close()
                 default_client.cache_clear()
+
+
+@contextlib.contextmanager
+def impatient() -> Iterator[None]:
+    """Let a replay that is known to diverge give up at once."""
+    with (
+        mock.patch("titan.sdk.task.catching_up.CATCH_UP_WAIT_S", 0),
+        mock.patch.object(turns, "REPLAYED_ORDER_WAIT_S", 0.01),
+    ):
+        yield

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import signal
 import threading
@@ -9,7 +10,7 @@ from collections import Counter
 from random import Random
 
 from tests.fsm.driver import MachineDriver
-from tests.steps.attempts import Connection
+from tests.steps.attempts import Connection, impatient
 from tests.steps.model import Model
 from tests.steps.programs import Declined, Killed, Program, generate, walk
 from titan.api.coordination import SendSignal
@@ -75,7 +76,8 @@ class Case:
                 self.note("failover")
                 frozen = self.machine.machine.freeze()
                 self.machine.machine.restore(list(frozen))
-            if self.job.state == "COMPLETED" or self.model.violations:
+            is_done = self.job.state == "COMPLETED" or self.machine.run(RUN).replaced_by
+            if is_done or self.model.violations:
                 break
             if self.job.state.is_over:
                 self.after_failure()
@@ -99,7 +101,8 @@ class Case:
         exit_code, cause = 1, ""
         handler = signal.signal(signal.SIGUSR1, lambda *_: self.stop(SUSPENDED))
         try:
-            self.connection.run(number, lambda: program.main(self.parts))
+            with impatient() if model.diverges else contextlib.nullcontext():
+                self.connection.run(number, lambda: program.main(self.parts))
         except Declined as error:
             model.attempt_raises(error.args[0])
         except Killed:

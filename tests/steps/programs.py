@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import itertools
 from collections.abc import Iterator
 from random import Random
@@ -79,11 +80,8 @@ class Program:
 
     def step(self, name: str, **options) -> None:
         label = name + "!" * (name == self.renamed)
-        if options:
-            value = step(label, **options)(self.effect, name)
-        else:
-            value = step(label, self.effect, name)
-        self.world.model.step_returns(name, value)
+        run = step(label, **options) if options else functools.partial(step, label)
+        self.world.model.step_returns(name, run(self.effect, name))
 
     def run_step(self, part: Part) -> None:
         self.step(f"{part.name}.try")

@@ -109,6 +109,8 @@ class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
     has_checkpoint: bool = False
     # What has run below tasks of the same name that were made anew, by task.
     replaced_calls: dict[JobId, tuple[JobId, ...]] = {}
+    checks_replay: bool = False  # other code may have recorded its steps
+    cleans_up: bool = False  # it was cancelled, and is only woken to clean up
 
 
 class StreamView(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,12 +13,15 @@ import msgspec
 from msgspec.structs import replace
 
 from titan.api.base import ClientCommand, Query
+from titan.api.mutations import UseCode
 from titan.api.origins import parameter_words
 from titan.api.rules import RUN, Audit, Can, Rules, counted
 from titan.api.schedules import StopBackfill
+from titan.api.steps import StepCounts
 from titan.errors import AccessDenied, UserError
 from titan.ids import JobId, RunId
 from titan.spec.model import Scalar
+from titan.spec.versions import Since11
 
 Action = Literal["rerun", "skip", "succeed", "cancel"]
 ACTIONS: Final[tuple[Action, ...]] = get_args(Action)
@@ -72,20 +75,32 @@ class RepairRun(ClientCommand, frozen=True, kw_only=True, tag="run.repair"):
     if_revision: int = 0
     by: str = ""
     note: str = ""
+    code: Since11[UseCode | None] = None  # to rerun with, in place of `version`
+    keep_steps: Since11[bool] = False  # see `Repair` for these two
+    old_code: Since11[bool] = False
+
+    @property
+    def keeps(self) -> bool:
+        """Whether completed jobs, calls and steps are to be kept."""
+        return self.keep_completed or self.keep_steps or self.old_code
 
     def essential_steps(self) -> int:
         """Cancelling is possible when storage is full."""
         return 1 if self.action == "cancel" else 0
 
 
-class Repair(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Repair(
+    msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True
+):
     """A selection, an action and a version.
 
     Select `runs` by ID, by the filters, or by both. Filters without `runs` or `state` select failed runs,
     and for `cancel` active ones; with no filter but `pipeline`, `dates` and `since_ms`, that also stops
     backfills. `jobs` and `items` default to the failed jobs. `latest` reruns with the
     saved pipeline's latest version, including completed jobs whose definition or code it changes;
-    `keep_completed` keeps those with an unchanged definition, and the completed calls of failed tasks.
+    `keep_completed` keeps those with an unchanged definition, and the calls and steps of failed and
+    suspended tasks. `keep_steps` also keeps their checkpoints, and stops a task whose code does not replay.
+    `old_code` then takes it back to the code that recorded its steps.
     """
 
     action: Action = "rerun"
@@ -101,6 +116,8 @@ class Repair(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     items: tuple[str, ...] = ()
     latest: bool = False
     keep_completed: bool = False
+    keep_steps: bool = False
+    old_code: bool = False
 
 
 class PlanRepair(Query, frozen=True, kw_only=True, tag="repair.plan"):
@@ -116,7 +133,8 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
 
     `jobs` get the action, `following` run again after them, and `kept` keep the results of older code.
     `repeated_calls` counts the completed calls of tasks that start over, and `kept_calls` those
-    in `kept` whose task runs again.
+    in `kept` whose task runs again. `repeated_steps` counts the recorded steps that run again,
+    `keepable_steps` those of them that `keep_steps` would keep, and `kept_steps` the others.
     `new_run` replaces a run that cannot take the version, for the reason in `why`. If `refused` has a
     code, nothing was changed, and `why` says why. `parameters` has those that differ from the usual ones.
     """
@@ -145,6 +163,14 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     newer_success: RunId = RunId("")  # for a later event of the same trigger
     needs_confirmation: bool = False  # the command line asks first, because of that success
     superseded_by: RunId = RunId("")  # if that is why it is left out
+    repeated_steps: int = 0
+    keepable_steps: int = 0
+    kept_steps: int = 0
+
+    @property
+    def steps(self) -> StepCounts:
+        """Its three counts of steps."""
+        return StepCounts(self.repeated_steps, self.keepable_steps, self.kept_steps)
 
 
 class BackfillStop(msgspec.Struct, frozen=True, kw_only=True):
@@ -203,6 +229,8 @@ async def carry_out(
             jobs=one.selected,
             version=one.version if repair.latest else 0,
             keep_completed=repair.keep_completed,
+            keep_steps=repair.keep_steps,
+            old_code=repair.old_code,
             if_revision=one.revision if one.is_over else 0,
             by=by,
             note=note,
@@ -270,9 +298,11 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         one.newer_success
         and f"; warning: run {one.newer_success} has succeeded for a newer event, and this may overwrite it"
     )
+    repeats = f"; warning: {one.steps.warning()}" if one.repeated_steps else ""
     if one.new_run:
         verb = "would be" if dry_run else "is"
-        return f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}{newer}"
+        text = f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}"
+        return text + repeats + newer
     text = f"{_VERBS[action][not dry_run]} {_some(one.jobs, one.job_count)}"
     if one.following_count:
         then = "then" if action == "rerun" else "then reopening"
@@ -285,12 +315,14 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         text += f"; version {one.version}"
     if one.kept_count:
         text += f"; keeping the older results of {_some(one.kept, one.kept_count)}"
+    if one.kept_steps:
+        text += f"; keeping {counted(one.kept_steps, 'recorded step')}"
     if one.kept_calls:
         text += (
             "; warning: a task's own code runs again, and if that deletes what its kept calls wrote,"
             " they will not write it again"
         )
-    return text + newer
+    return text + repeats + newer
 
 
 def _some(names: list[JobId], count: int) -> str:

@@ -15,7 +15,7 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.dates import Interval
 from titan.spec.model import Concurrency, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since2, Since4, Since5, Since6, Since7, Since8, Since10
+from titan.spec.versions import Since2, Since4, Since5, Since6, Since7, Since8, Since10, Since11
 
 ORIGINS: Final = (
     "manual",
@@ -95,6 +95,7 @@ class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):
     rules = Rules(Can.CHANGE_RUNS, RUN, Audit("run", "{cmd.run}", "{cmd.reason}"))
     run: RunId
     reason: Since8[str] = ""  # for the audit log
+    clean_up: Since11[bool] = False  # wake suspended tasks, so that their compensations run
 
 
 class CancelJob(ClientCommand, frozen=True, kw_only=True, tag="job.cancel"):
@@ -105,6 +106,7 @@ class CancelJob(ClientCommand, frozen=True, kw_only=True, tag="job.cancel"):
     run: RunId
     job: JobId
     reason: Since8[str] = ""  # for the audit log
+    clean_up: Since11[bool] = False  # wake suspended tasks, so that their compensations run
 
 
 class RetryJob(ClientCommand, frozen=True, kw_only=True, tag="job.retry"):

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, NamedTuple
 
 import msgspec
 
 from titan.api.base import ClientCommand, Cursor, Query
-from titan.api.rules import ATTEMPT, Can, Rules
+from titan.api.mutations import AnyEdit
+from titan.api.rules import ATTEMPT, Can, Rules, counted
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.spec.versions import Since7, Since8, Since10
+from titan.spec.versions import Since7, Since8, Since10, Since11
 
 # How the SDK records waits as steps. Released SDKs write the same.
 WAIT_WORK: Final = "titan.sdk.task.waiting.wait"
@@ -22,6 +23,9 @@ CLEANUP_AFTER_STEPS: Final = "cleanup after steps"
 STEP_ENTRY: Final = "s "
 CALL_ENTRY: Final = "c "
 HISTORY_FULL: Final = "full"
+COMPENSATION_ENTRY: Final = "u "  # a step with `undoes` has begun
+STOP_ENTRY: Final = "z "  # it began because the task was cancelled or stopped
+WENT_ON: Final = "went on"  # a step has begun after an error or a timeout
 # Entries that outlast a start over, as do the things that they tell of.
 SIGNAL_ENTRY: Final = "g "  # a signal that it has consumed
 UNDOING_ENTRY: Final = "k "  # a call that may have undone calls with `after=[]`
@@ -46,6 +50,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     follows_failure: Since8[bool] = False  # as in `AddJobs`
     history: Since8[dict[str, bytes]] = {}  # the same
     replaces: Since10[str] = ""  # instead: if the step has this blob, `blob` takes its place
+    cleans_up: Since11[bool] = False  # for a compensation, which a cancelled attempt may record
 
 
 class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):
@@ -69,6 +74,35 @@ class GetStepValues(Query, frozen=True, kw_only=True, tag="job.step_values"):
     run: RunId
     job: JobId
     after: str = ""
+
+
+class CountSteps(Query, frozen=True, kw_only=True, tag="run.count_steps"):
+    """What these edits, or `RetryJob` of the job `retry`, would do to recorded steps → StepCounts."""
+
+    permission = Can.VIEW
+    since: ClassVar[int] = 11
+    run: RunId
+    edits: tuple[AnyEdit, ...] = ()
+    retry: JobId = JobId("")
+
+
+class StepCounts(NamedTuple):
+    """The recorded steps of the jobs that a change affects."""
+
+    repeated_steps: int = 0
+    keepable_steps: int = 0  # those of them that `--keep-steps` would keep
+    kept_steps: int = 0
+
+    def warning(self, *, option: str = "--keep-steps") -> str:
+        """Say how many will run again, and how to keep them; "" if there are none."""
+        if not self.repeated_steps:
+            return ""
+        text = f"{counted(self.repeated_steps, 'recorded step')} will run again"
+        if not self.keepable_steps:
+            return f"{text}; a job that had completed or gets other inputs cannot keep its steps"
+        if self.keepable_steps < self.repeated_steps:
+            return f"{text}; {option} keeps {self.keepable_steps} of them"
+        return f"{text}; {option} prevents that"
 
 
 class StepView(msgspec.Struct, frozen=True, kw_only=True):

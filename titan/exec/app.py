@@ -317,6 +317,8 @@ class Worker:
                 )  # before what it gives back could return
             case Forget(attempts):
                 _despite_disk("delete a result", self._parts.outbox.remove, attempts)
+            case Kill(attempt, is_suspension=True):
+                self._parts.executions.suspend(attempt)
             case Kill(attempt, is_told):
                 self._parts.executions.terminate(attempt, is_told=is_told)
             case Escalate(attempt):

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, Final
 
-from titan.api.states import SHARED_CRASH
+from titan.api.states import SHARED_CRASH, SUSPENDED
 from titan.exec.attempt import Attempt, CoreFault, Phase
 from titan.exec.core_events import (
     DISCONNECTED,
@@ -282,7 +282,9 @@ class WorkerCore:
             return
         live = set(message.live)
         for attempt in (*self._queue.values(), *self._live.values()):
-            if attempt.id not in live:
+            if attempt.id in message.suspended:
+                self._discard(attempt, why=SUSPENDED)
+            elif attempt.id not in live:
                 self._discard(attempt, why="no longer active on the leader")
             elif not attempt.has_result:  # the leader adopted it after it was killed here
                 attempt.has_result = attempt.is_interrupted = True
@@ -561,15 +563,17 @@ class WorkerCore:
         if self._queue.pop(attempt.id, None) is not None:
             self._remember(attempt.id)
         elif not attempt.kill_cause:
-            self._kill_because(attempt, _UNWANTED)
+            self._kill_because(attempt, _UNWANTED, is_suspension=why == SUSPENDED)
 
-    def _kill_because(self, attempt: Attempt, cause: str, *, is_told: bool = False) -> None:
+    def _kill_because(
+        self, attempt: Attempt, cause: str, *, is_told: bool = False, is_suspension: bool = False
+    ) -> None:
         attempt.kill_cause = cause
         attempt.escalate_ms = self._now_ms + self._grace_ms(attempt)
         if attempt.is_patient:
             attempt.escalate_ms = max(attempt.escalate_ms, self._leave_by_ms)
         attempt.note(f"killed: {cause}", now_ms=self._now_ms)
-        self._out.append(Kill(attempt.id, is_told=is_told))
+        self._out.append(Kill(attempt.id, is_told=is_told, is_suspension=is_suspension))
 
     def _grace_ms(self, attempt: Attempt) -> int:
         return attempt.order.spec.stop_timeout_ms or self._kill_grace_ms

@@ -212,6 +212,9 @@ class Kill:
 
     attempt: AttemptId
     is_told: bool = False  # somebody else has sent them TERM: a second one makes programs hurry
+    is_suspension: bool = (
+        False  # they get KILL instead, because the job goes on and must not clean up
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -63,7 +63,7 @@ from titan.fsm.sharing import teams
 from titan.fsm.snapshot import codec as snapshot
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.model import State
-from titan.fsm.tasks import call_records, signals
+from titan.fsm.tasks import call_records, cleanups, signals
 from titan.fsm.transient import held
 from titan.fsm.triggers import dates as trigger_dates
 from titan.fsm.triggers import events as trigger_events
@@ -311,6 +311,8 @@ def _take(state: State, proposal: Proposal, at: Stamp) -> Sliced[tuple[Outcome, 
             return known, digest.REPEATED
     if command.since > state.version:
         outcome = Rejected("not_yet", f"needs version {command.since} on every master")
+    elif state.cleanups and cleanups.admits(state, command, attempt=proposal.attempt):
+        outcome = yield from handle(state, command, _signed(at, proposal))
     else:
         fence = propagation.why_not_live(state, proposal.attempt) if proposal.attempt else None
         if fence is not None and not fence.is_for_now:

@@ -205,6 +205,8 @@ class Since:
     NOTICE_SUMMARIES: Final = 11  # a channel that falls behind gets counts of failures
     SUCCESS_RETENTION: Final = 11  # a pipeline's completed runs can expire before its others
     BATCH_RESTORES: Final = 11  # many archived runs return with one command
+    INHERITANCE: Final = 11  # a repair can keep steps, and give new code to suspended tasks
+    CLEANUPS: Final = 11  # a cancelled attempt records its compensations
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -44,7 +44,7 @@ _INVALID: Final = (
 )
 _TOO_LARGE: Final = ("too_large", "key_limit", "stage_full", "lock_limit", "lock_queue_full")
 _HINTS: Final = {
-    "attempt_not_live": "a newer attempt of this task has replaced this one; its writes are rejected",
+    "attempt_not_live": "this attempt was cancelled, suspended or replaced; its writes are rejected",
     "budget_exhausted": "raise the limit: titan budgets set BUDGET --jobs N, or set_budget()",
     "cas_failed": "read the key again and retry; no part of the commit was applied",
     "gate_changed": "review the current answers (titan gates), then approve again",

@@ -75,7 +75,7 @@ class OlderHistory(History):
         own = _open_prefix()
         self._open = {key: one for key, one in self.recorded.items() if one and key.startswith(own)}
         self.has_effects |= bool(self._open)
-        if not earlier.has_futures:
+        if not self.is_strict:
             self._loosen(has_failed=earlier.has_failed)
         for key, value in self.recorded.items():
             if key.startswith(_LAST_ERROR) and value and earlier.has_failed:

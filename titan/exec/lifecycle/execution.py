@@ -248,6 +248,11 @@ class Executions:
         if execution is not None and not is_told:
             self._signal(execution, self._wardens.terminate)
 
+    def suspend(self, attempt: AttemptId) -> None:
+        """Send KILL, so that no handler runs. A call that overlaps others can only be cancelled."""
+        if (execution := self._interrupt(attempt, cancels=Stage.PREPARING)) is not None:
+            self._signal(execution, self._wardens.kill)
+
     def kill(self, attempt: AttemptId) -> None:
         """Send KILL to its processes, or stop storing what it has left."""
         if (execution := self._interrupt(attempt, cancels=Stage.STORING)) is not None:

@@ -42,6 +42,9 @@ def family_of(state: State, root: RunId) -> list[Run] | None:
     if any(one in state.kin or one in state.unsettled or one in state.deploys for one in names):
         return None
     runs = read_only(state.runs)
+    jobs = (job for name in names for job in read_only(runs[name].jobs).values() if job.history)
+    if state.cleanups and any(job.history[-1].attempt in state.cleanups for job in jobs):
+        return None
     return [runs[name] for name in names]
 
 

@@ -31,6 +31,7 @@ from titan.fsm.services import handlers as services
 from titan.fsm.sharing import claims, rates
 from titan.fsm.state.model import State, Timer
 from titan.fsm.state.sharing import WHOLE_RUN
+from titan.fsm.tasks import cleanups
 from titan.fsm.workers import adoption, pools
 from titan.fsm.workers import handlers as workers
 from titan.ids import Digest, JobId, RunId, WorkerId
@@ -235,6 +236,7 @@ def _trouble_goes_on(turn: Turn, key: Key) -> None:
 _FIRE: Final[dict[str, Callable[[Turn, Key], None]]] = {
     timers.BLOB: _blob_lapses,
     timers.CHECKPOINT: _checkpoint_expires,
+    timers.CLEANUP: cleanups.expire,
     timers.ASK: conditions.ask,
     timers.DEPENDENTS: dependencies.pass_on,
     timers.FORGET: _runs_forgotten,

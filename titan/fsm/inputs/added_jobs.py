@@ -35,6 +35,7 @@ from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import Added
 from titan.fsm.state.watched import read_only
+from titan.fsm.tasks import cleanups
 from titan.ids import Digest, JobId
 from titan.spec.model import JobSpec
 from titan.spec.version_gates import Since
@@ -87,6 +88,8 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
             again.append(job.id)
             if state.version >= Since.CALLERS_CODE and _has_old_code(run, job, spec):
                 replacing.append(spec)
+    if cleanups.is_woken(run, run.jobs[attempt.job]):
+        return cleanups.ONLY_CLEANUP if left else Asked((), [])
     return Asked(left, again, replacing)
 
 
@@ -94,6 +97,8 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
     """Answer `GetEarlierCalls`."""
 
     def runs_again(job: Job) -> bool:
+        if cleanups.is_woken(run, task):
+            return False
         if job.state.is_over and job.state is not JobState.COMPLETED and is_left_behind(run, job):
             return True
         if job.state is JobState.SKIPPED:  # with the call whose result it takes
@@ -129,6 +134,8 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         has_failed=has_raised(task) or _was_not_retried(task),
         has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
         replaced_calls=_replaced_calls(run, task),
+        checks_replay=progress is not None and progress.checks_replay,
+        cleans_up=cleanups.is_woken(run, task),
     )
 
 
@@ -195,8 +202,10 @@ def orphans(run: Run) -> list[JobId]:
         and not job.state.is_over
         and not job.added.is_detached
         and job.added.by in run.orphaned
+        and not cleanups.is_woken(run, job)
         and (
             run.jobs[job.added.by].state.is_over
+            or cleanups.is_woken(run, run.jobs[job.added.by])
             or (job.state is JobState.PENDING and is_left_behind(run, job) and is_future(job))
         )
     ]

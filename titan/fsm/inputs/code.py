@@ -2,8 +2,8 @@
 
 Versions are numbered from 0, the submitted one; `Run.replaced_code` has all but the current. A job that has
 started keeps its version through retries and suspensions, so new code never costs a healthy job its
-checkpoint or steps. Every other job gets the current one. The bundle is part of a job's identity
-(`identity.py`), so nothing that was made by other code is reused.
+checkpoint or steps, unless a repair moves it. Every other job gets the current one. The bundle is part of a
+job's identity (`identity.py`), so only a repair can keep what other code has made.
 """
 
 from __future__ import annotations
@@ -56,6 +56,9 @@ def follows_run(run: Run, job: Job, spec: JobSpec) -> bool:
 
 def version_of(run: Run, job: Job) -> int:
     """Return the version that `bundle_of` describes."""
+    moved = None if job.live or run.inputs is None else run.inputs.moved.get(job.id)
+    if moved is not None and attempt_in_progress(run, job):
+        return moved
     if last := attempt_in_progress(run, job) or (job.state.is_over and _last_attempt(job)):
         return _version_at(run, job, last)
     if job.added is not None and not _reopened_at(run, job):  # it belongs with its caller's code
@@ -77,9 +80,25 @@ def attempt_in_progress(run: Run, job: Job) -> int:
 def note_attempt(run: Run, job: Job, attempt: AttemptId) -> None:
     """Record the version of an attempt that is being assigned, after the run's code was replaced."""
     version = version_of(run, job)
+    if run.inputs is not None and run.inputs.moved.get(job.id, version) != version:
+        del run.inputs.moved[job.id]
     if version != _version_at(run, job, attempt):
         known = inputs_of(run).code
         known[job.id] = (*known.get(job.id, ()), (attempt, version))[-ATTEMPT_HISTORY_MAX - 1 :]
+
+
+def move(run: Run, job: Job) -> None:
+    """Give the run's current code to a job that is between two attempts."""
+    inputs_of(run).moved[job.id] = len(run.replaced_code)
+
+
+def version_before(run: Run, job: Job, *, recorded_by: int) -> int:
+    """Return the version of the attempt `recorded_by`, or without one, the job's previous version."""
+    if recorded_by:
+        return _version_at(run, job, recorded_by)
+    changes = () if run.inputs is None else run.inputs.code.get(job.id, ())
+    current = version_of(run, job)
+    return next((version for _, version in reversed(changes) if version != current), 0)
 
 
 def history(run: Run, job: Job, spec: JobSpec) -> tuple[Digest, ...]:

@@ -57,11 +57,25 @@ def input_identity(
             [results.with_notes(run.jobs[name]) for name in received if name in run.jobs],
             *scans.date_variables(turn.state, run, declared).items(),
         ),
-        context=digest(sorted(spec.requirement), _secret_versions(turn, run, spec, as_of=as_of)),
+        context=_context(turn, run, spec, as_of=as_of),
         upstream=_upstream(turn, run, job, spec, patterns, any_index=any_index)
         if spec.cache_ms
         else b"",
     )
+
+
+def context_of(turn: Turn, run: Run, job: Job) -> bytes:
+    """Return `Identity.context` alone. This memoizes nothing, so queries can use it."""
+    return _context(turn, run, _with_values(turn, run, decode_spec(job))[0], as_of=0)
+
+
+def _context(turn: Turn, run: Run, spec: JobSpec, *, as_of: int) -> bytes:
+    return digest(sorted(spec.requirement), _secret_versions(turn, run, spec, as_of=as_of))
+
+
+def has_same_inputs(old: JobSpec, new: JobSpec) -> bool:
+    """Return whether two declarations of a job differ only in fields that are no inputs."""
+    return _input_fields(old) == _input_fields(new)
 
 
 class CallIdentity(NamedTuple):

@@ -2,6 +2,7 @@
 
 The identity is recorded when a job first saves progress, or starts with `cache`; other jobs pay nothing.
 Each later attempt is checked against it as it is assigned, so nothing that changes an input needs a hook.
+`inheritance.py` decides what it inherits.
 """
 
 from __future__ import annotations
@@ -23,16 +24,19 @@ from titan.api.states import JobState
 from titan.api.steps import (
     CALL_ENTRY,
     CLEANUP_ALONE,
+    COMPENSATION_ENTRY,
     HISTORY_FULL,
     SIGNAL_ENTRY,
     STEP_ENTRY,
+    STOP_ENTRY,
     UNDOING_ENTRY,
     WAIT_WORK,
     RecordStep,
 )
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
-from titan.fsm.inputs.identity import input_identity
+from titan.fsm.inputs.identity import context_of, input_identity
+from titan.fsm.inputs.inheritance import ANY_CODE, Changes, inheritance
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.results.callers import (
     has_futures,
@@ -45,13 +49,12 @@ from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import Identity, Progress
 from titan.fsm.state.model import Attempt, Job, Run, State, inputs_of
 from titan.fsm.state.watched import read_only
-from titan.fsm.tasks import steps
+from titan.fsm.tasks import cleanups, steps
 from titan.ids import AttemptId, JobId
 from titan.limits import HISTORY_BYTES_MAX
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
 
-_ANY_CODE: Final = b""  # in place of `Identity.declared`, which it never equals
 # A cache hit would not repeat these, and a signal is an input that no key can contain.
 _UNCACHEABLE: Final = (
     AddJobs,
@@ -76,19 +79,60 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
     if before is None and not job.features & Feature.CACHED:
         return False
     now = Progress(input_identity(turn, run, job), attempt.id)
-    is_valid = before is not None and _is_valid(run, job, before, now.identity)
-    if before is not None and is_valid:
+    if before is not None:
+        inherit = _inherit if turn.state.version >= Since.INHERITANCE else _inherit_until_10
+        inherit(turn, run, job, before, now, attempt=attempt)
+    inputs_of(run).progress[job.id] = now
+    return now.has_futures and now.first_attempt == attempt.number
+
+
+def _inherit(
+    turn: Turn, run: Run, job: Job, before: Progress, now: Progress, *, attempt: Attempt
+) -> None:
+    """Fill in `now` with what the attempt inherits, and discard the rest."""
+    changes = _changes(run, job, before, now.identity)
+    inherits = inheritance(turn.state, run, job, before, changes)
+    if not inherits.checkpoint:
+        checkpoints.discard(turn, run.id, job.id)
+    if not inherits.steps:
+        steps.discard(turn, run.id, job.id)
+    is_reset = inherits.calls == "none"
+    now.reset_ms = turn.at.now_ms if is_reset else before.reset_ms
+    now.is_cacheable = is_reset or (before.is_cacheable and before.identity == now.identity)
+    now.has_futures, now.replays = before.has_futures, before.replays
+    now.checks_replay = inherits.steps and (before.keeps_steps or before.checks_replay)
+    if inherits.calls == "all":
+        now.first_attempt = before.first_attempt
+        now.went_on_ms = now.replays_ms = before.went_on_ms
+    else:
+        now.first_attempt = attempt.number
+        if now.has_futures:
+            _leave_behind(run, job, attempt)
+    if inherits.history == "all":
+        now.history, now.history_bytes = before.history, before.history_bytes
+    elif inherits.history == "observations":
+        _extend_history(now, _without_effects(before.history))
+    elif inherits.history == "signals":
+        _extend_history(now, _lasting(before.history))
+
+
+def _inherit_until_10(
+    turn: Turn, run: Run, job: Job, before: Progress, now: Progress, *, attempt: Attempt
+) -> None:
+    """The frozen rules through which the logs of older cluster versions replay."""
+    is_valid = _is_valid(run, job, before, now.identity)
+    if is_valid:
         now.is_cacheable = before.is_cacheable and before.identity == now.identity
         now.reset_ms = before.reset_ms
-    elif before is not None:
+    else:
         checkpoints.discard(turn, run.id, job.id)
-        with_new_code = replace(now.identity, declared=_ANY_CODE)
+        with_new_code = replace(now.identity, declared=ANY_CODE)
         keeps_calls = _is_valid(run, job, before, with_new_code)
         if not (keeps_calls and before.has_futures):  # or a step could undo the calls that are kept
             steps.discard(turn, run.id, job.id)
         now.reset_ms = before.reset_ms if keeps_calls else turn.at.now_ms
         now.is_cacheable = not keeps_calls
-    if before is not None and turn.state.version >= Since.ORDERED_CALLS:
+    if turn.state.version >= Since.ORDERED_CALLS:
         now.has_futures, now.replays = before.has_futures, before.replays
         is_rerun = inputs_of(run).reruns.get(job.id, 0) > before.attempt
         if now.reset_ms != before.reset_ms or starts_over(turn.state, run, job, is_rerun=is_rerun):
@@ -110,8 +154,6 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
                 may_skip = not is_valid or job.id in turn.state.checkpoints.get(run.id, ())
                 now.history = _without_effects(before.history) if may_skip else before.history
                 now.history_bytes = before.history_bytes
-    inputs_of(run).progress[job.id] = now
-    return now.has_futures and now.first_attempt == attempt.number
 
 
 def _lasting(history: Mapping[str, bytes]) -> dict[str, bytes]:
@@ -154,7 +196,7 @@ def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
     """The task's next attempt reuses its completed calls. With new code, it loses its checkpoint."""
     known = inputs_of(run).progress
     if (before := known.get(task)) is not None:
-        identity = replace(before.identity, declared=_ANY_CODE) if has_new_code else before.identity
+        identity = replace(before.identity, declared=ANY_CODE) if has_new_code else before.identity
         known[task] = replace(before, identity=identity, keeps_calls=True)
 
 
@@ -176,19 +218,27 @@ def _leave_behind(run: Run, task: Job, attempt: Attempt) -> None:
 
 
 def _is_valid(run: Run, job: Job, before: Progress, now: Identity) -> bool:
-    """Rotating a secret or rerouting does not restart a job in flight, which would repeat its steps'
-    side effects without anyone asking for it. Both count once the job is rerun."""
-    inputs = inputs_of(run)
-    is_rerun = inputs.reruns.get(job.id, 0) > before.attempt
-    if before.identity.declared != now.declared:
-        return False
-    if is_rerun and before.identity.context != now.context:
-        return False
-    if job.added is not None and job.history[-1].assigned_ms < reset_ms(run, job.added.by):
-        return False
+    changes = _changes(run, job, before, now)
+    return not (changes.declared or changes.upstream or (changes.is_rerun and changes.context))
+
+
+def _changes(run: Run, job: Job, before: Progress, now: Identity) -> Changes:
+    return Changes(
+        is_rerun=inputs_of(run).reruns.get(job.id, 0) > before.attempt,
+        declared=before.identity.declared != now.declared,
+        context=before.identity.context != now.context,
+        upstream=has_other_upstream(run, job, before),
+    )
+
+
+def has_other_upstream(run: Run, job: Job, before: Progress) -> bool:
+    """Return `Changes.upstream` of the job's next attempt."""
+    reset_at_ms = 0 if job.added is None else reset_ms(run, job.added.by)
+    if any(last.assigned_ms < reset_at_ms for last in job.history[-1:]):
+        return True
     if before.replays and _has_only_resumed(run, job, since=before.attempt):
-        return True  # a map behind a map, whose completed items are as they were
-    return not sources.has_rerun_ancestor(run, job, attempt=before.attempt)
+        return False  # a map behind a map, whose completed items are as they were
+    return sources.has_rerun_ancestor(run, job, attempt=before.attempt)
 
 
 def _has_only_resumed(run: Run, job: Job, *, since: int) -> bool:
@@ -222,7 +272,8 @@ def _has_saved(state: State, run: Run, job: Job) -> bool:
 
 def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None:
     """A command of a running task, or its checkpoint, was applied."""
-    attempt = turn.state.attempts.get(attempt_id)
+    cancelled = cleanups.cancelled_attempt(turn.state, attempt_id)
+    attempt = cancelled or turn.state.attempts.get(attempt_id)
     if attempt is None or turn.state.version < Since.INPUT_IDENTITY:
         return
     for effect in command.effects if isinstance(command, CommitEffects) else (command,):
@@ -234,8 +285,19 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
             progress = _record(turn, attempt)
             if isinstance(effect, RecordStep):
                 _extend_history(progress, effect.history)
+                if effect.cleans_up:
+                    _note_cleanup(turn.state, attempt, effect, progress)
             if isinstance(effect, RecordStep) and effect.follows_failure:
                 progress.went_on_ms = turn.at.now_ms
+
+
+def _note_cleanup(state: State, attempt: Attempt, cmd: RecordStep, progress: Progress) -> None:
+    """Mark the compensations that begin after a cancellation, which the task itself cannot tell."""
+    run = state.runs[attempt.run]
+    if attempt.id in state.cleanups or cleanups.is_woken(run, run.jobs[attempt.job]):
+        begun = (entry for entry in cmd.history if entry.startswith(COMPENSATION_ENTRY))
+        keys = (entry.removeprefix(COMPENSATION_ENTRY) for entry in begun)
+        _extend_history(progress, {STOP_ENTRY + key: b"" for key in keys})
 
 
 def _note_addition(turn: Turn, attempt: Attempt, cmd: AddJobs) -> None:
@@ -272,6 +334,11 @@ def note_rerun(turn: Turn, run: Run, job: Job) -> None:
 def job_is_reopened(turn: Turn, run: Run, job: Job) -> None:
     """An ended job is about to become PENDING again."""
     note_rerun(turn, run, job)
+    cleanups.job_is_reopened(turn.state, run, job)
+    known = inputs_of(run).progress.get(job.id)
+    if known is not None and turn.state.version >= Since.INHERITANCE:
+        # A secret that is replaced while the job is queued must not discard steps unannounced.
+        known.ignores_context = known.identity.context == context_of(turn, run, job)
     if job.added is not None and turn.state.version >= Since.ORDERED_CALLS:
         task = read_only(run.jobs)[job.added.by]
         reopened_in = task.attempts + (not task.live)
@@ -290,4 +357,5 @@ def _replayed_until_ms(state: State, run: Run, job: Job) -> int:
     ends = [one.ended_ms for one in steps_of(state, run, job).values() if one.work != WAIT_WORK]
     if known is None or not (ends and known.history):
         return 0
-    return max(*ends, known.went_on_ms) if known.has_futures or is_below_submit(run, job) else 0
+    is_strict = known.has_futures or known.keeps_steps or known.checks_replay
+    return max(*ends, known.went_on_ms) if is_strict or is_below_submit(run, job) else 0

@@ -47,7 +47,7 @@ from titan.fsm.sharing import quotas, rates
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Demand, Job, Run, State, Worker, is_ready
 from titan.fsm.state.propagation import CancellingRun
-from titan.fsm.tasks import call_records
+from titan.fsm.tasks import call_records, cleanups
 from titan.fsm.tasks.loans import needs_lent_cards
 from titan.fsm.transient import consistency, held
 from titan.fsm.transient.consumers import is_intermediate
@@ -346,7 +346,7 @@ def finish_attempt(state: State, cmd: FinishAttempt, at: Stamp) -> Outcome:
     _close(
         turn,
         attempt,
-        cause=cause,
+        cause="cancelled" if run.inputs and cleanups.is_woken(run, job) else cause,
         exit_code=cmd.exit_code,
         detail=detail,
         log_bytes=cmd.log_bytes,
@@ -421,6 +421,10 @@ def _conclude(turn: Turn, attempt: Attempt, cmd: FinishAttempt, *, cause: str, d
         reason = _why_failed(job, cause=cause, detail=_clip(cmd.detail))
         ran_ms = cmd.duration_us // 1000
         service_life.attempt_ended(turn, run, job, cause=cause, reason=reason, ran_ms=ran_ms)
+    elif run.inputs and cleanups.is_woken(run, job):
+        reason = cleanups.outcome(state, run, job, cause=cause)
+        jobs.end(turn, run, job, to=JobState.CANCELLED, reason=reason)
+        jobs.settle(turn, run, [job])
     elif cmd.exit_code == 0 and not cause:
         job.output = _output(attempt, cmd)
         job.output_notes = b"" if attempt.output else cmd.output_notes

@@ -6,9 +6,10 @@ and held as by a delay, so whatever cancels or changes held jobs needs to know n
 
 from __future__ import annotations
 
-from titan.api.states import SUSPENDED
+from titan.api.states import SUSPENDED, JobState
 from titan.api.waits import LendSlot, RecallSlot, ResumeJob, ReturnSlot, SuspendAttempt, Wait
 from titan.fsm.graph import propagation
+from titan.fsm.inputs import code
 from titan.fsm.jobs import attempts, lifecycle
 from titan.fsm.jobs.worker_resources import occupy, vacate
 from titan.fsm.kernel.events import JobChanged, LoanChanged
@@ -18,13 +19,16 @@ from titan.fsm.results.outputs import asking
 from titan.fsm.rules import ranks
 from titan.fsm.rules.retry_policy import policy_of
 from titan.fsm.sharing import quotas
-from titan.fsm.state.model import Attempt, State
+from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.waits import Loan, Suspension
+from titan.fsm.state.watched import read_only
+from titan.fsm.tasks import cleanups
 from titan.fsm.tasks.awaited import has_happened, suspension_of
 from titan.fsm.tasks.loans import why_not_back
-from titan.limits import SUSPENDED_MS_MAX, WAITS_CHARS_MAX, WAITS_MAX
+from titan.limits import SUSPENDED_MS_MAX, SUSPENSIONS_REMEMBERED_MAX, WAITS_CHARS_MAX, WAITS_MAX
 from titan.spec.messages import msg
 from titan.spec.namespaces import plain
+from titan.spec.version_gates import Since
 
 
 @handles(LendSlot)
@@ -90,7 +94,12 @@ def suspend_attempt(state: State, cmd: SuspendAttempt, at: Stamp) -> Outcome:
         return refusal
     if attempt.claims or any(one.lock or has_happened(state, run, job, one) for one in cmd.waits):
         return Applied(False)
+    if cleanups.is_woken(run, job):
+        return Applied(False)
     turn = Turn(state, at)
+    if state.version >= Since.CLEANUPS:
+        worker = state.workers[attempt.worker]
+        worker.suspended = (*worker.suspended, attempt.id)[-SUSPENSIONS_REMEMBERED_MAX:]
     has_deadline = 0 < cmd.within_ms <= SUSPENDED_MS_MAX
     attempts.revoke(turn, attempt, cause=SUSPENDED)
     lifecycle.give_back(
@@ -116,9 +125,36 @@ def resume_job(state: State, cmd: ResumeJob, at: Stamp) -> Outcome:
     if suspension_of(run, job) is None:
         return Rejected("not_ready", f"'{job.id}' is not suspended")
     turn = Turn(state, at)
-    lifecycle.make_ready(turn, run, job, policy=policy_of(job))
-    turn.events.append(JobChanged(run.id, job.id, job.state))
+    wake(turn, run, job)
     return turn.done()
+
+
+def wake(turn: Turn, run: Run, job: Job) -> None:
+    """Make the job ready, if it is suspended."""
+    if suspension_of(run, job) is not None:
+        lifecycle.make_ready(turn, run, job, policy=policy_of(job))
+        turn.events.append(JobChanged(run.id, job.id, job.state))
+
+
+def between_attempts(state: State, run: Run) -> list[Job]:
+    """Return the tasks that are suspended, or that have steps and wait for their next attempt."""
+    jobs = read_only(run.jobs)
+    names = dict.fromkeys((*run.suspended, *state.steps.get(run.id, ())))
+    return [
+        job
+        for job in map(jobs.__getitem__, names)
+        if job.state is JobState.PENDING
+        and not (job.waiting_for or job.id in run.services)
+        and code.attempt_in_progress(run, job)
+    ]
+
+
+def why_old_workers(state: State, *, what: str) -> Rejected | None:
+    """Refuse what the SDK of an older worker would ignore, so that the task would simply go on."""
+    for worker in state.workers.values():
+        if worker.online and 0 < worker.reads < Since.CLEANUPS:
+            return Rejected("not_capable", f"worker {worker.id} is too old to {what}; upgrade it")
+    return None
 
 
 def _waiter(state: State, waits: tuple[Wait, ...], at: Stamp) -> Attempt | Rejected:

@@ -15,10 +15,11 @@ from titan import limits
 from titan.api.states import JobState
 from titan.fsm.state.model import State, Timer
 from titan.fsm.state.records import AWAITED
-from titan.ids import Digest, JobId, RunId, WorkerId
+from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 
 BLOB: Final = "blob"  # an unreferenced blob's lease ends; key: digest
 CHECKPOINT: Final = "checkpoint"  # of a job that is over; key: run, job
+CLEANUP: Final = "cleanup"  # a cancelled attempt can record nothing more; key: the attempt
 EVICT: Final = "evict"  # `on_limit` ends a run or a job; key: run, job or ""
 RATE: Final = "rate"  # the window of a rate may be empty; key: namespace, name, period
 GATE: Final = "gate"  # a gate has waited too long; key: run, job
@@ -109,6 +110,11 @@ def _blob_ms(state: State, key: tuple[str, ...]) -> int:
 def _checkpoint_ms(state: State, key: tuple[str, ...]) -> int:
     checkpoint = state.checkpoints.get(RunId(key[0]), {}).get(JobId(key[1]))
     return checkpoint.expires_ms if checkpoint else 0
+
+
+def _cleanup_ms(state: State, key: tuple[str, ...]) -> int:
+    cleanup = state.cleanups.get(AttemptId(int(key[0])))
+    return cleanup.until_ms if cleanup else 0
 
 
 def _job_ms(state: State, key: tuple[str, ...]) -> int:
@@ -229,6 +235,7 @@ def _trouble_ms(state: State, key: tuple[str, ...]) -> int:
 _AWAITED_MS: Final[dict[str, Callable[[State, tuple[str, ...]], int]]] = {
     BLOB: _blob_ms,
     CHECKPOINT: _checkpoint_ms,
+    CLEANUP: _cleanup_ms,
     FORGET: _forget_ms,
     EVICT: _evict_ms,
     RATE: _rate_ms,

@@ -30,6 +30,8 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.mutations.marking import MARKABLE
 from titan.fsm.repairs.backfills import stops
 from titan.fsm.repairs.handlers import check
+from titan.fsm.repairs.kept_steps import movable
+from titan.fsm.repairs.repeated_steps import steps_of_repair
 from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.results.callers import tasks_above
 from titan.fsm.rules import fan_outs
@@ -221,9 +223,18 @@ def _is_candidate(state: State, run: Run, repair: Repair) -> bool:
         return True
     if repair.action == "cancel":
         return not run.ended_ms
+    has_suspended = bool(run.suspended) and not run.ended_ms
+    if has_suspended and repair.keep_steps and repair.latest and not _has_latest(state, run):
+        return True
     if repair.latest and _is_behind(state, run) and is_waiting(run):
         return True
     return run.state is RunState.FAILED or _has_tolerated(run, repair)
+
+
+def _has_latest(state: State, run: Run) -> bool:
+    """Return whether the latest version would give none of the run's waiting tasks other code."""
+    command = RepairRun(run=run.id, version=latest_version(state, run), keep_steps=True)
+    return not movable(state, run, command, edit=None)
 
 
 def _has_tolerated(run: Run, repair: Repair) -> bool:
@@ -258,11 +269,15 @@ def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
         jobs=jobs,
         version=(latest or 1) if repair.latest else 0,  # without a pipeline, `check` says why
         keep_completed=repair.keep_completed,
+        keep_steps=repair.keep_steps,
+        old_code=repair.old_code,
     )
     found = check(state, run, command, budget=Budget())
     if isinstance(found, Rejected):
         return replace(view, refused=found.code, why=found.why)
-    return replace(view, selected=jobs, **found.result._asdict())
+    return replace(
+        view, selected=jobs, **found.result._asdict(), **steps_of_repair(found)._asdict()
+    )
 
 
 def _named(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:

@@ -62,7 +62,7 @@ from titan.api.services import (
 )
 from titan.api.sign_in import GetSignIn
 from titan.api.states import JobState
-from titan.api.steps import GetStepValues, ListSteps
+from titan.api.steps import CountSteps, GetStepValues, ListSteps
 from titan.api.tasks import GetTask, ListTasks
 from titan.api.teams import ListLimits
 from titan.api.triggers import GetTrigger, ListTriggers, TryTrigger
@@ -115,6 +115,7 @@ from titan.fsm.pipelines.views import get_pipeline, list_pipelines
 from titan.fsm.queries import coordination
 from titan.fsm.queries.files import get_artifact, get_outputs, list_artifacts
 from titan.fsm.queries.repairs import latest_version, plan_repair
+from titan.fsm.repairs.repeated_steps import count_steps
 from titan.fsm.replicas.endpoints import deployed_by
 from titan.fsm.replicas.exits import list_exits
 from titan.fsm.results.callers import tolerated_count
@@ -539,6 +540,7 @@ _READERS: Final[dict[type[Query], Callable[[State, Any], Any]]] = {
     CountReturns: count_returns,
     ListSteps: list_steps,
     GetStepValues: get_step_values,
+    CountSteps: count_steps,
     ListGates: list_gates,
     GetGate: get_gate,
     ListPipelines: list_pipelines,

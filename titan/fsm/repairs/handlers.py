@@ -7,26 +7,26 @@ disagree.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from titan import limits
-from titan.api.mutations import Cancel, Rerun, RerunFailed, Skip
+from titan.api.mutations import Cancel, Rerun, RerunFailed, Skip, UseCode
 from titan.api.repairs import Repaired, RepairRun
-from titan.api.states import JobState
+from titan.api.states import JobState, RunState
 from titan.api.steps import CLEANUP_AFTER_STEPS
 from titan.fsm.dates.superseded import why_closed
 from titan.fsm.graph import marks, propagation
 from titan.fsm.graph.subrun_links import subrun_id
 from titan.fsm.inputs import progress
-from titan.fsm.jobs import cancel, foreach
+from titan.fsm.jobs import cancel, foreach, waits
 from titan.fsm.kernel.handlers import Budget, Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.mutations import apply, gate_bypasses, marking
+from titan.fsm.mutations import apply, gate_bypasses, marking, new_code
 from titan.fsm.mutations.edits import Draft
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines.starting import start_saved
-from titan.fsm.repairs import versions
+from titan.fsm.repairs import kept_steps, versions
 from titan.fsm.repairs.versions import InPlace, Replacement
 from titan.fsm.results.callers import (
     has_futures,
@@ -38,6 +38,7 @@ from titan.fsm.results.callers import (
 from titan.fsm.results.tolerance import has_failed
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.rules.trigger_rules import assess
+from titan.fsm.state.inputs import Progress
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
@@ -51,6 +52,9 @@ class Checked(NamedTuple):
     upgrade: InPlace | Replacement | None
     result: Repaired  # with the revision from before
     keeping: tuple[JobId, ...] = ()  # tasks that are to reuse their completed calls
+    again: Container[JobId] = ()  # the jobs that it reopens
+    moved: Sequence[JobId] = ()  # waiting tasks that take the new code
+    kept: Mapping[JobId, Progress] = {}  # see `kept_steps.kept_progress`
 
 
 @handles(RepairRun)
@@ -82,7 +86,9 @@ def repair_run(state: State, cmd: RepairRun, at: Stamp) -> Outcome:
             versions.take(run, upgrade)
         for task in found.keeping:
             progress.keep_calls(run, task, has_new_code=False)
+        kept_steps.keep(run, found.kept)
         apply.commit(turn, found.draft, by=cmd.by, note=cmd.note)
+        kept_steps.move(turn, run, found.moved)
     return turn.done(list(found.result._replace(revision=run.revision)))
 
 
@@ -115,10 +121,16 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     final = None if cmd.action == "cancel" else why_closed(state, run)
     if refusal := final or _why_not(run, cmd):
         return refusal
-    keep = cmd.keep_completed
-    upgrade = (
-        versions.upgrade(state, run, cmd.version, keep_completed=keep) if cmd.version else None
-    )
+    code = kept_steps.old_code(state, run, cmd) if cmd.old_code else cmd.code
+    if isinstance(code, Rejected):
+        return code
+    keep, moved, upgrade = cmd.keeps, kept_steps.movable(state, run, cmd, edit=code), None
+    if (moved or cmd.keep_steps) and (refusal := waits.why_old_workers(state, what="keep steps")):
+        return refusal
+    if cmd.version:
+        upgrade = versions.upgrade(
+            state, run, cmd.version, keep_completed=keep, moves_tasks=bool(moved)
+        )
     if isinstance(upgrade, Rejected):
         return upgrade
     draft = Draft(state, run)
@@ -128,15 +140,19 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
             return Rejected("unknown_job", f"run {run.id} has no job '{unknown[0][:200]}'")
         result = _result(run, cmd, names)._replace(new_run=_replacement_id(run), why=upgrade.why)
         return Checked(draft, upgrade, result)
-    futures = (name for name in cmd.jobs if name in run.jobs and is_future(run.jobs[name]))
+    named = tuple([name for name in cmd.jobs if name not in moved])
+    futures = (name for name in named if name in run.jobs and is_future(run.jobs[name]))
     if upgrade is not None and keep and (name := next(futures, "")):
         return Rejected("not_ready", f"'{name}' gets new code only from its task; omit --job")
     done = (one for one in map(run.jobs.get, cmd.jobs) if one and one.state is JobState.COMPLETED)
     if keep and (call := next(filter(is_future, done), None)):
         return Rejected("invalid", f"'{call.id}' has completed, and cannot be both rerun and kept")
-    refusal = _select(draft, cmd)
+    only_moves = moved and not named and (cmd.jobs or run.state is not RunState.FAILED)
+    refusal = None if only_moves else _select(draft, cmd, named)
     is_only_outdated = upgrade is not None and upgrade.outdated and not cmd.jobs
     if refusal := (None if is_only_outdated else refusal) or draft.finish(budget):
+        return refusal
+    if code is not None and (refusal := _use_code(draft, code)):
         return refusal
     if upgrade is not None:
         draft.code, draft.made, draft.outdated = upgrade.code, upgrade.made, upgrade.outdated
@@ -146,21 +162,35 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
         if not names and not (run.open_until_ms and not cmd.jobs):
             return Rejected("already_over", f"nothing to cancel in run {run.id}: it has ended")
         return Checked(draft, None, _result(run, cmd, names))
-    names, following = _affected(draft)
+    names, following = affected(draft)
     again = dict.fromkeys((*names, *following))
     kept = [name for name in (run.kept if upgrade is None else upgrade.kept) if name not in again]
     if cmd.action != "rerun":  # the named jobs do not run
         again = dict.fromkeys(following)
-    if upgrade is None and (refusal := _why_no_replay(state, run, again)):
+    if (
+        upgrade is None
+        and (keep or code is None)
+        and (refusal := _why_no_replay(state, run, again))
+    ):
         return refusal
     tasks, calls = _tasks_and_calls(state, run, again)
     spared: list[JobId] = []
     if keep:
         repeated = {*draft.left_to_tasks, *_repeated(state, run, calls, again, keeps_calls=True)}
         spared = [name for name in calls if name not in repeated]
-    result = _result(run, cmd, names, following, list(dict.fromkeys((*kept, *spared))))
+    result = _result(run, cmd, [*names, *moved], following, list(dict.fromkeys((*kept, *spared))))
     result = result._replace(kept_calls=len(spared), repeated_calls=len(calls) - len(spared))
-    return Checked(draft, upgrade, result, tasks if keep else ())
+    records = kept_steps.kept_progress(draft, cmd, again=again, moved=dict.fromkeys(moved))
+    return Checked(draft, upgrade, result, tasks if keep else (), again, moved, records)
+
+
+def _use_code(draft: Draft, code: UseCode) -> Rejected | None:
+    rerun = dict.fromkeys((*draft.having("rerun"), *draft.failed))
+    made = new_code.redeclared(draft.state, draft.run, code, rerun=rerun)
+    if isinstance(made, Rejected):
+        return made
+    draft.code, draft.made = code, made
+    return None
 
 
 def _why_no_replay(state: State, run: Run, rerun: Collection[JobId]) -> Rejected | None:
@@ -211,6 +241,10 @@ def _repeated(
 def _why_not(run: Run, cmd: RepairRun) -> Rejected | None:
     if cmd.action != "rerun" and cmd.version:
         return Rejected("invalid", f"only a rerun can change the version, not {cmd.action}")
+    if cmd.action != "rerun" and (cmd.code or cmd.keep_steps or cmd.old_code):
+        return Rejected("invalid", f"only a rerun can change code or keep steps, not {cmd.action}")
+    if bool(cmd.version) + bool(cmd.code) + cmd.old_code > 1:
+        return Rejected("invalid", "choose one of the latest version, new code and the old code")
     if len(cmd.jobs) > limits.EDITS_PER_MUTATION_MAX:
         return Rejected("too_large", f"name at most {limits.EDITS_PER_MUTATION_MAX} jobs")
     if cmd.version and run.rollout is not None:
@@ -221,9 +255,9 @@ def _why_not(run: Run, cmd: RepairRun) -> Rejected | None:
     return None
 
 
-def _select(draft: Draft, cmd: RepairRun) -> Rejected | None:
+def _select(draft: Draft, cmd: RepairRun, names: tuple[JobId, ...]) -> Rejected | None:
     """Put the action into the draft, for each selected job."""
-    run, names = draft.run, cmd.jobs
+    run = draft.run
     if not names and cmd.action == "rerun":
         return draft.take(RerunFailed())
     if not names and cmd.action != "cancel":
@@ -260,7 +294,7 @@ def _cancelled(run: Run, names: Iterable[JobId]) -> list[JobId]:
     return list(found)
 
 
-def _affected(draft: Draft) -> tuple[list[JobId], list[JobId]]:
+def affected(draft: Draft) -> tuple[list[JobId], list[JobId]]:
     """The jobs that get the action, and those below them that have ended or started and run again."""
     run, jobs = draft.run, read_only(draft.run.jobs)
     asked = dict.fromkeys((*draft.fates, *draft.failed))

@@ -56,9 +56,12 @@ class Replacement(NamedTuple):
 
 
 def upgrade(
-    state: State, run: Run, number: int, *, keep_completed: bool
+    state: State, run: Run, number: int, *, keep_completed: bool, moves_tasks: bool
 ) -> InPlace | Replacement | Rejected | None:
-    """How the run gets to that version; None if it is there. Changes nothing."""
+    """How the run gets to that version; None if it is there. Changes nothing.
+
+    `moves_tasks`: waiting tasks take its code, so the run need not have ended.
+    """
     if not run.pipeline:
         why = f"run {run.id} is not of a saved pipeline; give it new code with `titan rerun --code`"
         return Rejected("not_saved", why)
@@ -82,13 +85,15 @@ def upgrade(
     if isinstance(fresh, Rejected):
         return fresh
     found = _in_place(state, run, version, fresh[0].run, keep_completed=keep_completed)
-    if isinstance(found, InPlace) and not _changes_anything(run, found):
+    if isinstance(found, InPlace) and not (moves_tasks or _changes_anything(run, found)):
         return None
     if is_waiting(run):
         found = "it still waits for other dates" if run.is_held else "it has not started"
         keep_completed = keep_completed and bool(run.started_ms)
-    elif not run.ended_ms:
+    elif not (run.ended_ms or moves_tasks):
         why = f"run {run.id} must end before it can take version {number}; wait for it or cancel it"
+        if run.suspended and not keep_completed:
+            why += ", or move its suspended tasks with --keep-steps"
         return Rejected("not_over", why)
     if isinstance(found, InPlace):
         return found
@@ -238,7 +243,8 @@ def take(run: Run, found: InPlace) -> None:
     for name in found.outdated if run.inputs is not None else ():
         inputs_of(run).adopting.pop(name, None)  # its repaired sub-run is outdated too
     for name in found.resumed:
-        progress.keep_calls(run, name, has_new_code=True)
+        if run.jobs[name].state.is_over:
+            progress.keep_calls(run, name, has_new_code=True)
     run.pipeline_version = version.number
     run.concurrency, run.notify = version.concurrency, version.notify
     run.description = version.description

@@ -10,7 +10,7 @@ from collections.abc import Container, Iterator, Mapping
 from typing import Final
 
 from titan.api.states import SUSPENDED, JobState
-from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, WAIT_WORK
+from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, WAIT_WORK, WENT_ON
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.results.tolerance import FAILURES
 from titan.fsm.rules.retry_policy import decode_spec
@@ -65,12 +65,23 @@ def starts_over(
     if not (last.cause or last.exit_code):
         return True
     recorded = steps_of(state, run, task)
-    if progress.has_futures and any(one.work != WAIT_WORK for one in recorded.values()):
+    has_work = _went_on(state, progress) or any(one.work != WAIT_WORK for one in recorded.values())
+    if progress.has_futures and has_work:
         return CLEANUP_ALONE in recorded
-    is_replayable = task.id in state.steps.get(run.id, ()) or progress.replays
+    is_replayable = has_steps(state, run, task) or progress.replays
     if not (is_replayable or keeps_calls or progress.keeps_calls or last.cause == SUSPENDED):
         return True
     return bool(progress.went_on_ms) and (has_raised(task) or is_rerun)
+
+
+def has_steps(state: State, run: Run, task: Job) -> bool:
+    """Return whether the task has recorded a step or a wait, or an error that a step has followed."""
+    return task.id in state.steps.get(run.id, ()) or _went_on(state, progress_of(run, task))
+
+
+def _went_on(state: State, progress: Progress | None) -> bool:
+    is_marked = progress is not None and WENT_ON in progress.history
+    return is_marked and state.version >= Since.INHERITANCE
 
 
 def has_raised(task: Job) -> bool:

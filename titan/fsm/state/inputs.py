@@ -9,7 +9,7 @@ import msgspec
 from titan.api.cache import BundleScan, ScanRequest
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS
 from titan.ids import Digest, JobId, RunId
-from titan.spec.versions import Since8, Since9
+from titan.spec.versions import Since8, Since9, Since11
 
 BLOCKED_MS: Final = UNTIL_GRANTED_MS + 1  # `Job.not_before_ms` while an input is missing; no timer
 
@@ -39,6 +39,9 @@ class Progress(msgspec.Struct, array_like=True):
     replays: Since8[bool] = False  # as in `AddJobs`
     history: Since8[dict[str, bytes]] = {}  # the same, since `first_attempt`
     history_bytes: Since8[int] = 0
+    keeps_steps: Since11[bool] = False  # in its next attempt, whatever its code and secrets are
+    checks_replay: Since11[bool] = False  # it has kept them so, and must reach them all
+    ignores_context: Since11[bool] = False  # that was still the same when it was rerun
 
 
 class ReplacedCode(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -66,6 +69,8 @@ class RunInputs(msgspec.Struct, kw_only=True, omit_defaults=True):
     adopting: dict[JobId, None] = {}  # failed jobs whose sub-run has completed after a rerun
     globs: Since8[dict[str, BundleScan]] = {}  # as `scans`
     findings: Since9[dict[JobId, tuple[str, ...]]] = {}  # that calls have from the cache
+    moved: Since11[dict[JobId, int]] = {}  # tasks in progress → the version of their new code
+    woken: Since11[dict[JobId, None]] = {}  # cancelled tasks: see `tasks/cleanups.py`
 
 
 class PendingScan(msgspec.Struct, array_like=True):

@@ -85,7 +85,7 @@ from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
 from titan.spec.objects import StoredObject
 from titan.spec.version_gates import Since
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since10
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since10, Since11
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -298,6 +298,14 @@ class LostAttempt(msgspec.Struct, kw_only=True):
     inputs: bytes  # digest of its job's spec and inputs
 
 
+class Cleanup(msgspec.Struct, kw_only=True):
+    """A cancelled attempt that may still record compensations; see `tasks/cleanups.py`."""
+
+    since: ClassVar[int] = 11
+    attempt: Attempt
+    until_ms: int
+
+
 class UnconfirmedJob(msgspec.Struct, kw_only=True):
     """A closed attempt of a deploy's job that may still run; see `replicas/unconfirmed.py`."""
 
@@ -364,6 +372,7 @@ class Worker(msgspec.Struct, kw_only=True):
     stopping: Since8[dict[AttemptId, Exiting]] = {}  # see `replicas/unconfirmed.py`
     unconfirmed: Since8[dict[AttemptId, UnconfirmedJob]] = {}
     shared: Since10[dict[str, int]] = {}  # an index: attempts that are not lent, by their `process`
+    suspended: Since11[tuple[AttemptId, ...]] = ()  # the latest, which must not get SIGTERM
 
     @property
     def is_overdue(self) -> bool:
@@ -553,6 +562,7 @@ class State(msgspec.Struct, kw_only=True):
     results: Annotated[dict[str, KnownResult], Table(ROWS, HIDDEN)] = {}
     # At most what each lost worker held, until it returns or is removed.
     lost_attempts: Annotated[dict[AttemptId, LostAttempt], Table(ROWS, HIDDEN)] = {}
+    cleanups: Annotated[dict[AttemptId, Cleanup], Table(ROWS, HIDDEN)] = {}
     scans: Annotated[dict[str, PendingScan], Table(ROWS, HIDDEN)] = {}  # oldest first
     # all but the default one → when it began
     namespaces: Annotated[dict[str, int], Table(ROWS, HIDDEN)] = {}

@@ -29,6 +29,7 @@ from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.results.outputs import asking
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import JobSteps, Step
+from titan.fsm.tasks import cleanups
 from titan.ids import Digest, JobId, RunId
 from titan.limits import (
     LIST_PAGE_MAX,
@@ -59,9 +60,14 @@ def record_step(state: State, cmd: RecordStep, at: Stamp) -> Outcome:
 
 def check_step(draft: Draft, cmd: RecordStep) -> Rejected | None:
     """Return why the step cannot be recorded, or None."""
-    attempt = asking(draft.state, draft.at)
+    cancelled = cleanups.cancelled_attempt(draft.state, draft.at.attempt)
+    attempt = cancelled or asking(draft.state, draft.at)
     if isinstance(attempt, Rejected):
         return attempt
+    run = draft.state.runs[attempt.run]
+    is_work = cmd.key and cmd.work != WAIT_WORK and not cmd.cleans_up
+    if is_work and cleanups.is_woken(run, run.jobs[attempt.job]):
+        return cleanups.ONLY_CLEANUP
     if attempt.rank or attempt.ranks:  # one rank would get the result of another's step
         return Rejected("invalid", "a multi-node job cannot record steps; use its checkpoint")
     if len(cmd.value) > OUTPUT_BYTES_MAX:
@@ -102,7 +108,7 @@ def apply_step(turn: Turn, cmd: RecordStep, _ticket: None) -> Any:
     state = turn.state
     if _is_no_step(state, cmd):
         return None
-    attempt = state.attempts[turn.at.attempt]
+    attempt = state.attempts.get(turn.at.attempt) or state.cleanups[turn.at.attempt].attempt
     if cmd.replaces:
         step = state.steps.get(attempt.run, {}).get(attempt.job, JobSteps()).made.get(cmd.key)
         if step is not None and cmd.blob and step.blob == cmd.replaces:

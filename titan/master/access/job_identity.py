@@ -2,7 +2,8 @@
 
 A job is its attempt. It may do what belongs to its own run, and submits with the rights of its authors
 (`titan/fsm/rules/authors.py`); `rights.py` says what that means for each command. When the attempt
-ends, so do its connections: whatever it has left running speaks for nobody.
+ends, so do its connections: whatever it has left running speaks for nobody. Only a cancelled attempt with
+steps keeps them while it may clean up, and the state machine refuses all its other writes.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from titan.fsm.rules import authors
 from titan.fsm.security import former
 from titan.fsm.state.model import Attempt, State
 from titan.fsm.state.records import Author
+from titan.fsm.tasks import cleanups
 from titan.fsm.workers import adoption
 from titan.ids import AttemptId, WorkerId
 from titan.master.access.rights import of_user
@@ -50,7 +52,9 @@ class JobIdentities:
         token, state = JobToken.parse(text), self._state()
         if token.attempt >= state.next_attempt:
             raise Unavailable("this master has not replicated the attempt yet")
-        attempt = state.attempts.get(token.attempt)
+        attempt = state.attempts.get(token.attempt) or cleanups.cancelled_attempt(
+            state, token.attempt
+        )
         if attempt is None:
             refuse_undecided(state, token.attempt)
             raise _over()
@@ -67,6 +71,8 @@ class JobIdentities:
         known = self._connections.setdefault(job.attempt, [])
         known[:] = [one for one in known if not one.is_closed and one is not connection]
         known.append(connection)
+        if job.attempt in self._state().cleanups:
+            self._end_connections(job.attempt)
 
     def after(self, events: Sequence[AnyEvent]) -> None:
         """End the connections of attempts that are over."""
@@ -74,11 +80,15 @@ class JobIdentities:
             return
         for event in events:
             if isinstance(event, (AttemptFinished, AttemptRevoked)):
-                for connection in self._connections.pop(event.attempt, ()):
-                    loop = asyncio.get_running_loop()
-                    may_return = adoption.is_undecided(self._state(), event.attempt)
-                    error = Unavailable(_UNDECIDED) if may_return else _over()
-                    loop.call_later(_LAST_ANSWER_S, _close, connection, event.attempt, error)
+                self._end_connections(event.attempt)
+
+    def _end_connections(self, attempt: AttemptId) -> None:
+        for connection in self._connections.pop(attempt, ()):
+            state = self._state()
+            cleanup = state.cleanups.get(attempt)
+            left_s = (cleanup.until_ms - state.now_ms) / 1000 if cleanup else _LAST_ANSWER_S
+            error = Unavailable(_UNDECIDED) if adoption.is_undecided(state, attempt) else _over()
+            asyncio.get_running_loop().call_later(left_s, _close, connection, attempt, error)
 
 
 def _close(connection: Connection, attempt: AttemptId, error: TitanError) -> None:

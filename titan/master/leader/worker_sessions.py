@@ -337,6 +337,7 @@ class WorkerSessions:
         session.is_heard = True
         session.offers = message
         asyncio.get_running_loop().call_soon(self._activate, session, todo, message)
+        worker = self._state.workers.get(message.worker)
         return Registered(
             epoch=self._leadership.epoch,
             live=todo.live,
@@ -344,6 +345,7 @@ class WorkerSessions:
             masters=self._masters,
             reads=VERSION,
             may_stay=not self._is_draining(message.worker),
+            suspended=tuple(set(message.holds).intersection(worker.suspended)) if worker else (),
         )
 
     def _join(self, session: WorkerSession, message: Register) -> JoinWorker:

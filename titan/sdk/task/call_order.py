@@ -133,6 +133,8 @@ class CallOrder:
 
     def note_raised(self, error: BaseException) -> None:
         """The task's function has raised it. Records if steps or calls have cleaned up after it."""
+        if self.history.is_woken or self.history.is_unproven:
+            return  # The history stays as the earlier attempts have left it.
         causes = error_chain(error, with_context=True) if self._steps_for or self.kept else []
         is_alone = not self.kept and len(self._steps_for) == 1
         is_alone = is_alone and _is_among(self._steps_for[0], causes)
@@ -194,13 +196,15 @@ class CallOrder:
         """Whether an effect in this process has to wait for `flush`."""
         return self.history.must_flush or self._has_new_failure or self._flushes > 0
 
-    async def flush(self, cluster: Cluster, *, may_undo: bool = False) -> None:
+    async def flush(
+        self, cluster: Cluster, *, may_undo: bool = False, cleans_up: bool = False
+    ) -> None:
         """Records what the task has observed, before an effect in its own process."""
         with self._lock:
             self._flushes += 1
             follows_failure, self._has_new_failure = may_undo or self._has_new_failure, False
         try:
-            await self.history.flush(cluster, follows_failure=follows_failure)
+            await self.history.flush(cluster, follows_failure=follows_failure, cleans_up=cleans_up)
         finally:
             with self._lock:
                 self._flushes -= 1
@@ -291,6 +295,10 @@ class CallOrder:
                 if earlier.has_futures or is_future
                 else base
             )
+            if place and self.history.must_stop:
+                known = earlier.calls.get(JobId(job))
+                if known is None or known.runs_again:
+                    self.history.stop()
             if self._shared.replays:
                 return job
             if not is_alert:

@@ -75,6 +75,8 @@ class Shared:
         self.suspend_after_s = math.inf
         self.waits: set[object] = set()  # under way
         self.doing: set[object] = set()  # steps under way
+        self.recorded_steps: set[str] = set()  # keys; these two count toward the job's limit
+        self.begun_steps: set[str] = set()
         self.background_locks: set[str] = set()  # claims that can end while the main thread waits
         self.waited: Counter[str] = Counter()  # equal waits so far
         self.direct_call = ""  # the latest task that was called directly, outside a step

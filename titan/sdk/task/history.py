@@ -20,6 +20,7 @@ import hashlib
 import os
 import sys
 import threading
+import time
 import weakref
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
@@ -31,13 +32,14 @@ from titan.api.steps import (
     HISTORY_FULL,
     SIGNAL_ENTRY,
     STEP_ENTRY,
+    STOP_ENTRY,
     UNDOING_ENTRY,
     RecordStep,
 )
 from titan.calls import exceptions
 from titan.common.singletons import is_main_thread
 from titan.common.user_log import listeners, warn
-from titan.errors import Conflict
+from titan.errors import Conflict, TaskCancelled
 from titan.ids import AttemptId
 from titan.sdk.task.context import current_step, identity, part_here, shared_by
 from titan.sdk.task.files.places import Move, places
@@ -61,6 +63,8 @@ _UNDONE: Final = UNDOING_ENTRY + "!"  # the attempt that made such a call while 
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = "start a new run; get times, random values and data that may change from a step"
 UNDONE: Final = "its answer to an error may have undone calls with after=[], which never run again"
+_STOPPED: Final = "an earlier attempt was stopped, and has begun to undo its steps"
+_NEW_RUN: Final = "start a new run"
 _UNRECORDED: Final = b"?"  # an error that cannot be raised again
 
 
@@ -101,10 +105,18 @@ class History:
         self.earlier_places: dict[str, str] = {}  # earlier attempts' folders, with this one's
         self.move = Move({})  # replaces those folders in a recorded value
         self._has_places = False
+        self.checks_replay = self.is_woken = False  # see `catching_up.py`
+        self.reached_s = 0.0  # when it last reached a recorded effect
+        self._stops: set[str] = set()  # unreached compensations that a stopped attempt has begun
+        self._enclosing: tuple[str, ...] = ()  # unfinished steps with recorded ones inside
+        self._has_stopped = False
 
     def load(self, earlier: EarlierCalls) -> None:
         """Before anything else in a later attempt."""
         self.recorded = earlier.history
+        self.checks_replay, self.is_woken = earlier.checks_replay, earlier.cleans_up
+        self._enclosing = earlier.replayed_steps
+        is_strict = earlier.has_futures or earlier.checks_replay
         listeners[:] = [self._note_warning] if earlier.has_steps else []
         if HISTORY_FULL in self.recorded and earlier.has_futures:
             self._left = "its history was too long to record"
@@ -116,9 +128,11 @@ class History:
             elif (job := calls.get(name)) and not earlier.calls[job].runs_again:
                 self._unreached[key] = f"call {job}"
                 self._calls_by_name.setdefault(job.rpartition(".")[0], []).append(key)
-            if key in self._unreached and value.startswith(_MAIN) and earlier.has_futures:
+            if key in self._unreached and value.startswith(_MAIN) and is_strict:
                 self._unreached_main[key] = None
-        if not earlier.has_futures:
+            if key.startswith(STOP_ENTRY) and not earlier.has_checkpoint:
+                self._stops.add(STEP_ENTRY + key.removeprefix(STOP_ENTRY))
+        if not is_strict:
             self._needed = set()
         self._apply_edition(earlier)
         for key, value in self.recorded.items():
@@ -126,7 +140,7 @@ class History:
                 self._signals.setdefault(key.rpartition(" ")[0], deque()).append(value)
         again = (key for key in earlier.replayed_steps if not self.recorded.get(_ERROR + key))
         self.turns.load(self.recorded, effects=self._unreached, steps={"", *again})
-        self.turns.is_loose = not earlier.has_futures or earlier.has_checkpoint
+        self.turns.is_loose = not is_strict or earlier.has_checkpoint
         for key, value in self.recorded.items():
             if key == _UNDONE and value:
                 self.has_undone = int(value) < earlier.first_attempt
@@ -160,8 +174,47 @@ class History:
 
     @property
     def is_strict(self) -> bool:
-        """Whether earlier attempts have used futures, which no released program does."""
+        """Whether earlier attempts have used futures, or a repair has kept their steps."""
         return self._needed is None
+
+    @property
+    def must_stop(self) -> bool:
+        """Whether the task may begin nothing new but compensations."""
+        return self.is_woken or self._has_stopped or bool(self._stops)
+
+    @property
+    def is_unproven(self) -> bool:
+        """Whether code that has kept the steps of other code has yet to reach them all."""
+        return self.checks_replay and bool(self._left or (self._unreached and not self.may_skip))
+
+    def may_catch_up(self, *, is_main: bool) -> bool:
+        """Tell whether other threads or asyncio tasks may still reach recorded effects."""
+        with self._lock:
+            if self._left or self._has_stopped or (is_main and self._unreached_main):
+                return False
+            return any(entry not in self._stops for entry in self._unreached)
+
+    def stops_at(self, key: str, turn_key: str) -> bool:
+        """Tell whether an unrecorded step is where the task has to turn back."""
+        mishap = self.recorded.get(_ERROR + key) or self.recorded.get(CANCELLED + turn_key)
+        is_enclosing = key in self._enclosing or STEP_ENTRY + key in self._stops
+        return self.must_stop and not (mishap or is_enclosing)
+
+    def has_begun(self, key: str, turn_key: str) -> bool:
+        """Tell whether an earlier attempt is known to have begun the step."""
+        entries = STEP_ENTRY + key, _ERROR + key, CANCELLED + turn_key
+        return key in self._enclosing or any(entry in self.recorded for entry in entries)
+
+    def check_proven(self, what: str) -> None:
+        """Raise `Conflict` if `is_unproven`, because the task is about to have this new effect."""
+        with self._lock:
+            if self.is_unproven:
+                self._leave_before(next(iter(self._unreached.values()), ""), what)
+
+    def stop(self) -> NoReturn:
+        """Raise `TaskCancelled`."""
+        self._has_stopped = True
+        raise TaskCancelled("the job was cancelled" if self.is_woken else f"{_STOPPED}; {_NEW_RUN}")
 
     def place(self) -> bytes:
         """Where the calling code is: in the main line, beside it, or where a replay need not go."""
@@ -391,16 +444,20 @@ class History:
     def _check_new(self, key: str, what: str, place: bytes) -> None:
         is_new = place == _MAIN and key not in self.recorded
         if is_new and self._unreached_main and not self.may_skip:
-            other = self._unreached[next(iter(self._unreached_main))]
-            if what.endswith(other):
-                self.leave(f"it {what} with other arguments than an earlier attempt")
-            self.leave(f"it {what} where an earlier attempt had {other}")
+            self._leave_before(self._unreached[next(iter(self._unreached_main))], what)
         if self._left:
             self.leave(self._left)
+
+    def _leave_before(self, other: str, what: str) -> NoReturn:
+        if what.endswith(other):
+            self.leave(f"it {what} with other arguments than an earlier attempt")
+        self.leave(f"it {what} where an earlier attempt had {other}")
 
     def finish(self) -> None:
         """The task is about to complete. Raises `Conflict` if it has left the path."""
         with self._lock:
+            if self._has_stopped and not self.is_woken:
+                self.leave(_STOPPED, hint=_NEW_RUN)
             self._warn_of_replaced()
             self._recall_warnings()
             needed = self._unreached if self._needed is None else self._needed
@@ -424,6 +481,8 @@ class History:
     def leave(self, why: str, *, hint: str = _HINT) -> NoReturn:
         """Raises `Conflict`, and so does every later effect, since the task may catch it."""
         self._left = self._left or why
+        if self.checks_replay and hint == _HINT:
+            hint = how_to_go_back()
         raise Conflict(
             f"the task cannot be replayed: {self._left}", hint=hint, reason="replay_diverged"
         )
@@ -450,14 +509,21 @@ class History:
         """Whether an effect in this process has to wait for `flush`."""
         return self._must_flush
 
-    async def flush(self, cluster: Cluster, *, follows_failure: bool = False) -> None:
+    async def flush(
+        self, cluster: Cluster, *, follows_failure: bool = False, cleans_up: bool = False
+    ) -> None:
         """Records the observations that an effect is about to follow."""
         async with self._flushing.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
             if self._must_flush or follows_failure:
                 sent = self.due()
                 if await cluster.has_version(Since.ORDERED_CALLS):
                     alone = RecordStep(
-                        key="", name="", work="", history=sent, follows_failure=follows_failure
+                        key="",
+                        name="",
+                        work="",
+                        history=sent,
+                        follows_failure=follows_failure,
+                        cleans_up=cleans_up,
                     )
                     await cluster.write(alone, attempt=AttemptId(self._attempt))
                 self.confirm(sent)
@@ -469,7 +535,9 @@ class History:
 
     def _reach(self, key: str) -> None:
         self.has_effects = True
-        self._unreached.pop(key, None)
+        if self._unreached.pop(key, None) is not None:
+            self.reached_s = time.monotonic()
+        self._stops.discard(key)
         self._unreached_main.pop(key, None)
         self.turns.pass_turn(key)
 
@@ -479,6 +547,11 @@ class History:
             if (value := self.recorded.get(f"{prefix}{number}")) is None:
                 return
             yield value.decode()
+
+
+def how_to_go_back() -> str:
+    """Return the hint for new code that does not replay."""
+    return f"if its code has changed, go back with `titan rerun {identity().run} --old-code`"
 
 
 def _scoped(kind: str, name: str) -> str:

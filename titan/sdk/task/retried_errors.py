@@ -9,6 +9,8 @@ past the error would rely on effects that no longer exist. Once a compensation h
 it is therefore kept, and a replay must reach it before it does anything new. The steps around a
 compensation count as compensations too, because a replay may not get inside them.
 Only the errors of unrelated asyncio tasks are still retried: see `_unrelated_mishaps`.
+
+A signal that has led to a compensation does not come again. The retry gets `TaskCancelled` in its place.
 """
 
 from __future__ import annotations
@@ -19,8 +21,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 import msgspec
 
 from titan.api.calls import EarlierCalls
-from titan.api.steps import HISTORY_FULL, STEP_ENTRY
+from titan.api.steps import COMPENSATION_ENTRY, HISTORY_FULL, STEP_ENTRY, STOP_ENTRY, WENT_ON
 from titan.common.user_log import warn
+from titan.errors import TaskCancelled
 from titan.sdk.task.history import _ERROR, _HANDLING, _MISHAPS, History, error_chain
 from titan.sdk.task.turns import CANCELLED
 
@@ -28,7 +31,7 @@ if TYPE_CHECKING:
     from titan.sdk.task.branches import Branch
     from titan.sdk.task.steps import Doing
 
-_COMPENSATION: Final = "u "  # before the key of its step
+_RAISED: Final = b"r"  # in a `_HANDLING` entry: the attempt then failed with that error
 
 
 class _Compensation(NamedTuple):
@@ -57,20 +60,23 @@ class ContractHistory(History):
         self._scopes = {""}  # those that this attempt has entered
         self._steps: list[str] = []  # the entries of those that this attempt has reached
         self._standing: dict[str, set[str]] = {}  # by name, the keys of those that have not failed
+        self._handlers: list[
+            tuple[str, BaseException]
+        ] = []  # steps, with the error that they handle
+        self._went_on = self._has_checkpoint = False
 
     def _apply_edition(self, earlier: EarlierCalls) -> None:
+        self._has_checkpoint = earlier.has_checkpoint
         if HISTORY_FULL in self.recorded:  # a compensation may be missing
             self._left = "its history was too long to record"
         for entry, value in self.recorded.items():
-            if entry.startswith(_COMPENSATION) and not earlier.has_checkpoint:
+            if entry.startswith(COMPENSATION_ENTRY) and not earlier.has_checkpoint:
                 owed = msgspec.msgpack.decode(value, type=_Compensation)
-                self._owed[entry.removeprefix(_COMPENSATION)] = owed
+                self._owed[entry.removeprefix(COMPENSATION_ENTRY)] = owed
             is_direct_call = entry.endswith("()")  # of a task, which cannot declare anything
-            if (
-                entry in self._unreached
-                and _HANDLING + entry in self.recorded
-                and not is_direct_call
-            ):
+            handling = self.recorded.get(_HANDLING + entry)
+            is_optional = handling == _RAISED if self.checks_replay else handling is not None
+            if entry in self._unreached and is_optional and not is_direct_call:
                 self._optional[entry] = self._unreached.pop(entry)
                 self._unreached_main.pop(entry, None)
 
@@ -83,13 +89,15 @@ class ContractHistory(History):
                 self._mishaps = self._unrelated_mishaps(doing)
                 for step in () if was_owed or is_known else doing.lineage():
                     begun = _Compensation(name, step.scope, step.is_sequential)
-                    self.observe(_COMPENSATION + step.key, msgspec.msgpack.encode(begun))
+                    self.observe(COMPENSATION_ENTRY + step.key, msgspec.msgpack.encode(begun))
+                    if isinstance(doing.handled, SystemExit | KeyboardInterrupt | TaskCancelled):
+                        self.observe(STOP_ENTRY + step.key)
             elif doing.handled is not None:  # without this step, they would be forgotten
                 for entry in self._seen:
                     if entry.startswith(_MISHAPS):
                         self._note_mishap(entry, doing.handled)
             if doing.place:
-                self._steps.append(STEP_ENTRY + doing.key)
+                self._note_on_path(doing, name, is_known=is_known)
             self._begun += 1
             if doing.branch is not None:
                 doing.branch.began.setdefault(doing.name, self._begun)
@@ -102,8 +110,28 @@ class ContractHistory(History):
                     self._note_mishap(_ERROR + doing.key, error, doing.branch)
                 raise
             standing.add(doing.key)
+            if not is_known:
+                self._note_beginning(doing)
             if self._owed and not is_known and doing.is_sequential and not self._was_left(doing):
                 self.check_compensations(doing.scope, only_sequential=True)
+
+    def _note_on_path(self, doing: Doing, name: str, *, is_known: bool) -> None:
+        """A step that this attempt was free to leave out is part of the path again."""
+        self._steps.append(entry := STEP_ENTRY + doing.key)
+        if doing.handled is not None:
+            self._handlers.append((entry, doing.handled))
+        if self.recorded.get(_HANDLING + entry) == _RAISED:
+            self.observe(_HANDLING + entry)
+        if is_known and self.recorded.get(entry) == b"" and not self._has_checkpoint:
+            self.observe(entry, (doing.place or b"") + name.encode(errors="replace"))
+
+    def _note_beginning(self, doing: Doing) -> None:
+        """Tell the cluster what it must know even if this step is never recorded."""
+        self._must_flush |= bool(doing.undoes)  # which a superseded attempt must not run
+        if self._went_on or WENT_ON in self.recorded:
+            return
+        if self._mishaps or any(entry.startswith(_MISHAPS) for entry in self._due):
+            self._due[WENT_ON], self._went_on, self._must_flush = b"", True, True
 
     def _is_compensation(self, undoes: Collection[str]) -> bool:
         """A step that has only failed needs no undoing. An unknown name counts, as it may be mistyped."""
@@ -170,8 +198,13 @@ class ContractHistory(History):
             retried = [mishap for mishap in self._mishaps if id(mishap.error) in raised]
             for mishap in retried:
                 self._due[mishap.entry], self._must_flush = b"", True
-            for entry in self._steps[retried[0].steps_before :] if retried else ():
-                self._due[_HANDLING + entry] = b""
+            failed = {STEP_ENTRY + mishap.entry.removeprefix(_ERROR) for mishap in retried}
+            optional = self._steps[retried[0].steps_before :] if retried else []
+            optional += [
+                entry for entry, error in self._handlers if entry in failed or id(error) in raised
+            ]
+            for entry in optional:
+                self._due[_HANDLING + entry], self._must_flush = _RAISED, True
 
     def _reach(self, key: str) -> None:
         super()._reach(key)

@@ -60,14 +60,17 @@ from titan.limits import (
     OUTPUT_BYTES_MAX,
     STEP_PREVIEW_BYTES_MAX,
     STEPS_BYTES_PER_JOB_MAX,
+    STEPS_PER_JOB_MAX,
 )
 from titan.sdk.edition import behavior
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
+from titan.sdk.task.catching_up import catch_up, recall_awaited
 from titan.sdk.task.context import current_step, part_here, shared_by
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
+from titan.sdk.task.history import how_to_go_back
 from titan.sdk.task.step_effects import Effects, InferredEffects
 from titan.sdk.task.step_inputs import StepInputs
 from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
@@ -110,7 +113,8 @@ class Doing:
         inputs: StepInputs,
         old_key: str,
     ) -> None:
-        self._under_way = shared_by(attempt).doing
+        self._shared = shared_by(attempt)
+        self._under_way = self._shared.doing
         self.name = name
         self.key = key
         self.old_key = old_key  # as release 0.1.0 computed it, without `inputs`
@@ -151,6 +155,28 @@ class Doing:
         if self.around is not None:
             yield from self.around.lineage()
 
+    @property
+    def cleans_up(self) -> bool:
+        """Whether it is a compensation or part of one, which a cancelled task may still run."""
+        return bool(self.undoes) or (self.around is not None and self.around.cleans_up)
+
+    @property
+    def has_kept_steps(self) -> bool:
+        """Whether a repair has kept the task's steps, which other code may have recorded."""
+        return self.order is not None and self.order.history.checks_replay
+
+    def reserve(self) -> None:
+        """Raise `Conflict` before it runs, if the job has no room left for its record."""
+        begun = self._shared.begun_steps
+        begun.add(self.key)
+        if len(begun) + len(self._shared.recorded_steps) > STEPS_PER_JOB_MAX:
+            begun.discard(self.key)
+            raise Conflict(
+                f"step {self.name!r} has not run: a job can have at most {STEPS_PER_JOB_MAX} steps",
+                hint="divide the work among several calls",
+                reason="too_many",
+            )
+
     def __enter__(self) -> None:
         if self.effects is not None:
             self._watch.enter_context(self.effects.watched())
@@ -170,7 +196,9 @@ class Doing:
         """Around its recall, in its caller's context. Repeats its effects if it is replayed."""
         try:
             yield
-        except Exception:
+        except Exception as error:
+            if self.has_kept_steps:
+                note_if_refusal(error)
             self._repeat_effects()
             raise
         self._repeat_effects()
@@ -191,9 +219,11 @@ class Doing:
         try:
             async with turn:
                 with self.replaying():
-                    await recall()
+                    await recall_awaited(recall)
                     was_cancelled = await turn.resume(is_known=self.is_known)
                 if (was_cancelled or turn.was_cancelled_last) and not self.is_known:
+                    if history is not None and history.must_stop and not self.cleans_up:
+                        history.stop()
                     self.was_cancelled = was_cancelled
                     warn(
                         "repeated_step",
@@ -249,6 +279,7 @@ class Doing:
     def close(self) -> None:
         """It has failed or is committed: the end of the process would lose nothing of it."""
         self._under_way.discard(self)
+        self._shared.begun_steps.discard(self.key)
         if self.files and self.steps is not None:
             self.steps.files.release(self.key)
 
@@ -377,20 +408,25 @@ class Steps:
             return False
         if doing.key[:_KEY_CHARS] in self._unclaimed:  # it may have a record
             return False
+        if order.history.must_stop or order.history.is_unproven:
+            return False
         doing.steps, doing.secrets = self, secrets
         order.history.note_step(doing, secrets.masked(doing.name), is_known=False)
         self._preview_input(doing, secrets)
+        doing.reserve()
         doing.has_begun = True
         return not order.must_flush
 
     async def recall(self, doing: Doing) -> Doing:
         """Give the step the value that an earlier attempt has left, if any. Raises as `begin`."""
         if doing.has_begun and doing.order is not None:
-            await doing.order.flush(self._cluster)
+            await doing.order.flush(self._cluster, cleans_up=await self._cleans_up(doing))
             return doing
         recorded, doing.steps = await self._all(), self
         known = recorded.get(doing.key) or recorded.get(doing.old_key)
         if known is None:
+            if doing.order is not None:
+                await self._admit(doing, doing.order)
             self._explain_miss(doing)
         if doing.order is not None:
             await self._follow_history(doing, doing.order, is_known=known is not None)
@@ -400,6 +436,7 @@ class Steps:
                     self._previews = await self._cluster.has_version(Since.STEP_PREVIEWS)
                 self._preview_input(doing, await self.secrets())
                 self._has_begun = True
+                doing.reserve()
             if doing.files:
                 self.files.claim(doing.files, [step.key for step in doing.lineage()])
             return doing
@@ -415,6 +452,25 @@ class Steps:
         if doing.files or isinstance(beside, WithFiles):
             await self._restore_files(doing, beside if isinstance(beside, WithFiles) else None)
         return doing
+
+    async def _admit(self, doing: Doing, order: CallOrder) -> None:
+        """Raise if a step without a record must not begin: see `catching_up.py`."""
+        await order.load(self._cluster)
+        history, keys = order.history, (doing.key, doing.turn_key)
+        stops = history.stops_at(*keys) and not doing.cleans_up
+        if stops or (history.is_unproven and doing.place and not history.has_begun(*keys)):
+            await catch_up(
+                history,
+                since_s=doing._began_s,
+                is_main=doing.is_sequential,
+                is_awaited=doing.is_awaited,
+            )
+            if stops:
+                history.stop()
+            history.check_proven(f"starts step '{(await self.secrets()).masked(doing.name)}'")
+
+    async def _cleans_up(self, doing: Doing) -> bool:
+        return doing.cleans_up and await self._cluster.has_version(Since.CLEANUPS)
 
     async def _restore_files(self, doing: Doing, record: WithFiles | None) -> None:
         try:
@@ -452,8 +508,8 @@ class Steps:
         await order.load(self._cluster)
         order.history.note_places()
         if doing.place is not None:
-            doing.secrets = secrets = None if is_known else await self.secrets()
-            name = secrets.masked(doing.name) if secrets else ""
+            secrets = await self.secrets()
+            doing.secrets, name = None if is_known else secrets, secrets.masked(doing.name)
             try:
                 order.history.note_step(doing, name, is_known=is_known)
             except Exception:
@@ -461,7 +517,7 @@ class Steps:
                 doing.earlier = pickle.loads(data) if data else Effects()  # noqa: S301 - its own
                 raise
         if not is_known:
-            await order.flush(self._cluster)
+            await order.flush(self._cluster, cleans_up=await self._cleans_up(doing))
 
     def _explain_miss(self, doing: Doing) -> None:
         """An earlier attempt may have a step of this name and arguments that nothing has claimed."""
@@ -540,6 +596,7 @@ class Steps:
             if first is None:
                 await self._confirm(doing, step)
             _pass_files_up(doing, doing.files | doing.inner_files)
+        doing._shared.recorded_steps.add(doing.key)
         if doing.order is not None:
             doing.order.history.confirm(step.history)
         return value if first is None else (await self._loaded(doing, *first))[0]
@@ -582,6 +639,7 @@ class Steps:
             value=b"" if blob else data,
             blob=blob,
             above=doing.above,
+            cleans_up=await self._cleans_up(doing),
             duration_ms=doing.duration_ms,
             units={
                 unit: doing.units[unit] + doing.due[unit] for unit in (*doing.units, *doing.due)
@@ -618,6 +676,7 @@ class Steps:
                 query = msgspec.structs.replace(query, after=page[-1].key)
             if self._known is None:  # another step may have asked meanwhile
                 self._known = found
+                shared_by(self._me.attempt).recorded_steps.update(found)
                 for key, step in found.items():
                     self._index(key, step)
                 self._inline_bytes = sum(len(step.value) for step in found.values())
@@ -747,13 +806,15 @@ def _refuse_changed(doing: Doing, *, made_by: str) -> None:
     name, _, source = _label(doing.work).partition("@")
     if name != name_before:
         why = f"but now calls {name}"
-    elif source and source_before and source != source_before:
+    elif source and source_before and source != source_before and not doing.has_kept_steps:
         why = "whose code has changed since"
     else:
         return
     raise Conflict(
         f"step {doing.name!r} was recorded by {name_before}, {why}",
-        hint=_advice(doing, "give the step another name, or ", for_adapter="") + "start a new run",
+        hint=how_to_go_back()
+        if doing.has_kept_steps
+        else _advice(doing, "give the step another name, or ", for_adapter="") + "start a new run",
         reason="step_changed",
     )
 

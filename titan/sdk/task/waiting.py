@@ -20,19 +20,21 @@ import msgspec
 from titan.api.steps import DEADLINE_OF, WAIT_FOR
 from titan.api.waits import Wait
 from titan.limits import (
+    CATCH_UP_WAIT_S,
     FIRST_LOOK_S,
     LEND_AFTER_JOBS_S,
     LEND_AFTER_LOCK_S,
     LEND_AFTER_S,
     RESUMED_LOOK_S,
 )
-from titan.sdk.task.context import MAY_SUSPEND, identity, shared_by
+from titan.sdk.task.context import MAY_SUSPEND, current_step, identity, shared_by
 from titan.sdk.task.lending import Lender
 from titan.sdk.transport.thread_loop import BLOCKS_MAIN
 
 if TYPE_CHECKING:
     from titan.api.effects import Effect
     from titan.sdk.cluster import Cluster
+    from titan.sdk.task.history import History
     from titan.sdk.task.steps import Doing, Steps
 
 _LENDS: Final = "TITAN_LEND"  # 1 from workers that can; a job that keeps its slot declares 0
@@ -53,6 +55,7 @@ class Waiting:
         self.note_timeout: Callable[[], None] | None = None
         self._until_s = math.inf if timeout_s is None else self.began_s + timeout_s
         self._lender = lender
+        self.stopping: History | None = None  # of a task that has to clean up instead of waiting
         self._step: tuple[Steps, Doing] | None = None
         self._first_look: asyncio.Timeout | None = None
 
@@ -86,6 +89,13 @@ class Waiting:
     @contextlib.asynccontextmanager
     async def lending(self) -> AsyncIterator[None]:
         """The block does the waiting. Raises `TimeoutError`; getting the slot back does not count."""
+        is_sleep = self.what == Wait()
+        if self.what.signal or (is_sleep and self.is_kept):
+            await self._stop_if_due()
+        elif (
+            self.stopping is not None and not is_sleep
+        ):  # Nothing records that such a wait has ended.
+            self._until_s = min(self._until_s, time.monotonic() + CATCH_UP_WAIT_S)
         if self._lender is not None:
             self._lender.begin(self)
         try:
@@ -101,10 +111,19 @@ class Waiting:
                 if self._lender is not None:
                     await self._lender.end(self)
         except TimeoutError:
+            if not is_sleep:
+                await self._stop_if_due()
             if self.note_timeout is not None:
                 self.note_timeout()
             await self._record([])
             raise
+
+    async def _stop_if_due(self) -> None:
+        if self.stopping is not None:
+            from titan.sdk.task.catching_up import catch_up
+
+            await catch_up(self.stopping, since_s=self.began_s, is_main=self.blocks_task)
+            self.stopping.stop()
 
     @property
     def is_kept(self) -> bool:
@@ -195,4 +214,15 @@ class Waits:
             if (order := current_order()) is not None:
                 await order.load(self._cluster)
                 waiting.note_timeout = order.history.begin_wait(f"{what.run} {what}")
+        has_records = attempt and (waiting.is_kept or shared_by(attempt).recorded_steps)
+        if has_records and identity().number > 1 and not current_step.get():
+            waiting.stopping = await self._history_if_stopping()
         return waiting
+
+    async def _history_if_stopping(self) -> History | None:
+        from titan.sdk.task.call_order import current_order
+
+        if (order := current_order()) is None:
+            return None
+        await order.load(self._cluster)
+        return order.history if order.history.must_stop else None

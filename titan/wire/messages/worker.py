@@ -61,6 +61,7 @@ class Registered(Message, frozen=True, kw_only=True, tag="worker.registered"):
     masters: tuple[str, ...]  # addresses of all masters
     may_stay: bool = False  # an order to leave, of whichever leader, no longer holds
     reads: int = 0  # the version that the leader can read; 0 before version 7
+    suspended: tuple[AttemptId, ...] = ()  # those that it must kill without letting them clean up
 
 
 class CardUse(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -63,6 +63,11 @@ Runs:
   STEP_PREVIEW_BYTES_MAX: Preview of a step's input or result
   STEP_PREVIEWS_BYTES_PER_JOB_MAX: Step previews per job
   STEPS_PER_JOB_MAX: Durable steps per job
+  CLEANUP_MARGIN_MS: Time beyond `stop_timeout` in which a cancelled attempt can record compensations
+  SUSPENSIONS_REMEMBERED_MAX: Suspended attempts that a reconnecting worker is told to kill without SIGTERM
+  CATCH_UP_WAIT_S: Time that a new step waits for a replay with new code that makes no progress
+  CATCH_UP_REST_S: Time between the last replayed step and the cancellation of concurrent code
+  CATCH_UP_POLL_S: Interval at which a new step checks whether the replay has caught up
   HISTORY_BYTES_MAX: Record of what a job has observed, such as signals and errors, for its replay
   STEPS_BYTES_PER_JOB_MAX: Inline step results per job
   STEP_INPUT_DIGESTS_MAX: Objects in the inputs of steps whose digests a process remembers

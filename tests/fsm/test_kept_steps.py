@@ -1,0 +1,113 @@
+"""Repairs that keep steps, and the counts of the steps that a change repeats."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.fsm.driver import job
+from tests.fsm.test_cleanups import SUSPEND, USE, renting
+from tests.fsm.test_repairs import NEW, OLD, plan, save
+from titan.api.jobs import FinishAttempt, ReleaseAttempt
+from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFailed, UseCode
+from titan.api.pipelines import SubmitSaved
+from titan.api.repairs import RepairRun
+from titan.api.runs import AddJobs
+from titan.api.secrets import KeepSecret
+from titan.api.steps import CountSteps
+from titan.fsm.queries.views import read
+from titan.master.dispatch.orders import run_message
+from titan.spec.model import Call, JobSpec
+from titan.spec.tolerance import CALLER
+
+RUN = "r-" + "1" * 20
+JOBS = job("first"), job("a", "first", retries=0, secrets={"T": "${{ secrets.T }}"})
+NEW_SECRET = KeepSecret(name="T", sealed=b"x", key="k")
+
+
+@pytest.fixture
+def attempt(machine):
+    """Job `a` has recorded a step, and so has its completed parent."""
+    machine.join(slots=4)
+    machine.do(NEW_SECRET)
+    save(machine, *JOBS)
+    machine.do(SubmitSaved(run=RUN, name="etl"))
+    machine.do(FinishAttempt(attempt=renting(machine, RUN, "first"), exit_code=0))
+    return renting(machine, RUN)
+
+
+def next_attempt(machine):
+    """Return its ID, its code and the number of steps that it inherits."""
+    machine.wait(1)
+    if machine.job(RUN, "first").state == "PENDING":
+        machine.run_job(RUN, "first")
+    attempt = machine.assign(RUN, "a")
+    bundle = run_message(machine.state, machine.state.attempts[attempt], epoch=1).bundle
+    steps = machine.state.steps.get(RUN, {}).get("a")
+    return attempt, bundle, len(steps.made) if steps else 0
+
+
+@pytest.mark.parametrize(
+    ("edits", "counts"),
+    [
+        ((RerunFailed(),), (0, 0, 1)),
+        ((RerunFailed(), UseCode(bundle=NEW)), (1, 1, 0)),
+        ((Rerun(job="first"),), (2, 0, 0)),
+        ((Rerun(job="a"), ChangeEdit(job="a", set=Fields(priority=3))), (0, 0, 1)),
+        ((Rerun(job="a"), ChangeEdit(job="a", set=Fields(env={"A": "1"}))), (1, 0, 0)),
+    ],
+)
+def test_the_count_of_an_edit_is_what_the_next_attempt_finds(machine, attempt, edits, counts):
+    machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+    assert read(machine.state, CountSteps(run=RUN, edits=edits)) == counts
+    machine.do(MutateRun(run=RUN, edits=edits))
+    assert next_attempt(machine)[2] == counts[2]
+
+
+def test_a_retry_and_an_edit_of_a_suspended_task_are_counted(machine, attempt):
+    machine.do(SUSPEND, attempt=attempt)
+    edit = ChangeEdit(job="a", set=Fields(env={"A": "1"}))
+    assert read(machine.state, CountSteps(run=RUN, edits=(edit,))) == (1, 0, 0)
+    assert read(machine.state, CountSteps(run=RUN, retry="first")) == (2, 0, 0)
+
+
+def test_the_steps_of_completed_calls_are_counted(machine, attempt):
+    call = JobSpec(id="a.f", call=Call("m", "f"), allow_failure=CALLER)
+    machine.do(AddJobs(run=RUN, jobs=(call,)), attempt=attempt)
+    machine.do(FinishAttempt(attempt=renting(machine, RUN, "a.f"), exit_code=0))
+    machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+    machine.do(NEW_SECRET)
+    assert read(machine.state, CountSteps(run=RUN, retry="a")) == (2, 2, 0)
+    save(machine, *JOBS, bundle=NEW)
+    assert plan(machine, runs=(RUN,), latest=True).runs[0].steps == (3, 3, 0)
+    assert plan(machine, runs=(RUN,), latest=True, keep_steps=True).runs[0].steps == (0, 0, 1)
+
+
+def test_a_filter_selects_suspended_tasks_until_they_have_the_code(machine, attempt):
+    machine.do(SUSPEND, attempt=attempt)
+    save(machine, *JOBS, bundle=NEW)
+    assert machine.refuse(RepairRun(run=RUN, version=2)) == "not_over"
+    selection = {"pipeline": "etl", "latest": True, "keep_steps": True}
+    assert [(one.jobs, one.kept_steps) for one in plan(machine, **selection).runs] == [(["a"], 1)]
+    machine.do(RepairRun(run=RUN, version=2, keep_steps=True))
+    again = plan(machine, **selection)
+    assert again.runs == again.refused == []
+    machine.do(ReleaseAttempt(attempt=next_attempt(machine)[0], cause="retracted"))
+    assert next_attempt(machine)[1:] == (NEW, 1)
+
+
+@pytest.mark.parametrize("then", ["fails", "suspends", "records a step"])
+def test_a_task_goes_back_until_its_new_code_has_recorded_a_step(machine, attempt, then):
+    machine.do(SUSPEND, attempt=attempt)
+    machine.do(RepairRun(run=RUN, code=UseCode(bundle=NEW), keep_steps=True))
+    attempt, *_ = next_attempt(machine)
+    if then == "records a step":
+        machine.do(USE, attempt=attempt)
+    if then == "fails":
+        machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+    else:
+        machine.do(SUSPEND, attempt=attempt)
+    if then == "records a step":
+        assert machine.refuse(RepairRun(run=RUN, old_code=True)) == "not_ready"
+    else:
+        machine.do(RepairRun(run=RUN, old_code=True))
+        assert next_attempt(machine)[1:] == (OLD, 1)

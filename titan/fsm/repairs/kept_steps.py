@@ -1,0 +1,122 @@
+"""Lets the tasks of a repair keep their steps, and gives new code to those that wait.
+
+`--keep-completed` lets a task leave out recorded work, and `--keep-steps` makes it prove that its code
+replays. A waiting task always has to prove that. It is woken at once, so that code which does not replay
+fails while the operator is still there, and can be replaced by the old code.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from titan.api.mutations import UseCode
+from titan.api.repairs import RepairRun
+from titan.api.states import JobState, RunState
+from titan.api.steps import WAIT_WORK
+from titan.fsm.inputs import code
+from titan.fsm.inputs.inheritance import ANY_CODE
+from titan.fsm.jobs import waits
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.mutations.edits import Draft
+from titan.fsm.pipelines.handlers import find_version
+from titan.fsm.results.callers import has_steps, steps_of
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.inputs import Progress
+from titan.fsm.state.model import Job, Run, State, inputs_of
+from titan.fsm.state.watched import read_only
+from titan.fsm.tasks.cleanups import is_woken
+from titan.ids import JobId
+from titan.spec.call_marks import BY_VALUE
+from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
+
+
+def movable(state: State, run: Run, cmd: RepairRun, *, edit: UseCode | None) -> list[JobId]:
+    """Return the waiting tasks that the repair gives its version, or the code of `edit`."""
+    if not cmd.keeps or state.version < Since.INHERITANCE:
+        return []
+    saved = qualified(run.namespace, run.pipeline)
+    new = find_version(state, saved, cmd.version) if cmd.version else edit
+    is_for_failed = cmd.old_code and run.state is RunState.FAILED and not cmd.jobs
+    if new is None or isinstance(new, Rejected) or is_for_failed:
+        return []
+    found = []
+    for job in waits.between_attempts(state, run):
+        spec = decode_spec(job)
+        is_selected = (not cmd.jobs or job.id in cmd.jobs) and not is_woken(run, job)
+        is_imported = spec.call is None or spec.call.module != BY_VALUE
+        is_other = code.follows_run(run, job, spec) and code.bundle_of(run, spec) != new.bundle
+        if is_selected and is_imported and is_other:
+            found.append(job.id)
+    return found
+
+
+def move(turn: Turn, run: Run, tasks: Iterable[JobId]) -> None:
+    """Give the run's code to those tasks, after it has been replaced."""
+    for name in tasks:
+        code.move(run, run.jobs[name])
+        waits.wake(turn, run, run.jobs[name])
+
+
+def old_code(state: State, run: Run, cmd: RepairRun) -> UseCode | Rejected:
+    """Return the code that recorded the latest step of the first selected task that has other code."""
+    for job in read_only(run.jobs).values() if run.replaced_code else ():
+        is_unfinished = job.history and not job.live and job.state is not JobState.COMPLETED
+        if not is_unfinished or (cmd.jobs and job.id not in cmd.jobs):
+            continue
+        recorded = (step for step in steps_of(state, run, job).values() if step.work != WAIT_WORK)
+        latest = max((step.attempt for step in recorded), default=0)
+        version = code.version_before(run, job, recorded_by=latest)
+        if version < code.version_of(run, job):
+            old = run.replaced_code[version]
+            return UseCode(
+                bundle=old.bundle, bundle_times=old.bundle_times, source_file=old.source_file
+            )
+    why = f"run {run.id} has no failed or waiting task whose latest step is from older code"
+    return Rejected("not_ready", why)
+
+
+def kept_progress(
+    draft: Draft, cmd: RepairRun, *, again: Container[JobId], moved: Container[JobId]
+) -> dict[JobId, Progress]:
+    """Return the records of the unfinished tasks as the repair leaves them. Changes nothing."""
+    state, run, found = draft.state, draft.run, dict[JobId, Progress]()
+    if not cmd.keeps or run.inputs is None or state.version < Since.INHERITANCE:
+        return found
+    for name, before in run.inputs.progress.items():
+        job = read_only(run.jobs)[name]
+        is_rerun = job.state.is_over and any(task.id in again for task in lineage(run, job))
+        if job.state is JobState.COMPLETED or not (is_rerun or name in moved):
+            continue
+        if cmd.keep_steps or cmd.old_code or name in moved:
+            found[name] = replace(before, keeps_steps=True, keeps_calls=True)
+        elif (before.has_futures or has_steps(state, run, job)) and name not in draft.made:
+            found[name] = replace(before, keeps_calls=True)
+            if gets_other_code(draft, job, before):
+                found[name].identity = replace(before.identity, declared=ANY_CODE)
+    return found
+
+
+def keep(run: Run, records: Mapping[JobId, Progress]) -> None:
+    """Store the result of `kept_progress`, before any job is reopened."""
+    if records:
+        inputs_of(run).progress.update(records)
+
+
+def gets_other_code(draft: Draft, job: Job, before: Progress) -> bool:
+    """Return whether a rerun of the job has another project than its last attempt."""
+    run, spec = draft.run, decode_spec(job)
+    bundle = run.bundle if draft.code is None else draft.code.bundle
+    last = code.code_of(run, spec, attempt=before.attempt)
+    return code.follows_run(run, job, spec) and last.bundle != bundle
+
+
+def lineage(run: Run, job: Job) -> Iterator[Job]:
+    """Yield the job, the task that has added it, and so on."""
+    yield job
+    while job.added is not None:
+        job = read_only(run.jobs)[job.added.by]
+        yield job

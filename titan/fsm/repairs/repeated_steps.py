@@ -1,0 +1,149 @@
+"""Counts the recorded steps that a change would make run again. Only previews use it."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+
+from msgspec.structs import replace
+
+from titan.api.mutations import Rerun
+from titan.api.states import JobState
+from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, WAIT_WORK, CountSteps, StepCounts
+from titan.fsm.inputs import sources
+from titan.fsm.inputs.identity import context_of, has_same_inputs
+from titan.fsm.inputs.inheritance import ANY_CODE, Changes, Inheritance, inheritance
+from titan.fsm.inputs.progress import has_other_upstream
+from titan.fsm.jobs import foreach
+from titan.fsm.kernel.handlers import Budget, Stamp, Turn
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.mutations import edits
+from titan.fsm.mutations.edits import Draft
+from titan.fsm.repairs.handlers import Checked, affected
+from titan.fsm.repairs.kept_steps import gets_other_code, lineage
+from titan.fsm.results.callers import has_futures, is_left_behind, progress_of, steps_of
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.inputs import Progress
+from titan.fsm.state.model import Job, State
+from titan.fsm.state.watched import read_only
+from titan.ids import JobId
+from titan.limits import EDITS_PER_MUTATION_MAX
+
+
+def steps_of_repair(found: Checked) -> StepCounts:
+    is_replaced = bool(found.result.new_run)
+    return _count(found.draft, again=found.again, kept=found.kept, is_replaced=is_replaced)
+
+
+def count_steps(state: State, query: CountSteps) -> StepCounts:
+    """Answer `CountSteps`. A change that will be refused repeats nothing."""
+    run = state.runs.get(query.run)
+    if run is None or run.id not in state.steps or len(query.edits) > EDITS_PER_MUTATION_MAX:
+        return StepCounts()
+    retried = run.jobs.get(query.retry)
+    if retried is not None and retried.state is JobState.COMPLETED and retried.id not in run.marks:
+        alone = {retried.id, *foreach.to_retry(run, retried)}
+        return _count(Draft(state, run), again=alone, kept={})
+    asked = (Rerun(job=query.retry),) if query.retry else query.edits
+    draft = edits.draft(state, run, asked, budget=Budget())
+    if isinstance(draft, Rejected):
+        return StepCounts()
+    if not (draft.failed or any(run.jobs[name].state.is_over for name in draft.fates)):
+        return _count(draft, again=(), kept={})
+    named, following = affected(draft)
+    rerun = (name for name in named if draft.fates.get(name, "rerun") == "rerun")
+    return _count(draft, again={*rerun, *following}, kept={})
+
+
+def _count(
+    draft: Draft,
+    *,
+    again: Container[JobId],
+    kept: Mapping[JobId, Progress],
+    is_replaced: bool = False,
+) -> StepCounts:
+    """`again` has the jobs that the draft reruns, and `kept` the records that it changes."""
+    state, run = draft.state, draft.run
+    asked = _Forecast(draft, again=again, kept=kept, keeps_steps=False)
+    best = _Forecast(draft, again=again, kept=kept, keeps_steps=True)
+    repeated = keepable = remaining = 0
+    for name in state.steps.get(run.id, ()):
+        job = read_only(run.jobs)[name]
+        if (inherits := Inheritance() if is_replaced else asked.of(job)) is None:
+            continue
+        count = sum(
+            step.work != WAIT_WORK and key not in (CLEANUP_ALONE, CLEANUP_AFTER_STEPS)
+            for key, step in steps_of(state, run, job).items()
+        )
+        if inherits.steps:
+            remaining += count
+            continue
+        repeated += count
+        has_option = job.state.is_over and not (is_replaced or draft.changed)
+        at_best = best.of(job) if has_option else inherits
+        if at_best is None or at_best.steps:
+            keepable += count
+    return StepCounts(repeated, keepable, remaining)
+
+
+class _Forecast:
+    """Asks `inheritance` about the run as the draft leaves it, or as it would with `--keep-steps`."""
+
+    def __init__(
+        self,
+        draft: Draft,
+        *,
+        again: Container[JobId],
+        kept: Mapping[JobId, Progress],
+        keeps_steps: bool,
+    ) -> None:
+        self._draft, self._again, self._kept, self._keeps_steps = draft, again, kept, keeps_steps
+        outdated = draft.outdated if keeps_steps else ()
+        self._spared = {name for name in outdated if name not in draft.made}
+        self._known: dict[JobId, Inheritance | None] = {}
+
+    def of(self, job: Job) -> Inheritance | None:
+        """Return what the job inherits, or None if the draft does not affect it."""
+        for task in reversed(list(lineage(self._draft.run, job))):
+            if task.id not in self._known:
+                self._known[task.id] = self._inheritance(task)
+        return self._known[job.id]
+
+    def _is_rerun(self, job: Job) -> bool:
+        return job.id in self._again and job.id not in self._spared
+
+    def _inheritance(self, job: Job) -> Inheritance | None:
+        draft, run, is_rerun = self._draft, self._draft.run, self._is_rerun(job)
+        if job.added and not is_left_behind(run, job) and (above := self._known[job.added.by]):
+            task = read_only(run.jobs)[job.added.by]
+            if above.calls == "none" or (above.calls != "all" and has_futures(run, task)):
+                return Inheritance()
+            is_unfinished = job.state.is_over and job.state is not JobState.COMPLETED
+            is_rerun |= job.id in draft.left_to_tasks or (is_unfinished and task.state.is_over)
+        if job.state.is_over and not is_rerun:
+            return None
+        before = self._kept.get(job.id) or progress_of(run, job)
+        if before is None or job.state is JobState.COMPLETED:
+            return Inheritance() if is_rerun else None
+        changes = self._changes(job, before, is_rerun=is_rerun)
+        if not (is_rerun or changes.declared or changes.upstream or job.id in self._kept):
+            return None
+        before = replace(before, ignores_context=False)
+        if self._keeps_steps:
+            before = replace(before, keeps_steps=True, keeps_calls=True)
+        return inheritance(draft.state, run, job, before, changes)
+
+    def _changes(self, job: Job, before: Progress, *, is_rerun: bool) -> Changes:
+        draft, state, run = self._draft, self._draft.state, self._draft.run
+        made = draft.made.get(job.id, job)
+        parameters = () if draft.code is None else draft.code.parameters
+        turn = Turn(state, Stamp(state.index, state.now_ms, state.epoch, Budget()))
+        return Changes(
+            is_rerun=is_rerun,
+            declared=(is_rerun and gets_other_code(draft, job, before))
+            or (is_rerun and before.identity.declared == ANY_CODE)
+            or any(name not in run.parameters for name in parameters)
+            or (made is not job and not has_same_inputs(decode_spec(job), decode_spec(made))),
+            context=is_rerun and before.identity.context != context_of(turn, run, made),
+            upstream=any(map(self._is_rerun, sources.ancestors(run, job)))
+            or (is_rerun and has_other_upstream(run, job, before)),
+        )

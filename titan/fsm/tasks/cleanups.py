@@ -1,0 +1,79 @@
+"""Lets a cancelled task record its compensations. Owns `State.cleanups`.
+
+A running task is cancelled at once, like any job. Its closed attempt may still record compensations, and
+nothing else, until its process must have ended or the job is reopened.
+
+A task without a process can be *woken* instead (`jobs/cancel.py`). It stays live for one more attempt,
+which replays up to its wait and may begin nothing but compensations. It then ends as cancelled.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from titan.api.base import Command
+from titan.api.steps import STOP_ENTRY, RecordStep
+from titan.fsm.kernel import timers
+from titan.fsm.kernel.handlers import Turn
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.results.callers import has_steps, progress_of, steps_of
+from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.model import Attempt, Cleanup, Job, Run, State
+from titan.ids import AttemptId
+from titan.limits import CLEANUP_MARGIN_MS, STOP_ASSUMED_MS
+from titan.spec.version_gates import Since
+
+ONLY_CLEANUP: Final = Rejected(
+    "attempt_not_live", "the job was cancelled, and can only run steps that declare undoes"
+)
+
+
+def allow(turn: Turn, run: Run, job: Job) -> None:
+    """Remember the job's live attempt, which is about to be cancelled, if it has steps to undo."""
+    state = turn.state
+    if state.version >= Since.CLEANUPS and has_steps(state, run, job):
+        stop_ms = decode_spec(job).stop_timeout_ms or STOP_ASSUMED_MS
+        until_ms = turn.at.now_ms + stop_ms + CLEANUP_MARGIN_MS
+        state.cleanups[job.live] = Cleanup(attempt=state.attempts[job.live], until_ms=until_ms)
+        timers.set_timer(state, timers.CLEANUP, str(job.live), due_ms=until_ms)
+
+
+def expire(turn: Turn, key: tuple[str, ...]) -> None:
+    del turn.state.cleanups[AttemptId(int(key[0]))]
+
+
+def job_is_reopened(state: State, run: Run, job: Job) -> None:
+    """A rerun supersedes the cancelled attempt."""
+    if job.history:
+        state.cleanups.pop(job.history[-1].attempt, None)
+    if run.inputs is not None:
+        run.inputs.woken.pop(job.id, None)
+
+
+def cancelled_attempt(state: State, number: AttemptId) -> Attempt | None:
+    """Return the closed attempt, if it may still clean up. Retention may have deleted its run."""
+    found = state.cleanups.get(number)
+    return found.attempt if found is not None and found.attempt.run in state.runs else None
+
+
+def admits(state: State, command: Command, *, attempt: AttemptId) -> bool:
+    """Return whether the command takes effect although its attempt is not live."""
+    is_compensation = type(command) is RecordStep and command.cleans_up
+    return is_compensation and cancelled_attempt(state, attempt) is not None
+
+
+def is_woken(run: Run, job: Job) -> bool:
+    """Return whether the job is cancelled, and is only live in order to clean up."""
+    return run.inputs is not None and job.id in run.inputs.woken and not job.state.is_over
+
+
+def outcome(state: State, run: Run, job: Job, *, cause: str) -> str:
+    """Return the reason of a woken job whose attempt has ended with this cause."""
+    progress, recorded = progress_of(run, job), steps_of(state, run, job)
+    entries = () if progress is None else progress.history
+    enclosing = {step.above for step in recorded.values()}  # The cancellation passes through them.
+    begun = [key.removeprefix(STOP_ENTRY) for key in entries if key.startswith(STOP_ENTRY)]
+    has_failed = cause not in ("", "call_failed")
+    if has_failed or any(key not in recorded and key not in enclosing for key in begun):
+        return "cancelled; its cleanup did not finish"
+    return "cancelled; it has cleaned up" if begun else "cancelled; it ran no compensation"
