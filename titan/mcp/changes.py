@@ -134,6 +134,8 @@ class ChangeTools(Tools):
         pipeline's latest version, and also reruns completed jobs whose code has changed unless you
         set keep_completed. That also keeps the completed calls of a failed task.
         """
+        if runs == []:  # A list that came out empty must not widen the selection.
+            return "no matching runs; nothing to repair"
         if action in ("skip", "succeed") and not self.service.limits.may_approve:
             raise InvalidSpec(_NO_APPROVALS, hint="ask your user to make this change")
         repair = Repair(

@@ -15,13 +15,16 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 import msgspec
 
 from titan.api.jobs import GetJob, GetResults, JobView, ResultView
+from titan.api.operations import Operations
 from titan.api.runs import GetRun, RunView
 from titan.common.singletons import OVERLAPPING
 from titan.errors import Conflict
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import LIST_PAGE_MAX
+from titan.sdk.caller import owner
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.waiting import Waits
+from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
@@ -151,6 +154,16 @@ class Cluster(ABC):
                 hint="upgrade all masters",
                 reason="not_yet",
             )
+
+    async def recordable(self, reason: str) -> str:
+        """Return the reason for a change. Raises `Conflict` if the masters would drop it."""
+        if reason:
+            await self.need_version(Since.REASONS, what="a reason for this change")
+        return reason
+
+    @property
+    def operations(self) -> Operations[Any]:
+        return Operations(self.write, recordable=self.recordable, by=owner())
 
     async def run(self, run: str) -> RunView:
         return await self.read(GetRun(run=RunId(run), full=True), RunView)

@@ -7,10 +7,11 @@ import contextlib
 import os
 import secrets
 from collections.abc import AsyncIterator, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 from titan.api.jobs import JobView
-from titan.api.runs import CancelRun
+from titan.api.operations import Operations
 from titan.errors import Conflict, LimitExceeded, NotFound, TimedOut, TitanError, UserError
 from titan.ids import AttemptId, RunId, new_run_id
 from titan.limits import EXEC_OUTPUT_BYTES_MAX, MIB
@@ -154,7 +155,8 @@ class ExecApi(ViewsApi):
                 await self._raise_start_failure(debug_run)
             if debug_run:
                 with contextlib.suppress(TitanError):
-                    await self._write(CancelRun(run=debug_run), timeout_s=_CLEANUP_S)
+                    write = partial(self._write, timeout_s=_CLEANUP_S)
+                    await Operations(write, recordable=self._recordable, by="").cancel(debug_run)
             raise
         if debug_run and not session.started.is_set():
             await self._raise_start_failure(debug_run)

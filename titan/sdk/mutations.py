@@ -20,19 +20,17 @@ from titan.api.mutations import (
     GraphView,
     ListDead,
     ListRevisions,
-    MutateRun,
-    Rerun,
-    RerunFailed,
     RevisionView,
     Undo,
     VertexView,
 )
+from titan.api.operations import rerun_edit
 from titan.api.states import JobState
 from titan.common.user_log import warn, warn_caller
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX
-from titan.sdk.caller import owner, several
+from titan.sdk.caller import several
 from titan.sdk.code import CodeApi
 from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
@@ -71,14 +69,9 @@ class MutationsApi(CodeApi):
         listed = [await self._with_exact_name(run, one) for one in listed]
         if isinstance(edits, RunEdits) and edits.jobs:
             listed.insert(0, Add(jobs=await self._prepare(run, edits.jobs)))
-        command = MutateRun(
-            run=RunId(str(run)),
-            edits=tuple(listed),
-            if_revision=if_revision,
-            by=owner(),
-            note=note,
+        revision: int = await self._cluster.operations.edit(
+            str(run), listed, if_revision=if_revision, reason=note
         )
-        revision = int(await self._write(command))
         if isinstance(edits, RunEdits):
             edits.revision = revision
         return revision
@@ -226,8 +219,7 @@ class MutationsApi(CodeApi):
         keep their results; checkpoints and steps from other code are discarded.
         """
         new = [] if code is None else [await self._use_code(run, code)]
-        again = Rerun(job=JobId(from_)) if from_ else RerunFailed()
-        return await self.mutate(run, [*new, again], note=reason)
+        return await self.mutate(run, [*new, rerun_edit(from_ or None)], note=reason)
 
     async def rerun_from(
         self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
@@ -236,7 +228,7 @@ class MutationsApi(CodeApi):
         revision. See `rerun` for `code`.
         """
         new = [] if code is None else [await self._use_code(run, code)]
-        return await self.mutate(run, [*new, Rerun(job=JobId(job))], note=reason)
+        return await self.mutate(run, [*new, rerun_edit(job)], note=reason)
 
     async def _rerun_jobs(
         self,
@@ -360,7 +352,7 @@ class MutationsApi(CodeApi):
             raise Conflict(
                 why, hint=f"titan rerun {found.run} --from {found.id}", reason="not_dead"
             )
-        await self.mutate(found.run, [Rerun(job=found.id)])
+        await self.mutate(found.run, [rerun_edit(found.id)])
 
     async def replay_all(
         self,
@@ -399,10 +391,9 @@ class MutationsApi(CodeApi):
         for run_id, jobs in by_run.items():
             for start in range(0, len(jobs), _REPLAYED_AT_ONCE):
                 part = jobs[start : start + _REPLAYED_AT_ONCE]
-                edits = [Rerun(job=job, only_if=JobState.DEAD.value) for job in part]
                 try:
                     with contextlib.suppress(NotFound):  # forgotten meanwhile
-                        await self.mutate(run_id, edits)
+                        await self._cluster.operations.replay(run_id, part)
                         replayed += len(part)
                 except Conflict as error:
                     if error.reason not in (*CLOSED_RUN, "not_ready") or len(by_run) == 1:

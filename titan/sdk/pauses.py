@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from titan.api.pauses import ListPauses, PauseRun, PauseStarts, PauseView
+from titan.api.pauses import ListPauses, PauseView
 from titan.api.pipelines import GetPipeline, PipelineView
 from titan.api.runs import ListRuns, RunView
-from titan.errors import UserError
-from titan.ids import RunId
-from titan.sdk.caller import owner
 from titan.sdk.session import ClientCore
 from titan.sdk.transport import omissions
 
@@ -79,12 +76,9 @@ class PausesApi(ClientCore):
         is_paused: bool,
         reason: str = "",
     ) -> bool:
-        if (run is not None) + bool(pipeline) + everything != 1:
-            raise UserError("specify a run, a pipeline or everything", hint="use exactly one")
-        command: PauseRun | PauseStarts
-        by = owner()
-        if run is not None:
-            command = PauseRun(run=RunId(str(run)), is_paused=is_paused, reason=reason, by=by)
-        else:
-            command = PauseStarts(pipeline=pipeline, is_paused=is_paused, reason=reason, by=by)
-        return bool(await self._write(command))
+        target = None if run is None else str(run)
+        return bool(
+            await self._cluster.operations.set_pause(
+                target, pipeline=pipeline, everything=everything, is_paused=is_paused, reason=reason
+            )
+        )

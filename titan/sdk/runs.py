@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from titan.api.files import GetOutputs, OutputsView
 from titan.api.jobs import GetOutput, GetResults, ResultView
 from titan.api.pipeline_commands import run_command
-from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
+from titan.api.runs import AddJobs, SubmitRun
 from titan.api.submission import addition
 from titan.api.transient import unreadable
 from titan.common.concurrently import together
@@ -451,12 +451,12 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
     async def cancel(self, target: object, run: object | None = None, *, reason: str = "") -> None:
         """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
-        text, reason = str(target), await self._recordable(reason)
+        text = str(target)
         if is_run_id(text):
-            await self._write(CancelRun(run=RunId(text), reason=reason))
+            await self._cluster.operations.cancel(text, reason=reason)
             return
         found = await self.get_job(text, run)
-        await self._write(CancelJob(run=found.run, job=found.id, reason=reason))
+        await self._cluster.operations.cancel(found.run, found.id, reason=reason)
 
     async def _cancel_job(
         self, job_id: object, run: object | None = None, *, reason: str = ""
@@ -470,14 +470,12 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
     async def _cancel_run(self, run: object, *, reason: str = "") -> None:
         """Cancels a run. Raises `NotFound`."""
-        await self._write(CancelRun(run=RunId(str(run)), reason=await self._recordable(reason)))
+        await self._cluster.operations.cancel(str(run), reason=reason)
 
     async def retry(self, job_id: str, run: object | None = None, *, reason: str = "") -> None:
         """Reruns a finished job and the descendants that ended because of it."""
         found = await self.get_job(job_id, run)
-        await self._write(
-            RetryJob(run=found.run, job=found.id, reason=await self._recordable(reason))
-        )
+        await self._cluster.operations.retry(found.run, found.id, reason=reason)
 
 
 def _as_bytes(item: object) -> bytes:

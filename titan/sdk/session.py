@@ -230,10 +230,7 @@ class ClientCore:
         await self._cluster.need_version(version, what=what)
 
     async def _recordable(self, reason: str) -> str:
-        """Return the reason for a change. Raises `Conflict` if the masters would drop it."""
-        if reason:
-            await self._need_version(Since.REASONS, what="a reason for this change")
-        return reason
+        return await self._cluster.recordable(reason)
 
     async def _ask(self, message: Message, answer: type[M], *, slow_s: float = 0) -> M:
         # Checked first: a master closes the connection on a message that it does not know.

@@ -23,6 +23,7 @@ from aiohttp import web
 from titan.api.base import ClientCommand, Query
 from titan.api.commands import encode_command
 from titan.api.namespaces import NamespaceView
+from titan.api.operations import Operations
 from titan.api.paging import Part, first_part, page_size
 from titan.api.usage import GetUsage, UsageReport
 from titan.errors import TimedOut, TitanError, UserError
@@ -135,6 +136,16 @@ class Api:
     def is_for_admin(self) -> bool:
         """Whether the caller has every right in every namespace, as all have in an open cluster."""
         return ADMIN in self._by.rights
+
+    def operations(self, *, key: str, by: str = "") -> Operations[Done]:
+        """Return the caller's operations, for one write under this idempotency key."""
+
+        async def recordable(reason: str) -> str:
+            return self.recordable(reason)
+
+        return Operations(
+            lambda command: self.write(command, key=key), recordable=recordable, by=by
+        )
 
     def recordable(self, reason: str) -> str:
         """The reason if the cluster can record it. Released masters make the change without it."""

@@ -16,12 +16,10 @@ from titan.api.mutations import (
     ListDead,
     ListRevisions,
     MutateRun,
-    Rerun,
     RevisionView,
 )
 from titan.api.paging import page_size
 from titan.api.rules import Can
-from titan.api.states import JobState
 from titan.errors import Conflict, NotFound
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
@@ -174,9 +172,8 @@ async def replay(api: Api, call: Call) -> Replayed:
         by_run.setdefault(letter.run, []).append(letter.job)
     replayed, key = 0, call.idempotency_key
     for run, jobs in by_run.items():
-        edits = tuple(Rerun(job=job, only_if=JobState.DEAD.value) for job in jobs)
         try:
-            await api.write(MutateRun(run=run, edits=edits), key=f"{key}/{run}" if key else "")
+            await api.operations(key=key and f"{key}/{run}").replay(run, jobs)
         except NotFound:
             continue  # the run was forgotten meanwhile
         except Conflict as error:

@@ -6,9 +6,8 @@ from typing import Final
 
 import msgspec
 
-from titan.api.pauses import ListPauses, PauseRun, PauseStarts, PauseView
+from titan.api.pauses import ListPauses, PauseView
 from titan.api.rules import Can
-from titan.ids import RunId
 from titan.master.http.api import Api
 from titan.master.http.derived import reads
 from titan.master.http.endpoint import Call, ChangeReason, Endpoint, Page, ReadQuery
@@ -34,13 +33,10 @@ async def resume(api: Api, call: Call) -> Effect:
 
 
 async def _set(api: Api, call: Call, *, is_paused: bool, reason: str, by: str = "") -> Effect:
-    command: PauseRun | PauseStarts
-    if run := call.path.get("run", ""):
-        command = PauseRun(run=RunId(run), is_paused=is_paused, reason=reason, by=by)
-    else:
-        pipeline = call.path.get("name", "")
-        command = PauseStarts(pipeline=pipeline, is_paused=is_paused, reason=reason, by=by)
-    done = await api.write(command, key=call.idempotency_key)
+    run, pipeline = call.path.get("run"), call.path.get("name", "")
+    done = await api.operations(key=call.idempotency_key, by=by).set_pause(
+        run, pipeline=pipeline, everything=not (run or pipeline), is_paused=is_paused, reason=reason
+    )
     return Effect(done.index, bool(done.value))
 
 

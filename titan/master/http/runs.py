@@ -9,7 +9,7 @@ import msgspec
 from titan.api.filters import RUN_STATES, state_named
 from titan.api.jobs import GetJob, GetJobSpec, JobView, ListJobs
 from titan.api.rules import Can
-from titan.api.runs import CancelJob, CancelRun, GetRun, ListRuns, RetryJob, RunView
+from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.states import JobState
 from titan.api.steps import ListSteps, StepView
 from titan.ids import RunId
@@ -94,8 +94,8 @@ async def get_run(api: Api, call: Call) -> RunView:
 
 async def cancel_run(api: Api, call: Call) -> Changed:
     """Every job that has not ended."""
-    command = CancelRun(run=RunId(call.path["run"]), reason=api.recordable(call.body.reason))
-    return await _write(api, call, command)
+    operations = api.operations(key=call.idempotency_key)
+    return Changed((await operations.cancel(call.path["run"], reason=call.body.reason)).index)
 
 
 async def list_jobs(api: Api, call: Call) -> JobsPage:
@@ -144,21 +144,15 @@ async def list_steps(api: Api, call: Call) -> Page[StepView]:
 async def cancel_job(api: Api, call: Call) -> Changed:
     """The job and its descendants."""
     run, job = api.job_named(call.path)
-    return await _write(
-        api, call, CancelJob(run=run, job=job, reason=api.recordable(call.body.reason))
-    )
+    done = await api.operations(key=call.idempotency_key).cancel(run, job, reason=call.body.reason)
+    return Changed(done.index)
 
 
 async def retry_job(api: Api, call: Call) -> Changed:
     """Run a job that ended again, and what ended because of it."""
     run, job = api.job_named(call.path)
-    return await _write(
-        api, call, RetryJob(run=run, job=job, reason=api.recordable(call.body.reason))
-    )
-
-
-async def _write(api: Api, call: Call, command: CancelRun | CancelJob | RetryJob) -> Changed:
-    return Changed((await api.write(command, key=call.idempotency_key)).index)
+    done = await api.operations(key=call.idempotency_key).retry(run, job, reason=call.body.reason)
+    return Changed(done.index)
 
 
 _RUN: Final = "/api/v1/runs/{run}"

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
 from titan.api.calls import CallView, GetCall
 from titan.api.jobs import ResultView
-from titan.api.runs import CancelJob, CancelRun
 from titan.api.waits import Wait
 from titan.common.singletons import for_thread, singleton
 from titan.errors import (
@@ -162,9 +161,8 @@ class FutureById(JobFuture[R]):
         self._wait(0)
         if not Future.done(self):
             run, job = self._query.run, self._query.job
-            command = CancelJob(run=run, job=job) if job else CancelRun(run=run)
             with contextlib.suppress(Conflict):  # It has ended meanwhile.
-                self._link.call(self._link.cluster.write(command))
+                self._link.call(self._link.cluster.operations.cancel(run, job or None))
             self._wait(math.inf)
         return Future.cancelled(self)
 

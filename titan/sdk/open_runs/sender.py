@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from titan.api.calls import KeepRunOpen
-from titan.api.runs import CancelJob, CancelRun, SubmitRun
+from titan.api.runs import SubmitRun
 from titan.api.submission import addition
 from titan.api.workers import ListWorkers, WorkerView
 from titan.calls import console
@@ -354,17 +354,15 @@ class Sender:
         with _logged("calls may still be running"):
             for results in list(self._runs):
                 if not self._cluster.attempt:
-                    await self._cluster.write(CancelRun(run=results.run))
+                    await self._cluster.operations.cancel(results.run)
                     continue
                 for name in list(results.pending):
-                    await self._cluster.write(CancelJob(run=results.run, job=JobId(name)))
+                    await self._cluster.operations.cancel(results.run, name)
 
     async def _cancel_call(self, future: CallFuture[Any]) -> None:
         if future._run and not Future.done(future):
             with _logged(f"{future.job_id} may still be running"), contextlib.suppress(Conflict):
-                await self._cluster.write(
-                    CancelJob(run=RunId(future._run), job=JobId(future.job_id))
-                )
+                await self._cluster.operations.cancel(future._run, future.job_id)
 
     async def _show_output(self, echo: Echo) -> None:
         while True:
