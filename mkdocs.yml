@@ -131,6 +131,7 @@ nav:
       - agents/frameworks.md
       - agents/openai-agents.md
       - agents/waiting.md
+      - agents/approvals.md
       - agents/budgets.md
       - agents/mcp.md
   - Operate:

@@ -143,6 +143,14 @@ STREAM_COMPARING_S: Final = 1.0  # CPU time per stream: variables are compared a
 REPLAYED_ORDER_WAIT_S: Final = 2.0  # how long a replay holds an await back while nothing else moves
 STEP_PREVIEW_BYTES_MAX: Final = 1024  # of its input and of its result, as shown to people
 STEP_PREVIEWS_BYTES_PER_JOB_MAX: Final = 512 * KIB  # they outlive the values; later steps have none
+STEP_MESSAGE_BYTES_MAX: Final = 8 * KIB  # of a prompt or answer in a conversation: about two pages
+STEP_MESSAGES_BYTES_MAX: Final = 64 * KIB  # of one step's messages, which count as previews
+APPROVAL_REQUEST_BYTES_MAX: Final = (
+    16 * KIB
+)  # of an action with its arguments, which a person reads
+OPAQUE_INPUT_PARTS_MAX: Final = 5000  # compared in one attribute of a library object: about 20 ms
+OPAQUE_INPUT_BYTES_MAX: Final = 32 * MIB  # of the text and data in it, as in a mail's attachments
+OPAQUE_INPUTS_PINNED_MAX: Final = 16  # such objects without weak references that are kept alive
 STEP_TEXT_BYTES_MAX: Final = 1024  # of its name, key and function
 ATTEMPT_HISTORY_MAX: Final = 16  # ended attempts kept per job, newest last
 NODES_MAX: Final = 256  # ranks of one job: one entry opens or closes all of them

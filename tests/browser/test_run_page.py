@@ -13,7 +13,7 @@ from tests.browser.dashboard import HOSTILE, draw, more, shown, visit
 from tests.cluster.cluster import Cluster
 from tests.cluster.pipelines import deploy, write_pipeline
 from titan.api.mutations import ChangeEdit, Fields
-from titan.cli.monitor.jobs import say_steps
+from titan.cli.display.steps import say_steps
 from titan.ids import JobId
 from titan.sdk import TitanJob
 
@@ -33,6 +33,9 @@ me = current()
 step("plan", lambda: [step("<b>ask</b>", me.spend, "tokens", n) for n in (700, 500)])
 me.wait_signal("more")
 step("write", me.spend, "tokens", 34)
+me.wait_signal("more")
+step("answer", lambda: [me.add_message("assistant", "<img src=x>"), me.spend("microusd", 175)])
+me.request_approval("refund", {"amount": 5}, suspend_after=None)
 me.wait_signal("never")
 """
 
@@ -214,4 +217,10 @@ async def the_tree_grows_while_the_job_runs_and_adds_up_what_is_spent(
 
     say_steps(await cluster.client.job_steps("agent", run), numbers={})
     assert re.search(r"plan .* 1,200 tokens", capsys.readouterr().out)
+
+    await run.signal("more")
+    await shown(page, ".gate-message", "refund(amount=5)")
+    await visit(page, cluster, f"/runs/{run}")  # An agent's page opens with its conversation.
+    await shown(page, ".is-wide .said[data-role=assistant]", "<img src=x>")
+    await shown(page, ".conversation-head", "1,234 tokens, $0.000175")
     await run.cancel()

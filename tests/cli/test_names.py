@@ -41,6 +41,7 @@ READING = {
     "logs": ["RUN", "--run RUN", "RUN a"],
     "output": ["RUN", "RUN a"],
     "why": ["RUN", "RUN a"],
+    "steps": ["RUN a"],
     "graph": ["RUN"],
     "dlq list": ["--run RUN"],
     "dlq get": ["RUN a"],

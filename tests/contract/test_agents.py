@@ -2,31 +2,25 @@
 
 from __future__ import annotations
 
-import re
 import threading
 from collections import Counter
 from dataclasses import dataclass
 from http.server import ThreadingHTTPServer
-from pathlib import Path
 
 import pytest
 from pydantic import BaseModel
 from pydantic_ai import Agent
 
-from tests.cluster.cluster import wait_until
+from tests.contract.test_approvals import file_of_guide, suspended_at_gate
 from tests.frameworks.test_pydantic_ai import Model
 from titan.errors import Conflict, UserError
 from titan.integrations.pydantic_ai import TitanDurability
 from titan.integrations.pydantic_engine import _check_state, _restore
+from titan.integrations.pydantic_events import Events
 from titan.sdk import TitanJob
 from titan.testing import task_context
 
 pytestmark = pytest.mark.timeout(300)
-
-
-def file_of_guide(page: str, name: str) -> str:
-    text = (Path(__file__).parents[2] / "docs/agents" / page).read_text()
-    return re.findall(rf"(?s)```python\n# {name}\n(.*?)```", text)[0]
 
 
 @pytest.fixture
@@ -97,19 +91,86 @@ async def check_retried_agent(shared):
     assert "titan:" not in await run.logs("a")
 
 
+async def approved_conversation(client, script, *, asked):
+    """Approve the one request of a suspended agent, and return its log, steps and messages."""
+    run = await client.submit_job(TitanJob("a", script_content=script, retries=0))
+    gate = await suspended_at_gate(client, run)
+    assert gate.message == asked
+    await client.approve(gate, by="ann")
+    assert await run.wait() == "COMPLETED", await run.logs("a")
+    steps = await client.job_steps("a", run)
+    said = [(it.role, it.text, step.is_replayed) for step in steps for it in step.messages]
+    return (await run.logs("a")).splitlines(), steps, said
+
+
 async def test_a_suspended_agent_gets_its_approval_and_pays_each_request_once(shared, edition_3):
     script = file_of_guide("frameworks.md", "approval.py")
-    run = await shared.client.submit_job(TitanJob("a", script_content=script, retries=0))
-    await wait_until(
-        lambda: shared.client.get_job("a", run),
-        lambda job: job.attempts and job.state in ("PENDING", "FAILED"),
-        timeout_s=120,
-    )
-    await shared.client.signal(run, "review", "yes")
-    assert await run.wait() == "COMPLETED", await run.logs("a")
-    assert (await run.logs("a")).splitlines() == ['{"refund":"refunded"}']
-    steps = await shared.client.job_steps("a", run)
+    log, steps, said = await approved_conversation(shared.client, script, asked="refund(amount=0)")
+    assert log == ['{"refund":"refunded"}']
     assert [step.name for step in steps if step.units.get("tokens")] == ["model test"] * 2
+    assert said == [
+        ("user", "Refund order 7.", True),
+        ("tool_call", "amount=0", True),
+        ("request", "refund(amount=0)", True),
+        ("approved", "approved by ann", False),
+        ("tool_result", "refunded", False),
+        ("assistant", log[0], False),
+    ]
+
+
+async def test_a_suspended_graph_gets_its_approval(shared, edition_3):
+    script = file_of_guide("frameworks.md", "graph_approval.py")
+    log, _, said = await approved_conversation(shared.client, script, asked="refund(amount=5)")
+    assert log == ["refunded"]
+    assert [role for role, *_ in said] == ["user", "request", "approved", "assistant"]
+
+
+@pytest.mark.parametrize(
+    ("option", "is_generator", "repeats"),
+    [(None, True, True), (None, False, False), (True, False, True), (False, True, False)],
+)
+def test_only_a_generator_replays_events_by_default(option, is_generator, repeats):
+    with task_context() as task:
+        task._is_generator = lambda: is_generator
+        assert Events(print, replays=option).are_replayed() is repeats
+
+
+STREAMER = """
+import asyncio, os
+from titan.sdk import current, step, task
+
+def attempt(token):
+    return current().number
+
+@task(retries=1)
+async def answer():
+    from pydantic_ai import Agent
+    from pydantic_ai.models.test import TestModel
+    from titan.integrations.pydantic_ai import TitanDurability
+
+    tokens = []
+
+    async def forward(_context, events):
+        async for event in events:
+            if event.event_kind == "part_delta":
+                token = event.delta.content_delta
+                tokens.append([token, step("post", attempt, token)])
+
+    durability = TitanDurability(event_stream_handler=forward)
+    await Agent(TestModel(custom_output_text="comes today"), capabilities=[durability]).run("When?")
+    for token in tokens:
+        yield token
+    assert current().number == 2
+
+if __name__ == "__main__":
+    current().set_output(answer.submit().result())
+"""
+
+
+async def test_a_replayed_answer_reaches_its_stream_and_repeats_no_step(shared, edition_3):
+    run = await shared.client.submit_job(TitanJob("a", script_content=STREAMER, retries=0))
+    assert await run.wait() == "COMPLETED", await run.logs("a")
+    assert await shared.client.jobs.output(run, "a") == [["comes ", 1], ["today", 1]]
 
 
 MAILER = """
@@ -119,8 +180,11 @@ from openai import AsyncOpenAI
 
 set_tracing_disabled(True)
 
+async def is_last(_context, arguments, _call):
+    return name == "plain" and arguments["n"] == 3
+
 @recorded
-@function_tool
+@function_tool(needs_approval=is_last)
 def send_mail(n: int, text: str) -> int:
     if n == 2 and name == "plain" and current().number == 1:
         os.kill(os.getpid(), 9)
@@ -130,7 +194,7 @@ async def run():
     client = AsyncOpenAI(base_url=os.environ["MODEL_URL"], api_key="none")
     agent = Agent(name=name, model=RecordedModel(name, client), tools=[send_mail])
     if name == "plain":
-        result = await Runner.run(agent, "Write.")
+        result = await run_with_approvals(agent, "Write.")
     else:
         result = Runner.run_streamed(agent, "Write.")
         assert [event async for event in result.stream_events()]
@@ -152,11 +216,17 @@ async def test_the_recipe_for_the_openai_agents_sdk_repeats_nothing(shared, edit
         run = await shared.client.submit_job(
             TitanJob("a", script_content=script, env=env, retries=1)
         )
+        gate = await suspended_at_gate(shared.client, run)
+        assert gate.message.startswith("send_mail(n=3, ")
+        await shared.client.approve(gate)
         state = await run.wait()
         server.shutdown()
     assert state == "COMPLETED", await run.logs("a")
-    assert await shared.client.jobs.output(run, "a") == {"streamed": [1] * 4, "plain": [1, 1, 2, 2]}
+    assert await shared.client.jobs.output(run, "a") == {"streamed": [1] * 4, "plain": [1, 1, 2, 3]}
     assert Model.calls.total() == 10
+    steps = await shared.client.job_steps("a", run)
+    roles = Counter(message.role for step in steps for message in step.messages)
+    assert roles == Counter(user=2, tool_call=8, tool_result=8, assistant=2, request=1, approved=1)
 
 
 async def test_a_response_beyond_the_budget_ends_the_run(edition_3):

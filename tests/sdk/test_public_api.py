@@ -22,6 +22,7 @@ from tools import generate_sync
 
 NAMES = [
     "ANY",
+    "Approval",
     "AsyncClient",
     "AsyncRunHandle",
     "AsyncTaskContext",
@@ -291,6 +292,9 @@ HANDLE = {
     "results": "timeout=None",
 }
 TASK = {
+    "add_message": "role, content, *, name=''",
+    "request_approval": "action, arguments=None, *, approvers=1, form=None, timeout='2d', "
+    "suspend_after=1",
     "sleep": "seconds",
     "suspend_after": "seconds",
     "step": "name, work, /, *args, **kwargs",

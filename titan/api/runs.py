@@ -86,6 +86,7 @@ class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
     follows_failure: Since8[bool] = False  # that task has seen one, and may be undoing its calls
     replays: Since8[bool] = False  # its later attempts reuse its calls
     history: Since8[dict[str, bytes]] = {}  # entries for them: `titan/sdk/task/history.py`
+    is_request: Since11[bool] = False  # its gates ask for approvals that the task waits for
 
 
 class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):

@@ -16,6 +16,9 @@ from titan.spec.versions import Since7, Since8, Since10, Since11
 WAIT_WORK: Final = "titan.sdk.task.waiting.wait"
 WAIT_FOR: Final = "wait for "
 DEADLINE_OF: Final = "deadline of "
+# The functions of the two steps of `request_approval`.
+REQUEST_WORK: Final = "titan.sdk.task.approvals.Request.ask"
+DECISION_WORK: Final = "titan.sdk.task.approvals.Request.decide"
 # The keys with which a task that has futures records that it has cleaned up, and is about to fail.
 CLEANUP_ALONE: Final = "cleanup"  # it has no other steps
 CLEANUP_AFTER_STEPS: Final = "cleanup after steps"
@@ -29,6 +32,20 @@ WENT_ON: Final = "went on"  # a step has begun after an error or a timeout
 # Entries that outlast a start over, as do the things that they tell of.
 SIGNAL_ENTRY: Final = "g "  # a signal that it has consumed
 UNDOING_ENTRY: Final = "k "  # a call that may have undone calls with `after=[]`
+
+
+class StepMessage(msgspec.Struct, frozen=True, gc=False):
+    """A part of a conversation, as plain text with secrets masked."""
+
+    since: ClassVar[int] = 11
+    role: str  # user | assistant | tool_call | tool_result | request | approved | denied | omitted
+    text: str
+    name: str = ""  # of the model, tool or gate
+
+
+def size_of_messages(messages: tuple[StepMessage, ...]) -> int:
+    """Return the bytes that they count for in a job's previews."""
+    return sum(len(msgspec.msgpack.encode(message)) for message in messages)
 
 
 class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
@@ -51,6 +68,7 @@ class RecordStep(ClientCommand, frozen=True, kw_only=True, tag="attempt.step"):
     history: Since8[dict[str, bytes]] = {}  # the same
     replaces: Since10[str] = ""  # instead: if the step has this blob, `blob` takes its place
     cleans_up: Since11[bool] = False  # for a compensation, which a cancelled attempt may record
+    messages: Since11[tuple[StepMessage, ...]] = ()
 
 
 class ListSteps(Query, frozen=True, kw_only=True, tag="job.steps"):
@@ -119,6 +137,8 @@ class StepView(msgspec.Struct, frozen=True, kw_only=True):
     is_kept: bool
     input: str = ""  # the beginning of its arguments, with secrets masked; "" if not recorded
     result: str = ""  # the same of its result
+    messages: tuple[StepMessage, ...] = ()  # its part of the job's conversation
+    is_replayed: bool = False  # a later attempt has started with this record
 
 
 class StepValue(msgspec.Struct, frozen=True, kw_only=True, array_like=True):

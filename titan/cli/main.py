@@ -55,6 +55,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("jobs", "control.change", "List, add and change the jobs of a run."),
         Entry("logs", "monitor.logs", "Print or follow a job's log."),
         Entry("output", "monitor.outputs", "Print a job's output value.", "output_command"),
+        Entry("steps", "monitor.steps", "Show a job's steps, or an agent's conversation."),
         Entry("why", "monitor.why", "Explain why a job or run is not progressing."),
         Entry("graph", "monitor.graph", "Show a run's DAG and edit history, or undo an edit."),
         Entry("cancel", "monitor.jobs", "Cancel a run, or a job and its descendants."),

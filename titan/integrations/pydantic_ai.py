@@ -35,6 +35,9 @@ class TitanDurability(AbstractCapability[Any]):
     the model's tokens as they arrive. `models` registers further `Model` objects that a run may use.
     `name` replaces the agent's name in its steps. These four options need edition 3.
 
+    With `replay_events`, the handler also gets the recorded events of replayed steps. That is the
+    default in a generator task, whose stream begins anew in each attempt.
+
     `strict` only affects edition 1, where a retry then fails instead of warning.
     """
 
@@ -46,6 +49,7 @@ class TitanDurability(AbstractCapability[Any]):
         event_stream_handler: EventStreamHandler[Any] | None = None,
         models: Mapping[str, Model] | None = None,
         name: str | None = None,
+        replay_events: bool | None = None,
         strict: bool = False,  # noqa: ARG004
         id: str | None = None,  # noqa: A002, ARG004
         description: str | None = None,  # noqa: ARG004
@@ -58,9 +62,12 @@ class TitanDurability(AbstractCapability[Any]):
             from titan.integrations.pydantic_engine import TitanDurability as Engine
 
             implementation = Engine
-        elif cls is TitanDurability and any((state, event_stream_handler, models, name)):
+        elif cls is TitanDurability and any(
+            (state, event_stream_handler, models, name, replay_events)
+        ):
             raise UserError(
-                "TitanDurability needs edition 3 for state, event_stream_handler, models and name",
+                "TitanDurability needs edition 3 for state, event_stream_handler, "
+                "replay_events, models and name",
                 hint="call titan.sdk.use_edition(3) first, or set edition = 3 under [tool.titan]",
             )
         return cast("Self", new_object(cls, implementation=implementation))
@@ -74,6 +81,7 @@ class TitanDurability(AbstractCapability[Any]):
             event_stream_handler: EventStreamHandler[Any] | None = None,
             models: Mapping[str, Model] | None = None,
             name: str | None = None,
+            replay_events: bool | None = None,
             strict: bool = False,
             **options: Any,
         ) -> None: ...

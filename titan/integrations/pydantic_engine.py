@@ -24,6 +24,8 @@ from titan.common.singletons import per_attempt
 from titan.errors import Conflict, UserError
 from titan.integrations import pydantic_ai as public
 from titan.integrations.editions import is_in_job
+from titan.integrations.pydantic_events import Events, heard_events
+from titan.integrations.pydantic_messages import add_prompt, add_response, add_tool_outcome
 from titan.sdk import current, step
 
 _Body = Callable[[], Awaitable[Any]]
@@ -41,13 +43,23 @@ class TitanDurability(public.TitanDurability, durable_exec.BaseDurabilityCapabil
         unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}),
         nondeterminism_error_types=(Conflict,),
     )
+    _events: Events | None = None
 
-    def __init__(self, *, state: _StateOf = None, strict: bool = True, **options: Any) -> None:
+    def __init__(
+        self,
+        *,
+        state: _StateOf = None,
+        replay_events: bool | None = None,
+        strict: bool = True,
+        **options: Any,
+    ) -> None:
         if state is not None and not callable(state):
             raise UserError(
                 f"state must be a function of deps, not a {type(state).__name__}",
                 hint="write state=lambda deps: deps.cart",
             )
+        if (handler := options.get("event_stream_handler")) is not None:
+            self._events = options["event_stream_handler"] = Events(handler, replays=replay_events)
         super().__init__(**options)
         self._state_of = state
 
@@ -58,7 +70,7 @@ class TitanDurability(public.TitanDurability, durable_exec.BaseDurabilityCapabil
 
     def get_durable_operation_backend(self) -> _Steps:
         """Return the backend that makes each operation a step."""
-        return _Steps(self.name, state_of=self._state_of)
+        return _Steps(self.name, state_of=self._state_of, events=self._events)
 
     def for_agent(self, agent: AbstractAgent[Any, Any]) -> AbstractCapability[Any]:
         """Bind to an agent. It needs no unique name, because its runs have tokens."""
@@ -119,9 +131,15 @@ class _CustomToolset(WrapperToolset[Any]):
         async def call() -> Any:
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
 
+        async def recorded() -> Any:
+            current().add_message("tool_result", result := await call(), name=name)
+            return result
+
         if tool.tool_def.durable is False:
             return await call()
-        return await _step(f"tool {name}", call, ctx=ctx, shown=tool_args, state_of=self.state_of)
+        return await _step(
+            f"tool {name}", recorded, ctx=ctx, shown=tool_args, state_of=self.state_of
+        )
 
 
 class _AllParameters:
@@ -132,12 +150,12 @@ class _AllParameters:
 
 
 class _Steps(durable_exec.JournalCallableOperationBackend[dict[str, Any]]):
-    def __init__(self, agent_name: str, *, state_of: _StateOf) -> None:
+    def __init__(self, agent_name: str, *, state_of: _StateOf, events: Events | None) -> None:
         config = durable_exec.RoleBasedOperationConfig[dict[str, Any]]
         super().__init__(
             agent_name=agent_name, config=config(model={}, event={}, capability={}, tool={})
         )
-        self._state_of = state_of
+        self._state_of, self._events = state_of, events
 
     def bind(self, operation: durable_exec.DurableOperation[Any, Any, Any]) -> Any:
         return super().bind(dataclasses.replace(operation, cache_identity=_AllParameters()))
@@ -150,18 +168,27 @@ class _Steps(durable_exec.JournalCallableOperationBackend[dict[str, Any]]):
     ) -> object:
         (params,) = cache_key
         ctx = getattr(params, "ctx", None) or getattr(params, "run_context", None)
+        events = self._events if self._events and self._events.are_replayed() else None
         match operation_id:
             case durable_exec.ModelRequestId(model_name=model):
                 newest = {"messages": _texts_of(params.messages[-1:])}
-                return await _step(f"model {model}", lambda: _paid(body), ctx=ctx, shown=newest)
+                return await _step(
+                    f"model {model}", lambda: _paid(body), ctx=ctx, shown=newest, events=events
+                )
             case durable_exec.ModelCompactMessagesId():
                 return await _step(name, lambda: _paid(body), ctx=ctx)
             case durable_exec.ToolsetCallToolId():
                 name, shown = f"tool {params.name}", params.tool_args
-                return await _step(name, body, ctx=ctx, shown=shown, state_of=self._state_of)
+                return await _step(
+                    name,
+                    lambda: _tool(params.name, body),
+                    ctx=ctx,
+                    shown=shown,
+                    state_of=self._state_of,
+                )
             case durable_exec.EventStreamHandlerId():
                 event = params.event.event_kind, getattr(params.event, "tool_call_id", None)
-                return await _step(name, body, ctx=ctx, key=event)
+                return await _step(name, body, ctx=ctx, key=event, repeats=events is not None)
         return await _step(name, body, ctx=ctx, key=_plain_data(getattr(params, "arguments", None)))
 
 
@@ -169,6 +196,7 @@ class _Record:
     """The value of an operation's step. Recorded steps refer to this class by name."""
 
     _fields = ("result",)  # what its preview shows
+    events: Sequence[Any] = ()  # of a model's stream, if a replay is to deliver them
 
     def __init__(self, result: object, state: object) -> None:
         self.result, self.state = result, state
@@ -182,8 +210,13 @@ async def _step(
     key: object = None,
     shown: dict[str, Any] | None = None,
     state_of: _StateOf = None,
+    events: Events | None = None,
+    repeats: bool = False,
 ) -> Any:
-    """Run or replay one operation. `shown` is the input in its preview."""
+    """Run or replay one operation. `shown` is the input in its preview.
+
+    A replay delivers the operation's `events` again, or with `repeats`, calls its body again.
+    """
     has_run = False
 
     def state() -> object:
@@ -192,12 +225,22 @@ async def _step(
     async def operation(**_shown: Any) -> _Record:  # recorded steps refer to it by name
         nonlocal has_run
         has_run = True
-        return _Record(await body(), state())
+        with heard_events(is_wanted=events is not None) as heard:
+            made = _Record(await body(), state())
+        if heard:
+            made.events = heard
+        return made
+
+    async def replay(recorded: _Record) -> None:
+        if repeats:
+            await body()
+        elif events and ctx and recorded.events:
+            await events.deliver(ctx, recorded.events)
 
     if ctx is not None:
         token = _tokens(current().attempt).get(ctx.run_id, ctx.run_id)
         key = token, ctx.run_step, ctx.tool_call_id, key
-    record = await step(name, key=[key])(operation, **(shown or {}))
+    record = await step(name, key=[key])._with_replay(operation, shown or {}, on_replay=replay)
     if not has_run and record.state is not None:
         _restore(state(), recorded=record.state)
     durable_exec.record_durable_unit(executed=has_run)
@@ -209,14 +252,21 @@ async def _paid(request: _Body) -> object:
     result = await request()
     response = result if isinstance(result, ModelResponse) else result.response
     current()._spend_with_step(public.cost_of(response))
+    add_response(response)
     return result
+
+
+async def _tool(name: str, call: _Body) -> object:
+    add_tool_outcome(name, outcome := await call())
+    return outcome
 
 
 def _new_id() -> str:
     return str(uuid.uuid4())
 
 
-async def _begin_run(_prompt: object) -> str:
+async def _begin_run(prompt: object) -> str:
+    add_prompt(prompt)
     return _new_id()
 
 

@@ -44,10 +44,12 @@ if TYPE_CHECKING:
     from titan.sdk.futures.future import TaskFuture
     from titan.sdk.handles import AsyncRunHandle
     from titan.sdk.open_runs.run import OpenRun
+    from titan.sdk.task.approvals import Approval
     from titan.sdk.task.async_context import AsyncTaskContext
 
 __all__ = [
     "ANY",
+    "Approval",
     "AsyncClient",
     "AsyncRunHandle",
     "AsyncTaskContext",
@@ -89,6 +91,10 @@ def __getattr__(name: str) -> object:
         from titan.sdk.task.async_context import AsyncTaskContext
 
         return AsyncTaskContext
+    if name == "Approval":
+        from titan.sdk.task.approvals import Approval
+
+        return Approval
     if name == "CallFailed":
         from titan.sdk.call_failed import CallFailed
 

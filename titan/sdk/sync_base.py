@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from titan.sdk.graph.node import Node
     from titan.sdk.locks import AsyncLock
     from titan.sdk.sync_client import RunHandle, TitanClient
+    from titan.sdk.task.approvals import Approval
     from titan.sdk.task.async_context import AsyncTaskContext
     from titan.sdk.task.steps import Doing
     from titan.sdk.transport.thread_loop import ThreadLoop
@@ -173,6 +174,10 @@ class AdapterSupport(TaskFacts):
         """For an adapter: `find` names the running part of its step, such as a node."""
         shared_by(self.attempt).find_part = find
 
+    def _is_generator(self) -> bool:
+        """For an adapter: the task's result is a stream, which each attempt produces anew."""
+        return shared_by(self.attempt).is_generator
+
     def _moved(self, recorded: Any) -> Any:
         """For an adapter: the value with this attempt's folders in place of earlier ones."""
         from titan.sdk.task.call_order import moved
@@ -218,6 +223,32 @@ class TaskBase(AdapterSupport):
             with doing:
                 value = work(*args, **given)
             return cast("T", self._end_step(doing, value))
+
+    def request_approval(
+        self,
+        action: str,
+        arguments: Mapping[str, Any] | None = None,
+        *,
+        approvers: int | Mapping[str, Any] = 1,
+        form: Mapping[str, Any] | None = None,
+        timeout: Duration = "2d",
+        suspend_after: Duration | None = 1,
+    ) -> Approval:
+        """Asks people to approve one action, and returns their decision, which is true if they do.
+
+        The request is a gate of the run that shows `action` and all its `arguments`. `approvers` and
+        `form` are those of a gate. A rejection or the `timeout` gives a false decision, and a retry gets
+        the same decision. Raises `Conflict` if the gate is cancelled.
+
+        After `suspend_after` seconds, the process exits, and the job restarts from its beginning once
+        the gate is decided. With None, or inside a step, the task waits in its process.
+        """
+        from titan.sdk.task.approvals import Request, declare_gate
+
+        gate = declare_gate(action, arguments, approvers=approvers, form=form, timeout=timeout)
+        request = Request(self._there().steps, gate, suspend_after=suspend_after, run=self._call)
+        gate_id = self.step(*request.first_step())
+        return cast("Approval", self.step(*request.second_step(gate_id)))
 
     def _is_strict(self) -> bool:
         """Whether a replay fails where a released program gets a warning."""

@@ -207,6 +207,8 @@ class Since:
     BATCH_RESTORES: Final = 11  # many archived runs return with one command
     INHERITANCE: Final = 11  # a repair can keep steps, and give new code to suspended tasks
     CLEANUPS: Final = 11  # a cancelled attempt records its compensations
+    APPROVAL_REQUESTS: Final = 11  # a task can ask people through a gate that belongs to it
+    STEP_MESSAGES: Final = 11  # a step can hold its part of a conversation
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -27,6 +27,7 @@ from titan.sdk.signals import Signal
 from titan.sdk.store_arguments import Fence
 from titan.sdk.sync_base import AdapterSupport
 from titan.sdk.sync_client import RunHandle, TitanClient
+from titan.sdk.task.approvals import Approval, declare_gate
 from titan.sdk.task.context import STAND_IN, Identity
 from titan.sdk.task.step_function import is_async
 from titan.sdk.task.step_keys import split_key
@@ -43,6 +44,7 @@ class FakeTask(AdapterSupport):
     - `output`: the last output, after a JSON round trip.
     - `reports`: the `(fraction, note)` of each progress report.
     - `steps`: the name of each step that was asked for.
+    - `requests`: the text of each request for an approval.
     - `spent`: budget units, by name.
     - `submitted`: the added `TitanJob`s.
     - `artifacts`: the content of published files, by key.
@@ -59,11 +61,13 @@ class FakeTask(AdapterSupport):
         signals: Mapping[str, Sequence[Any]],
         budget: Mapping[str, int],
         client: TitanClient | None,
+        approvals: Mapping[str, Sequence[bool | Approval]] = MappingProxyType({}),
     ) -> None:
         super().__init__(me)
         self.output: Any = None
         self.reports: list[tuple[float, str]] = []
         self.steps: list[str] = []
+        self.requests: list[str] = []
         self.spent: Counter[str] = Counter()
         self.submitted: list[TitanJob] = []
         self.artifacts: dict[str, bytes] = {}
@@ -72,6 +76,7 @@ class FakeTask(AdapterSupport):
         self.slept = 0.0
         self._step_results = step_results
         self._budget = budget
+        self._approvals = {action: iter(decisions) for action, decisions in approvals.items()}
         self._client = client
         sent = [(name, payload) for name, payloads in signals.items() for payload in payloads]
         self._signals = [Signal(*one, seq, 0, "test") for seq, one in enumerate(sent, start=1)]
@@ -152,6 +157,22 @@ class FakeTask(AdapterSupport):
         if ack:
             self.ack(signal)
         return signal
+
+    def request_approval(
+        self,
+        action: str,
+        arguments: Mapping[str, Any] | None = None,
+        *,
+        approvers: int | Mapping[str, Any] = 1,
+        form: Mapping[str, Any] | None = None,
+        timeout: Duration = "2d",
+        suspend_after: Duration | None = 1,
+    ) -> Approval:
+        """Returns the test's next decision on this action. Without one, the request is not approved."""
+        gate = declare_gate(action, arguments, approvers=approvers, form=form, timeout=timeout)
+        self.requests.append(gate.hitl_message)
+        decision = next(self._approvals.get(action, iter(())), False)
+        return decision if isinstance(decision, Approval) else Approval(decision)
 
     def ack(self, signal: Signal) -> bool:
         """Consumes a signal. Returns False if it was already consumed."""
@@ -253,6 +274,7 @@ def task_context(
     budget: Mapping[str, int] = MappingProxyType({}),
     client: TitanClient | None = None,
     date: Day | None = None,
+    approvals: Mapping[str, Sequence[bool | Approval]] = MappingProxyType({}),
 ) -> Iterator[FakeTask]:
     """Makes `current()` and `step()` work in the block without a cluster, and yields their records.
 
@@ -260,6 +282,7 @@ def task_context(
     - `item`, `item_index`: the element of a `foreach` instance.
     - `steps`: results by step name. The functions of these steps are not called.
     - `signals`: the payloads that `wait_signal` returns, by signal name.
+    - `approvals`: the decisions that `request_approval` returns, by action.
     - `budget`: the available units, by name.
     - `client`: the value of `current().client`.
     - `date`: the value of `current().run_date`.
@@ -267,7 +290,9 @@ def task_context(
     `checkpoint_dir` is an empty folder that is deleted after the block.
     """
     me = Identity(run="test", job=job, attempt=attempt, number=attempt, fence=attempt)
-    task = FakeTask(me, step_results=steps, signals=signals, budget=budget, client=client)
+    task = FakeTask(
+        me, step_results=steps, signals=signals, budget=budget, client=client, approvals=approvals
+    )
     with tempfile.TemporaryDirectory(prefix="titan-checkpoint-") as folder:
         env = {"TITAN_CHECKPOINT_DIR": folder}
         if date is not None:

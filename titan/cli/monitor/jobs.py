@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -22,6 +21,7 @@ from titan.cli import ask, output, verbs
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.ranks import print_ranks
+from titan.cli.display.steps import attempt_numbers, say_steps
 from titan.cli.groups import Group
 from titan.cli.monitor.runs import labels_words, shown_state
 from titan.cli.options import client_options, reason_option
@@ -337,8 +337,9 @@ def show_job(target: Target) -> None:
         output.say(
             f"it requested {format_mib(view.memory_mb)} of memory and used {format_mib(used_mb)}"
         )
-    numbers: dict[int, int] = {attempt.attempt: number for number, _, attempt in ended}
-    say_steps(steps, numbers=numbers | {view.live: begun(view)})
+    say_steps(steps, numbers=attempt_numbers(view))
+    if any(step.messages for step in steps):
+        output.say(f"its conversation: titan steps {view.run} {view.id}{output.here()}")
 
 
 def _settings(spec: JobSpec) -> Iterator[str]:
@@ -458,48 +459,3 @@ def retry(*, run: str, job: str, reason: str) -> None:
 
     found = ask.run(about(target, work))
     output.report(f"job {found.job} of run {found.run} will run again", **found._asdict())
-
-
-# How the steps of a job are shown: as a tree, with time and what was spent.
-
-
-def say_steps(steps: Sequence[StepView], *, numbers: Mapping[int, int]) -> None:
-    """The table, if there are any. `numbers`: which of the job's attempts each id is."""
-    if steps:
-        spent = _spent(steps)
-        output.print_table(
-            ("step", "took", "spent", "#attempt"),
-            [
-                (
-                    "  " * depth + step.name,
-                    output.took(1, 1 + step.duration_ms),
-                    ", ".join(f"{amount:,} {unit}" for unit, amount in spent[step.key].items())
-                    or "-",
-                    str(numbers.get(step.attempt, "-")),
-                )
-                for depth, step in as_tree(steps)
-            ],
-            empty="",
-        )
-
-
-def _spent(steps: Sequence[StepView]) -> dict[str, Counter[str]]:
-    """By each step and those inside of it."""
-    spent = {step.key: Counter(step.units) for step in steps}
-    for depth, step in reversed(list(as_tree(steps))):
-        if depth:
-            spent[step.above].update(spent[step.key])
-    return spent
-
-
-def as_tree(steps: Sequence[StepView]) -> Iterator[tuple[int, StepView]]:
-    """Each step with its depth, before those inside of it; otherwise as they began."""
-    known = {step.key for step in steps}
-    inside: dict[str, list[StepView]] = {}
-    for step in sorted(steps, key=lambda one: one.ended_ms - one.duration_ms):
-        inside.setdefault(step.above if step.above in known else "", []).append(step)
-    waiting = [(0, step) for step in reversed(inside.get("", []))]
-    while waiting:
-        depth, step = waiting.pop()
-        yield depth, step
-        waiting += [(depth + 1, one) for one in reversed(inside.get(step.key, []))]

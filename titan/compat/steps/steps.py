@@ -59,6 +59,10 @@ class OlderSteps(Steps):
     def _is_users(self, work: Callable[..., Any], /) -> bool:
         return not name_of(work).startswith("titan.")
 
+    def _key_by_content(self, same: str, opaque: Sequence[object], *, name: str) -> str:
+        """Return "": these editions number all equal steps in order."""
+        return ""
+
     def begin_here(self, _doing: Doing, /) -> bool:
         """Return False: these editions watch files from `recall` on."""
         return False

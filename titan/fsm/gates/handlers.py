@@ -23,6 +23,7 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.events import JobChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.results.callers import is_request
 from titan.fsm.rules.job_kinds import asks_for_worker
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State
@@ -101,6 +102,8 @@ def time_out(turn: Turn, key: tuple[str, ...]) -> None:
 
 
 def _close(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str) -> None:
+    if to is JobState.FAILED and is_request(job):  # A refusal is an answer, which the task handles.
+        run.tolerated[job.id] = job.id
     lifecycle.end(turn, run, job, to=to, reason=reason)
     if job.id in run.budget_gates:
         answers = msgspec.json.decode(job.output) if to is JobState.COMPLETED else {}

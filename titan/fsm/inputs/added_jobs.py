@@ -26,6 +26,7 @@ from titan.fsm.results.callers import (
     is_below_submit,
     is_future,
     is_left_behind,
+    is_request,
     progress_of,
     steps_of,
     tasks_above,
@@ -71,6 +72,9 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
             or added.attempt >= attempt.number
         ):
             left.append(spec)
+        elif added.is_request:
+            if _was_withdrawn(run, job, attempt.job):
+                again.append(job.id)
         elif all(
             added.declared != _digest(spec, version=one)
             for one in (state.version, Since.ADDED_JOBS)
@@ -117,7 +121,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             job.added.is_outdated,
         )
         for job in (() if has_added_nothing else read_only(run.jobs).values())
-        if job.added is not None and job.added.by == task.id
+        if job.added is not None and job.added.by == task.id and not job.added.is_request
     }
     around = dict.fromkeys(one.above for one in steps.values() if one.work != WAIT_WORK)
     jobs = map(read_only(run.jobs).__getitem__, calls if progress and progress.replays_ms else ())
@@ -172,13 +176,20 @@ def sign(
     at: Stamp,
     *,
     detached: Collection[JobId],
+    as_requests: bool = False,
 ) -> None:
     """Note on new jobs who adds them, and how they were declared: people may change them later."""
     attempt = _adding(state, run, at)
     if attempt is not None:
         for job, spec in zip(jobs, specs, strict=True):
             declared = _digest(spec, version=state.version)
-            job.added = Added(attempt.job, attempt.number, declared, job.id in detached)
+            job.added = Added(
+                attempt.job,
+                attempt.number,
+                declared,
+                job.id in detached,
+                is_request=as_requests and spec.type == "gate",
+            )
 
 
 def abandon(turn: Turn, run: Run, job: Job) -> None:
@@ -192,10 +203,25 @@ def abandon(turn: Turn, run: Run, job: Job) -> None:
         timers.set_timer(turn.state, timers.ORPHANS, run.id, due_ms=run.orphans_due_ms)
 
 
+def withdraw_requests(turn: Turn, run: Run, task: Job) -> None:
+    """Schedule the cancellation of the task's open requests for approval, but not of its other jobs."""
+    for job in read_only(run.jobs).values():
+        if job.added and job.added.is_request and job.added.by == task.id and not job.state.is_over:
+            abandon(turn, run, job)
+
+
+def _was_withdrawn(run: Run, gate: Job, task: JobId) -> bool:
+    """Return whether a request was cancelled, and people have since let its task run again."""
+    return gate.state is JobState.CANCELLED and gate.ended_ms <= run.reopened.get(task, 0)
+
+
 def orphans(run: Run) -> list[JobId]:
     """Return the live jobs that abandoned tasks have added, unless they are detached or the task runs
-    again. For a task that starts over, return only its pending futures: it waits for the others."""
-    return [
+    again. For a task that starts over, return only its pending futures: it waits for the others.
+    Withdrawn requests for approval are listed as abandoned themselves."""
+    abandoned = filter(None, map(read_only(run.jobs).get, run.orphaned))
+    withdrawn = {job.id: None for job in abandoned if is_request(job) and not job.state.is_over}
+    return list(withdrawn) + [
         job.id
         for job in read_only(run.jobs).values()
         if job.added is not None
@@ -203,6 +229,7 @@ def orphans(run: Run) -> list[JobId]:
         and not job.added.is_detached
         and job.added.by in run.orphaned
         and not cleanups.is_woken(run, job)
+        and job.id not in withdrawn
         and (
             run.jobs[job.added.by].state.is_over
             or cleanups.is_woken(run, run.jobs[job.added.by])

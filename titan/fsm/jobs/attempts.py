@@ -49,6 +49,7 @@ from titan.fsm.state.model import Attempt, Demand, Job, Run, State, Worker, is_r
 from titan.fsm.state.propagation import CancellingRun
 from titan.fsm.tasks import call_records, cleanups
 from titan.fsm.tasks.loans import needs_lent_cards
+from titan.fsm.tasks.steps import awaits_approval
 from titan.fsm.transient import consistency, held
 from titan.fsm.transient.consumers import is_intermediate
 from titan.fsm.volumes import claims as volume_claims
@@ -274,11 +275,14 @@ def _open(
     if not rank and run.replaced_code:
         code.note_attempt(run, job, attempt.id)
     if not rank and (job.attempts or job.features & Feature.CACHED):
+        was_asking = run.is_grown and awaits_approval(state, run, job)
         if progress.check(turn, run, job, attempt=attempt):
             added_jobs.abandon(turn, run, job)
             tolerance.tolerate_calls(turn, run, job)
         elif run.is_grown and job.id in run.reopened:
             tolerance.caller_reruns(turn, run, job)
+        if was_asking and not awaits_approval(state, run, job):  # It has lost its steps.
+            added_jobs.withdraw_requests(turn, run, job)
     if job.features & Feature.VOLUME:
         volume_claims.take(turn, run, job, attempt=attempt, worker=worker)
     if run.services or job.features & Feature.USES:

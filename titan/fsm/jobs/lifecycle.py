@@ -19,7 +19,7 @@ from titan.fsm.dates import ledger, superseded
 from titan.fsm.expressions.filling import renew_demand
 from titan.fsm.files import checkpoints
 from titan.fsm.graph import dependents, propagation, subrun_links
-from titan.fsm.inputs import dated, sources
+from titan.fsm.inputs import added_jobs, dated, sources
 from titan.fsm.jobs import dead_letters, retention, usage
 from titan.fsm.jobs.bulk import tell_changed, tell_ready
 from titan.fsm.kernel import timers, trigger_outbox
@@ -118,6 +118,8 @@ def end(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str = "") -> No
         checkpoints.job_is_over(turn, run, job)
     if turn.state.steps:
         steps.job_is_over(turn, run, job, to=to)
+        if run.is_grown and steps.awaits_approval(turn.state, run, job):
+            added_jobs.withdraw_requests(turn, run, job)
     if turn.state.key_claims:
         claims.release(turn, run.id, job.id)
     if to is JobState.DEAD:

@@ -30,6 +30,11 @@ def is_future(job: Job) -> bool:
     return job.added is not None and decode_spec(job).allow_failure == CALLER
 
 
+def is_request(job: Job) -> bool:
+    """Return whether the job is the gate of a task's `request_approval`."""
+    return job.added is not None and job.added.is_request
+
+
 def has_futures(run: Run, task: Job) -> bool:
     """Return whether the task has made calls, in a program that accepts that they may run twice."""
     progress = progress_of(run, task)
@@ -157,6 +162,9 @@ def why_used(state: State, run: Run, job: Job, *, rerun: Container[JobId] = ()) 
     """Return why the job cannot run again. `rerun` holds the jobs that would run again with it."""
     if state.version < Since.USED_CALLS:
         return None
+    if job.added is not None and job.added.is_request:
+        why = f"gate '{job.id}' belongs to one request, and only job '{job.added.by}' can ask again"
+        return Rejected("not_ready", why)
     if refusal := why_in_steps(state, run, job):
         return refusal
     top, is_covered, how = job, True, ""
@@ -200,6 +208,8 @@ def is_made_again(
     state: State, run: Run, job: Job, *, rerun: Container[JobId], keeps_calls: bool = False
 ) -> bool:
     """Return whether a task in `rerun` gets to this call by itself: it starts over, or replays up to it."""
+    if job.added is not None and job.added.is_request:
+        return job.added.by in rerun
     is_reached = True
     for call, task in tasks_above(run, job):
         is_reached = (
@@ -214,6 +224,8 @@ def is_made_again(
 
 def is_dropped(run: Run, job: Job) -> bool:
     """Return whether a cancelled job is a future, or a call below one, that its task went on without."""
+    if is_request(job):
+        return True
     jobs = read_only(run.jobs)
     while job.added is not None:
         caller = jobs[job.added.by]

@@ -347,7 +347,7 @@ def _check_addition(
     made = make_jobs(gates.behind_known_gates(run, specs), version=state.version)
     if isinstance(made, Rejected):
         return made
-    added.sign(state, run, made, specs, at, detached=cmd.detached)
+    added.sign(state, run, made, specs, at, detached=cmd.detached, as_requests=cmd.is_request)
     authors.sign(run, made, authors.of_command(state, at, by=cmd.by))
     new, replaced = made[: len(asked.new)], made[len(asked.new) :]
     pad = pad or PendingJobs()

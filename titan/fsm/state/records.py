@@ -10,6 +10,7 @@ from typing import ClassVar, Final, NamedTuple
 import msgspec
 
 from titan.api.mutations import Fields
+from titan.api.steps import StepMessage
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.dates import Interval
@@ -18,7 +19,17 @@ from titan.spec.model import Concurrency, GitSource, Input, Scalar, ScheduleSpec
 from titan.spec.namespaces import plain
 from titan.spec.notify import Rules
 from titan.spec.service import ReplicasSpec
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since9, Since10
+from titan.spec.versions import (
+    Since3,
+    Since4,
+    Since5,
+    Since6,
+    Since7,
+    Since8,
+    Since9,
+    Since10,
+    Since11,
+)
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -152,6 +163,7 @@ class Added(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_detached: bool = False  # it goes on when that task is cancelled
     reopened_in: Since8[int] = 0  # that task's attempt then, or its next one if none was live
     is_outdated: Since8[bool] = False  # a rerun has named it, and left it to that task
+    is_request: Since11[bool] = False  # a gate whose decision only that task acts on
 
 
 class Spell(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -657,6 +669,7 @@ class Step(msgspec.Struct, array_like=True):
     units: dict[str, int] = msgspec.field(default_factory=dict)
     input: Since7[str] = ""  # previews, which stay when the value goes
     result: Since7[str] = ""
+    messages: Since11[tuple[StepMessage, ...]] = ()
 
 
 class JobSteps(msgspec.Struct, array_like=True):

@@ -14,13 +14,17 @@ from typing import Any, Final
 from titan.api.states import JobState
 from titan.api.steps import (
     DEADLINE_OF,
+    DECISION_WORK,
+    REQUEST_WORK,
     WAIT_FOR,
     WAIT_WORK,
     GetStepValues,
     ListSteps,
     RecordStep,
+    StepMessage,
     StepValue,
     StepView,
+    size_of_messages,
 )
 from titan.fsm.coordination.effects import Draft, batchable
 from titan.fsm.files import blob_refs
@@ -34,6 +38,7 @@ from titan.ids import Digest, JobId, RunId
 from titan.limits import (
     LIST_PAGE_MAX,
     OUTPUT_BYTES_MAX,
+    STEP_MESSAGES_BYTES_MAX,
     STEP_PREVIEW_BYTES_MAX,
     STEP_PREVIEWS_BYTES_PER_JOB_MAX,
     STEP_TEXT_BYTES_MAX,
@@ -44,6 +49,7 @@ from titan.spec.messages import msg
 from titan.spec.version_gates import Since
 
 _PAGE_BYTES: Final = 8 * OUTPUT_BYTES_MAX
+_NO_ROOM: Final = (StepMessage("omitted", "the job's previews are full"),)
 _TIMED_OUT: Final = b"[]"  # the value of a recorded wait without an outcome
 _TIMED_OUT_BLOB: Final = hashlib.sha256(_TIMED_OUT).hexdigest()
 
@@ -84,6 +90,9 @@ def check_step(draft: Draft, cmd: RecordStep) -> Rejected | None:
         return Rejected(
             "too_large", f"a step's preview can have at most {STEP_PREVIEW_BYTES_MAX} bytes"
         )
+    if cmd.messages and size_of_messages(cmd.messages) > STEP_MESSAGES_BYTES_MAX:
+        why = f"a step's messages can have at most {STEP_MESSAGES_BYTES_MAX} bytes"
+        return Rejected("too_large", why)
     if cmd.blob and cmd.blob not in draft.state.blobs:
         return Rejected(
             "unknown_blob", msg("blob {} not found on any master; upload it first", cmd.blob)
@@ -121,6 +130,7 @@ def apply_step(turn: Turn, cmd: RecordStep, _ticket: None) -> Any:
     if first is not None:
         return [first.value, first.blob]
     previews_size = len(cmd.input.encode()) + len(cmd.result.encode())
+    previews_size += size_of_messages(cmd.messages) if cmd.messages else 0
     has_previews = of_job.previews_size + previews_size <= STEP_PREVIEWS_BYTES_PER_JOB_MAX
     of_job.previews_size += previews_size if has_previews else 0
     of_job.made[cmd.key] = Step(
@@ -135,6 +145,7 @@ def apply_step(turn: Turn, cmd: RecordStep, _ticket: None) -> Any:
         units=cmd.units,
         input=cmd.input if has_previews else "",
         result=cmd.result if has_previews else "",
+        messages=cmd.messages if has_previews or not cmd.messages else _NO_ROOM,
     )
     of_job.size += len(cmd.value)
     if cmd.blob:
@@ -154,6 +165,15 @@ def job_is_over(turn: Turn, run: Run, job: Job, *, to: JobState) -> None:
     for step in of_job.made.values():
         step.value, step.blob = b"", Digest("")
     of_job.size, of_job.is_done = 0, True
+
+
+def awaits_approval(state: State, run: Run, job: Job) -> bool:
+    """Return whether the task has requested an approval, and has not recorded the decision."""
+    of_job = state.steps.get(run.id, {}).get(job.id)
+    if of_job is None or state.version < Since.APPROVAL_REQUESTS:
+        return False
+    functions = [step.work for step in of_job.made.values()]
+    return functions.count(REQUEST_WORK) > functions.count(DECISION_WORK)
 
 
 def job_runs_again(state: State, run: Run, job: Job) -> None:
@@ -207,6 +227,8 @@ def _blobs(steps: Iterable[JobSteps]) -> list[Digest]:
 def list_steps(state: State, query: ListSteps) -> list[StepView]:
     """Answer `ListSteps`."""
     of_job = state.steps.get(query.run, {}).get(query.job, JobSteps())
+    job = state.job(query.run, query.job)
+    latest = (job.live or job.history[-1].attempt) if job and job.history else 0
     return [
         StepView(
             key=key,
@@ -220,6 +242,8 @@ def list_steps(state: State, query: ListSteps) -> list[StepView]:
             is_kept=not of_job.is_done,
             input=step.input,
             result=step.result,
+            messages=step.messages,
+            is_replayed=step.attempt < latest,
         )
         for key, step in islice(
             _after(of_job, query.after), max(1, min(query.limit, LIST_PAGE_MAX))

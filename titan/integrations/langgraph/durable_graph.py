@@ -78,7 +78,9 @@ class DurableGraph(Runnable[Any, Any]):
         call = self._new_call("invoke", input, config, how)
 
         def run(_shown: Any) -> Any:
-            return self._graph.invoke(call.remaining_input(), call.config, **call.options)
+            output = self._graph.invoke(call.remaining_input(), call.config, **call.options)
+            call.add_messages()
+            return output
 
         call.begin()
         result = step("graph invoke", key=call.token)(run, input)
@@ -95,7 +97,9 @@ class DurableGraph(Runnable[Any, Any]):
 
         async def run(_shown: Any) -> Any:
             given = await asyncio.to_thread(call.remaining_input)
-            return await self._graph.ainvoke(given, call.config, **call.options)
+            output = await self._graph.ainvoke(given, call.config, **call.options)
+            await asyncio.to_thread(call.add_messages)
+            return output
 
         await call.abegin()
         result = await step("graph invoke", key=call.token)(run, input)
@@ -113,6 +117,7 @@ class DurableGraph(Runnable[Any, Any]):
             yield from call.earlier_items()
             for item in self._graph.stream(call.remaining_input(), call.config, **call.options):
                 yield from call.pass_on(item)
+            call.add_messages()
 
         call.begin()
         yield from step("graph stream", key=call.token)(run, input)
@@ -157,6 +162,7 @@ class DurableGraph(Runnable[Any, Any]):
             async for item in source(given, call.config, **call.options):
                 for passed in await call.apass_on(item):
                     yield passed
+            await asyncio.to_thread(call.add_messages)
 
         async def run(_shown: Any) -> AsyncIterator[Any]:
             return items()

@@ -21,6 +21,7 @@ from langgraph.pregel import Pregel
 from langgraph.types import Command, StateSnapshot
 
 from titan.errors import Conflict
+from titan.integrations.langgraph.messages import add_new, add_prompts, messages_in
 from titan.integrations.langgraph.saver import CALL_MARK, NO_TASK, TitanSaver
 from titan.integrations.langgraph.stream_items import StreamItems
 from titan.sdk import current, step
@@ -68,6 +69,7 @@ class GraphCall:
     def _look(self) -> dict[str, Any]:
         """Describe the thread as the call finds it."""
         self._is_new = True
+        add_prompts(messages_in(self._given))
         start: dict[str, Any] = {"token": uuid.uuid4().hex, "head": None}
         if not self._thread:
             return start
@@ -116,6 +118,18 @@ class GraphCall:
         if self._items is not None and self._items.mark_in(item):
             return await asyncio.to_thread(self.pass_on, item)
         return self.pass_on(item)
+
+    def add_messages(self) -> None:
+        """Add what the call has appended to the state's `messages` to the job's conversation."""
+        if "messages" not in self._graph.channels:
+            return
+        known = messages_in(self._given)
+        if head := self._start["head"]:
+            known += self._messages_at({"thread_id": self._thread, "checkpoint_id": head})
+        add_new(self._messages_at({"thread_id": self._thread}), known=known)
+
+    def _messages_at(self, place: dict[str, str]) -> list[BaseMessage]:
+        return messages_in(self._graph.get_state({"configurable": place}).values)
 
     def finish(self) -> None:
         """Delete what only a retry needed. Nobody can continue a thread that the caller did not name."""

@@ -12,7 +12,7 @@ import dataclasses
 import functools
 import inspect
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 
@@ -37,6 +37,7 @@ from titan.sdk.payloads import json_bytes, plain_value
 from titan.sdk.signals import Signal
 from titan.sdk.store_arguments import Fence
 from titan.sdk.task import step_streams
+from titan.sdk.task.approvals import Approval, Request, declare_gate
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import Identity, TaskFacts, attempt_id, identity, shared_by
 from titan.sdk.task.history import History
@@ -213,6 +214,30 @@ class AsyncTaskContext(TaskFacts):
         `pipeline`.
         """
         return await self.client.submit_saved_dag(name, **how)
+
+    async def request_approval(
+        self,
+        action: str,
+        arguments: Mapping[str, Any] | None = None,
+        *,
+        approvers: int | Mapping[str, Any] = 1,
+        form: Mapping[str, Any] | None = None,
+        timeout: Duration = "2d",
+        suspend_after: Duration | None = 1,
+    ) -> Approval:
+        """Asks people to approve one action, and returns their decision, which is true if they do.
+
+        The request is a gate of the run that shows `action` and all its `arguments`. `approvers` and
+        `form` are those of a gate. A rejection or the `timeout` gives a false decision, and a retry gets
+        the same decision. Raises `Conflict` if the gate is cancelled.
+
+        After `suspend_after` seconds, the process exits, and the job restarts from its beginning once
+        the gate is decided. With None, or inside a step, the task waits in its process.
+        """
+        gate = declare_gate(action, arguments, approvers=approvers, form=form, timeout=timeout)
+        request = Request(self.steps, gate, suspend_after=suspend_after, run=lambda work: work)
+        gate_id: JobId = await self.step(*request.first_step())
+        return await self.step(*request.second_step(gate_id))
 
     async def wait_signal(
         self, name: str, timeout: Duration | None = None, *, ack: bool = True

@@ -349,6 +349,12 @@ class CallOrder:
         if earlier.has_futures:
             graph.rename(names)
 
+    def loaded_history(self) -> History:
+        """Return the history once it is loaded. This blocks, so the client's loop must not call it."""
+        if self._earlier is None:
+            _blocking(self.load)
+        return self.history
+
     async def load(self, cluster: Cluster) -> EarlierCalls:
         """Reads what earlier attempts have left, once."""
         if (loaded := self._earlier) is not None:

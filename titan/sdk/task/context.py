@@ -66,6 +66,11 @@ def identity() -> Identity:
 current_step: ContextVar[str] = ContextVar("current step", default="")
 # A part of that step which a replay may skip, such as a graph's node. Equal steps are counted in each.
 current_part: ContextVar[str] = ContextVar("current part of a step", default="")
+# The role, content and name of each message that this step has added to the job's conversation.
+current_messages: ContextVar[list[tuple[str, object, str]] | None] = ContextVar(
+    "current messages", default=None
+)
+_ROLES: Final = ("user", "assistant", "tool_call", "tool_result")
 
 
 class Shared:
@@ -84,6 +89,7 @@ class Shared:
         self.has_raced = False  # its futures, against others that no history records
         self.has_set_output = False  # through the SDK, which overrides the file
         self.find_part: Callable[[], str] = str  # see `_find_parts_with`
+        self.is_generator = False
         self.replays = False  # later attempts are to reuse its calls
 
 
@@ -129,6 +135,20 @@ class TaskFacts:
             raise ValueError(f"suspend_after must be 0 seconds or more, not {seconds}")
         shared_by(self.attempt).suspend_after_s = seconds
         MAY_SUSPEND.set(self.attempt)
+
+    def add_message(self, role: str, content: object, *, name: str = "") -> None:
+        """Adds a message to the job's conversation. Call it inside a step, with which it is recorded.
+
+        `role` is "user", "assistant", "tool_call" or "tool_result", and `name` is that of the model or
+        tool. `content` is text or data, such as the arguments of a tool call. Raises `UserError` for
+        another role, and outside a step.
+        """
+        if role not in _ROLES:
+            raise UserError(f"a message's role must be one of {', '.join(_ROLES)}, not {role!r}")
+        if (messages := current_messages.get()) is not None:
+            messages.append((role, content, str(name)))
+        elif STAND_IN.task is None:
+            raise UserError("add_message must be called inside a step, with which it is recorded")
 
     @property
     def run_date(self) -> datetime.date:

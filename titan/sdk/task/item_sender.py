@@ -21,7 +21,7 @@ from titan.common.user_log import warn
 from titan.errors import TitanError, UserError
 from titan.ids import Digest
 from titan.limits import OUTPUT_BYTES_MAX, STREAM_BATCH_BYTES, STREAM_BYTES_MAX, STREAM_PAUSE_S
-from titan.sdk.task.context import STAND_IN, attempt_id, current
+from titan.sdk.task.context import STAND_IN, attempt_id, current, shared_by
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -40,6 +40,7 @@ class ItemSender:
         self._thread: threading.Thread | None = None
 
     def __enter__(self) -> ItemSender:
+        shared_by(attempt_id(os.environ)).is_generator = True
         is_first_rank = "TITAN_HOSTS" not in os.environ or os.environ.get("NODE_RANK") == "0"
         if attempt_id(os.environ) and STAND_IN.task is None and is_first_rank:
             self._thread = threading.Thread(

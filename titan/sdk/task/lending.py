@@ -148,8 +148,11 @@ class Lender:
         return tuple(one.what for one in islice(self._waits, WAITS_MAX))
 
     def _suspends_in_s(self) -> float:
-        newest_s = max((one.began_s for one in self._waits), default=math.inf)
-        return newest_s + self._shared.suspend_after_s - time.monotonic()
+        def due_s(waiting: Waiting) -> float:
+            own_s = waiting.suspend_after_s
+            return waiting.began_s + (self._shared.suspend_after_s if own_s is None else own_s)
+
+        return max(map(due_s, self._waits), default=math.inf) - time.monotonic()
 
     async def _would_repeat_calls(self) -> bool:
         """A resumed task repeats its direct calls, and so the calls that follow them."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from types import FunctionType
 from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
@@ -46,6 +46,14 @@ class KeyedStep:
         """Runs `work(*args, **kwargs)` as a durable step with this name and these options."""
         declared = Keyed(work, self._key, files=self._files, undoes=self._undoes)
         return cast("T", step(self._name, declared, *args, **kwargs))
+
+    def _with_replay(
+        self, work: Callable[..., T], kwargs: Any, *, on_replay: Callable[[Any], Awaitable[None]]
+    ) -> T:
+        """For an adapter's asynchronous step: a replay passes the recorded result to `on_replay`."""
+        declared = Keyed(work, self._key)
+        declared.on_replay = on_replay
+        return cast("T", step(self._name, declared, **kwargs))
 
 
 @overload
@@ -121,6 +129,9 @@ async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) 
 
     async with doing.in_turn(recall):
         if doing.is_known:
+            if isinstance(work, Keyed) and work.on_replay is not None:
+                with doing.resumed():  # The steps inside it find their records.
+                    await work.on_replay(doing.value)
             return doing.value
         with doing:
             value = await work(*args, **kwargs)

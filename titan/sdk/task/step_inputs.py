@@ -93,6 +93,12 @@ def _restore_changes(value: object, notes: _Notes) -> object:
     return value
 
 
+class InputsKey(str):
+    """A key that an adapter has computed from inputs, with the opaque objects among them."""
+
+    opaque: Sequence[object] = ()
+
+
 class StepInputs:
     """`digest` is empty for a top-level function with plain arguments."""
 
@@ -118,6 +124,7 @@ class StepInputs:
             self._roots.append(work)
         parts = [walk.value(one) for one in self._roots]
         self.digest = digest(*parts) if parts else b""
+        self.opaque = walk.opaque
         self._before, self._tables = walk.owners, walk.tables
 
     def note_changes(self) -> None:
@@ -202,6 +209,11 @@ def _attributes(descriptors: _Descriptors, value: Any) -> dict[str, Any]:
             with contextlib.suppress(AttributeError):
                 found[name] = member.__get__(value, type(value))
     return found
+
+
+def attributes_of(value: object) -> dict[str, Any]:
+    """Return an object's variables and slots, without cached properties."""
+    return _attributes(_descriptors(type(value)), value)
 
 
 def _unchanged_records(values: Sequence[Any]) -> list[dict[str, Any]]:
@@ -313,7 +325,8 @@ class _Walk:
         self, before: Mapping[int, tuple[object, _Digests]], *, tables: Iterable[bytes] = ()
     ) -> None:
         self.tables = set(tables)  # the fingerprints of those that the pass before the step has met
-        self._is_in_table = self._has_cycle = self._has_opaque = False
+        self._is_in_table = self._has_cycle = False
+        self.opaque: list[object] = []  # the objects whose state the digest may not cover
         self.owners: dict[int, tuple[object, _Digests]] = {}
         self._before = before
         self._scalar = Walk().content
@@ -369,18 +382,18 @@ class _Walk:
         with contextlib.suppress(Exception):  # the walk handles what is not plain data
             return _Table(columns.digests([value], _DEPTH_MAX - self._depth)[0], columns.owners)
         found = walk.value(value)
-        if walk._has_cycle or walk._has_opaque:
+        if walk._has_cycle or walk.opaque:
             return _Table(b"", {})
         return _Table(found, {key: digests for key, (_, digests) in walk.owners.items()})
 
     def _guarded_parts(self, value: Any) -> list[bytes]:
         self._depth += 1
         try:
-            return self._parts(value) if self._depth < _DEPTH_MAX else self._unknown()
+            return self._parts(value) if self._depth < _DEPTH_MAX else self._unknown(value)
         except Exception:  # proxies and lazy objects raise anything when they are inspected
             if hasattr(type(value), "__titan_key__"):
                 raise
-            return self._unknown()
+            return self._unknown(value)
         finally:
             self._depth -= 1
 
@@ -463,8 +476,8 @@ class _Walk:
         if _has_equality(kind) and (content := of_whole_content(value)):
             return [self.variables(value, {"": content})]
         if is_own:
-            return [*self._unknown(), self.variables(value, found, is_all=True)]
-        return [*self._unknown(), self._public_state(value, found)]
+            return [*self._unknown(value), self.variables(value, found, is_all=True)]
+        return [*self._unknown(value), self._public_state(value, found)]
 
     def _public_state(self, value: Any, found: dict[str, Any]) -> bytes:
         """A library's private attributes and helper objects are connections and caches, as a rule."""
@@ -482,8 +495,9 @@ class _Walk:
         self._library_depth -= 1
         return state
 
-    def _unknown(self) -> list[bytes]:
-        self._has_opaque = True
+    def _unknown(self, value: object) -> list[bytes]:
+        if not self._library_depth:
+            self.opaque.append(value)
         return []
 
     def variables(self, owner: object, values: Mapping[str, Any], *, is_all: bool = False) -> bytes:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import enum
 import functools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
 from titan.common.lazy_annotations import read_signature
@@ -19,6 +19,8 @@ NO_KEY: Final = _Missing.KEY
 
 class Keyed:
     """A step's function with its options. Calling it calls the function."""
+
+    on_replay: Callable[[Any], Awaitable[None]] | None = None
 
     def __init__(
         self,

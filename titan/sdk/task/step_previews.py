@@ -1,4 +1,4 @@
-"""The beginning of a step's input and result, as text for the dashboard.
+"""The beginning of a step's input, result and messages, as text for people.
 
 Everyone who can view the run reads it. So it shows only data: other objects appear as their class,
 because a `repr` may contain credentials.
@@ -23,7 +23,11 @@ from collections.abc import (
 from pathlib import PurePath
 from typing import Any, Final
 
+from titan.api.steps import StepMessage, size_of_messages
 from titan.limits import (
+    NAME_CHARS_MAX,
+    STEP_MESSAGE_BYTES_MAX,
+    STEP_MESSAGES_BYTES_MAX,
     STEP_PREVIEW_BYTES_MAX,
 )
 
@@ -61,25 +65,48 @@ def preview_of_value(value: Any, *, mask: Mask) -> str:
     return _text(_pieces(value, mask, 0), mask)
 
 
-def _text(pieces: Iterator[str], mask: Mask) -> str:
+def preview_of_messages(
+    added: Sequence[tuple[str, object, str]], *, mask: Mask
+) -> tuple[StepMessage, ...]:
+    """Return the latest messages that fit into a step's record, after a count of any others."""
+    kept: list[StepMessage] = []
+    room = STEP_MESSAGES_BYTES_MAX - size_of_messages((_omitted(len(added)),))
+    for role, content, name in reversed(added):
+        if role == "tool_call" and isinstance(content, dict):
+            pieces = _entries(content.items(), "=", mask, 0)
+        else:
+            pieces = iter([content]) if isinstance(content, str) else _pieces(content, mask, 0)
+        text = _text(pieces, mask, STEP_MESSAGE_BYTES_MAX)
+        message = StepMessage(role, text, _text(iter([name]), mask, NAME_CHARS_MAX))
+        if (room := room - size_of_messages((message,))) < 0:
+            return _omitted(len(added) - len(kept)), *reversed(kept)
+        kept.append(message)
+    return tuple(reversed(kept))
+
+
+def _omitted(count: int) -> StepMessage:
+    return StepMessage("omitted", f"{count} earlier message(s) of this step")
+
+
+def _text(pieces: Iterator[str], mask: Mask, bytes_max: int = STEP_PREVIEW_BYTES_MAX) -> str:
     """Reads only as many pieces as fit. Each is masked before it is cut."""
     data = b""
     try:
         for piece in pieces:
             data += mask(piece).encode(errors="replace")
-            if len(data) > STEP_PREVIEW_BYTES_MAX:
+            if len(data) > bytes_max:
                 break
         else:
             return data.decode()
     except Exception:  # noqa: S110 - proxies and lazy objects raise anything; the step still counts
         pass
-    return data[: STEP_PREVIEW_BYTES_MAX - len(_CUT.encode())].decode(errors="ignore") + _CUT
+    return data[: bytes_max - len(_CUT.encode())].decode(errors="ignore") + _CUT
 
 
 def _pieces(value: Any, mask: Mask, depth: int) -> Iterator[str]:
     kind = type(value)
     if isinstance(value, str):
-        yield json.dumps(mask(value)[:STEP_PREVIEW_BYTES_MAX], ensure_ascii=False)
+        yield json.dumps(mask(value)[:STEP_MESSAGE_BYTES_MAX], ensure_ascii=False)
     elif value is None or isinstance(value, (int, float, *_PRINTABLE)):
         yield str(value)
     elif isinstance(value, bytes | bytearray):

@@ -67,14 +67,15 @@ from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
 from titan.sdk.task.catching_up import catch_up, recall_awaited
-from titan.sdk.task.context import current_step, part_here, shared_by
+from titan.sdk.task.context import current_messages, current_step, part_here, shared_by
+from titan.sdk.task.equal_steps import EqualSteps
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
 from titan.sdk.task.history import how_to_go_back
 from titan.sdk.task.step_effects import Effects, InferredEffects
-from titan.sdk.task.step_inputs import StepInputs
+from titan.sdk.task.step_inputs import InputsKey, StepInputs
 from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
-from titan.sdk.task.step_previews import preview_of_call, preview_of_value
+from titan.sdk.task.step_previews import preview_of_call, preview_of_messages, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
 from titan.sdk.task.unseen_failures import finish_step
@@ -142,6 +143,7 @@ class Doing:
         self.value: Any = None
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
+        self.messages: list[tuple[str, object, str]] = []  # see `current_messages`
         self.is_in_main = is_main_thread()
         self.is_sequential = self.is_in_main and is_main_coroutine()
         self._began_s = time.monotonic()
@@ -180,12 +182,17 @@ class Doing:
     def __enter__(self) -> None:
         if self.effects is not None:
             self._watch.enter_context(self.effects.watched())
-        self._token = _DOING.set(self), current_step.set(self.key)
+        self._token = (
+            _DOING.set(self),
+            current_step.set(self.key),
+            current_messages.set(self.messages),
+        )
         self._under_way.add(self)
 
     def __exit__(self, _kind: object, error: BaseException | None, _at: object) -> None:
         _DOING.reset(self._token[0])
         current_step.reset(self._token[1])
+        current_messages.reset(self._token[2])
         self._watch.close()
         self.inputs.note_changes()
         if error is not None:
@@ -268,13 +275,14 @@ class Doing:
     @contextlib.contextmanager
     def resumed(self) -> Iterator[None]:
         """For one item of its stream: nested steps and spent units belong to it."""
-        token = _DOING.set(self), current_step.set(self.key)
+        token = _DOING.set(self), current_step.set(self.key), current_messages.set(self.messages)
         try:
             with self.effects.around_item() if self.effects else contextlib.nullcontext():
                 yield
         finally:
             _DOING.reset(token[0])
             current_step.reset(token[1])
+            current_messages.reset(token[2])
 
     def close(self) -> None:
         """It has failed or is committed: the end of the process would lose nothing of it."""
@@ -296,19 +304,25 @@ def count_units(unit: str, amount: int) -> None:
         doing.units[unit] += amount
 
 
-def spend_with_step(units: Mapping[str, int]) -> None:
-    """For the step that this code is part of: no crash can leave it paid for and unrecorded."""
+def running_step() -> Doing:
+    """Return the step that this code is part of."""
     doing = _DOING.get()
     assert doing is not None
-    doing.due.update(units)
+    return doing
+
+
+def spend_with_step(units: Mapping[str, int]) -> None:
+    """For the step that this code is part of: no crash can leave it paid for and unrecorded."""
+    running_step().due.update(units)
 
 
 def digest_of_inputs(args: Sequence[Any], *, job: str) -> str:
     """Compares them as the arguments of a step."""
-    objects = StepInputs(
-        _by_key, args, {}, job=job, is_agent=behavior().compares_agent_inputs
-    ).digest
-    return digest(objects, *map(of_data, to_labels()(args))).hex()
+    is_agent = behavior().compares_agent_inputs
+    inputs = StepInputs(_by_key, args, {}, job=job, is_agent=is_agent)
+    key = InputsKey(digest(inputs.digest, *map(of_data, to_labels()(args))).hex())
+    key.opaque = inputs.opaque
+    return key if key.opaque and is_agent else str(key)
 
 
 class Steps:
@@ -322,6 +336,7 @@ class Steps:
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
         self._asked: Counter[str] = Counter() if asked is None else asked
         self._numbering = threading.Lock()
+        self._equal_steps: EqualSteps | None = None
         self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
         self.files = DeclaredFiles()
         self._restored_early: set[str] = set()  # see `restore_files_of_nodes`
@@ -374,6 +389,9 @@ class Steps:
             return doing
         around = _DOING.get()
         above = "" if around is None else around.key
+        opaque: Sequence[object] = ()
+        if isinstance(computed := kwargs.get(_KEYED), InputsKey):
+            opaque, kwargs = computed.opaque, {_KEYED: str(computed)}
         labelled = to_labels()(given := (name, args, kwargs))
         call = _call_parts(*labelled)
         plain = call if labelled is given else _call_parts(*given)
@@ -385,6 +403,8 @@ class Steps:
         with self._numbering:
             self._asked.update({same, old})
             key, old_key = f"{same}-{self._asked[same]}", f"{old}-{self._asked[old]}"
+        if opaque := opaque or inputs.opaque:
+            key = self._key_by_content(same, opaque, name=name) or key
         doing = Doing(
             name, key, work, above=above, attempt=self._me.attempt, inputs=inputs, old_key=old_key
         )
@@ -397,6 +417,16 @@ class Steps:
             if is_replayed and not doing.is_in_node and not order.history.is_in_child():
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
+
+    def _key_by_content(self, same: str, opaque: Sequence[object], *, name: str) -> str:
+        """Return the key of a step with opaque inputs, or "" if it is numbered in order."""
+        order = current_order()
+        if order is None or order.history.is_in_child():
+            return ""
+        history = order.loaded_history()
+        with self._numbering:
+            self._equal_steps = self._equal_steps or EqualSteps(history)
+            return f"{same}-{self._equal_steps.number(same, opaque, name=name)}"
 
     def begin_here(self, doing: Doing, /) -> bool:
         """Begin a new step in the caller's thread. Return False if it still needs `recall`.
@@ -631,6 +661,9 @@ class Steps:
             history |= doing.order.history.turns.times_of(doing.turn_key)
             if paths and doing.is_in_node:
                 history[f"{_NODE_FILES}{doing.above} {doing.key}"] = b""
+        messages = doing.messages if doing.input is not None else []
+        if messages and not await self._cluster.has_version(Since.STEP_MESSAGES):
+            messages = []
         return RecordStep(
             history=history,
             key=doing.key,
@@ -646,6 +679,7 @@ class Steps:
             },
             input=doing.input or "",
             result="" if doing.input is None else preview_of_value(shown, mask=secrets.masked),
+            messages=preview_of_messages(messages, mask=secrets.masked) if messages else (),
             follows_failure=doing.follows_failure
             and await self._cluster.has_version(Since.ORDERED_CALLS),
         )

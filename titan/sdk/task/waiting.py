@@ -48,6 +48,7 @@ class Waiting:
         self.what = what
         self.began_s = time.monotonic()
         self.may_suspend = lender is not None and MAY_SUSPEND.get() == lender.attempt
+        self.suspend_after_s: float | None = None  # in place of the task's own setting
         # Otherwise other code may end the wait, such as `asyncio.wait_for` or the main thread.
         self.blocks_task = BLOCKS_MAIN.get()
         self.is_known = False

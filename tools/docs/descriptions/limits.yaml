@@ -79,6 +79,12 @@ Runs:
   TOOL_EVENTS_BYTES_MAX: Size of a tool's events that a replay emits again
   FAILED_STEP_FILES_MAX: Files that a failed step can leave; with more, a retry that replays it fails
   FAILED_STEP_EFFECTS_BYTES_MAX: Recorded changes of a step that has failed
+  STEP_MESSAGE_BYTES_MAX: One message of a conversation
+  STEP_MESSAGES_BYTES_MAX: Messages of one step
+  APPROVAL_REQUEST_BYTES_MAX: Action and arguments of `request_approval`
+  OPAQUE_INPUT_PARTS_MAX: Values that a step compares in one attribute of a library object
+  OPAQUE_INPUT_BYTES_MAX: Data that a step compares in one attribute of a library object
+  OPAQUE_INPUTS_PINNED_MAX: Library objects without weak references that steps keep alive to recognize them
   STEP_TEXT_BYTES_MAX: Step name, key and function
   DEPENDENCIES_AT_ONCE: Dependencies between runs that the masters resolve in one step
   WAITS_MAX: Simultaneous waits reported per task

@@ -117,7 +117,7 @@ export function GateBanner({ gate, namesRun = false }: { readonly gate: GateView
       </form>
       {isRejecting && (
         <Confirm title={`Reject ${gate.id}?`} verb="Reject" act={() => decide("reject")} onClose={() => setRejecting(false)}>
-          Jobs that need this approval do not run.
+          Work that needs this approval does not run.
         </Confirm>
       )}
       {gate.checks_seen && voided.length > 0 && <p role="status">Approving these changed values voids the approval of {voided.map((each) => each.by).join(", ")}.</p>}

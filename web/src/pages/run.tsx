@@ -22,6 +22,7 @@ import { countsByGroup } from "../run/fanouts";
 import { Items } from "../run/items";
 import { RunNotFound } from "../run/not-found";
 import { Notes } from "../run/notes";
+import { useAgent } from "../run/use-agent";
 import { useChoice } from "../run/use-choice";
 import { useUsual } from "../run/usual";
 import { useFollowed } from "../state/live";
@@ -49,7 +50,8 @@ export function RunPage({ run }: { readonly run: string }) {
   const editing = useEdits(run, view?.revision ?? 0, jobs);
   const address = addressOf(useParams());
   const { job: chosen, state: filter, view: shown } = address;
-  const { choose, open, close } = useChoice(address, view?.state === "FAILED" && editing.draft === null ? jobs : null, view?.failed_job);
+  const agent = useAgent(jobs);
+  const { choose, open, close } = useChoice(address, view?.state === "FAILED" && editing.draft === null ? jobs : null, view?.failed_job, editing.draft === null ? agent : "");
   const usual = useUsual(view?.over === false ? view.name : "");
   useTitle([view?.name ?? run, chosen].filter(Boolean).join(" › "), view?.state);
   const [level, setLevel] = useState<ReadonlySet<string> | null>(null); // only these jobs are listed

@@ -26,3 +26,10 @@ export function spentBy(nodes: readonly StepNode[], own: StepView["units"] = {})
   for (const node of nodes) for (const [unit, amount] of node.spent) sum.set(unit, (sum.get(unit) ?? 0) + amount);
   return sum;
 }
+
+const DOLLARS = new Intl.NumberFormat("en", { style: "currency", currency: "USD", maximumFractionDigits: 6 });
+
+/** Formats spent units, with `microusd` in dollars. */
+export function costWords(spent: ReadonlyMap<string, number>): string {
+  return [...spent].map(([unit, amount]) => (unit === "microusd" ? DOLLARS.format(amount / 1e6) : `${amount.toLocaleString("en")} ${unit}`)).join(", ");
+}

@@ -1,4 +1,4 @@
-// What a job has worked out so far, as a tree with time and cost: later attempts do not pay for it again.
+// What a job has worked out so far, as a conversation or a tree with time and cost: later attempts do not pay for it again.
 
 import { useEffect, useMemo, useState } from "react";
 import type { JobView, Page, StepView } from "../api/types";
@@ -7,7 +7,8 @@ import { useLive } from "../state/live";
 import { wordsOf } from "../ui/act";
 import { Empty } from "../ui/parts";
 import { duration } from "../ui/time";
-import { asTree, type StepNode, spentBy } from "./step-tree";
+import { Conversation, textOf } from "./conversation";
+import { asTree, costWords, type StepNode, spentBy } from "./step-tree";
 import "../styles/steps.css";
 
 const AGAIN_MS = 1000;
@@ -49,12 +50,13 @@ function useSteps(job: JobView) {
 export function Steps({ job }: { readonly job: JobView }) {
   const { steps, problem } = useSteps(job);
   const tree = useMemo(() => asTree(steps ?? []), [steps]);
+  const [isTree, setTree] = useState(false);
   if (problem !== "") return <p className="problem">{problem}</p>;
   if (steps === null) return <Empty>…</Empty>;
   if (steps.length === 0) return <Empty>No steps yet. Record steps in your job with titan.sdk.step(…).</Empty>;
   const numbers = new Map(attemptsOf(job).map((attempt) => [attempt.id, attempt.number]));
   const longestMs = Math.max(1, ...steps.map((step) => step.duration_ms));
-  return (
+  const table = (
     <table className="rows step-tree" aria-label={`Steps of ${job.id}`}>
       <thead>
         <tr>
@@ -71,10 +73,22 @@ export function Steps({ job }: { readonly job: JobView }) {
         <tr>
           <td colSpan={2}>total</td>
           <td className="number">{duration(tree.reduce((sum, node) => sum + node.step.duration_ms, 0))}</td>
-          <td className="number">{inWords(spentBy(tree))}</td>
+          <td className="number">{costWords(spentBy(tree))}</td>
         </tr>
       </tfoot>
     </table>
+  );
+  if (!steps.some((step) => step.messages.length > 0)) return table;
+  return (
+    <>
+      <div className="conversation-head">
+        <strong>{costWords(spentBy(tree))}</strong>
+        <button type="button" onClick={() => setTree(!isTree)}>
+          {isTree ? "Show the conversation" : "Show all steps"}
+        </button>
+      </div>
+      {isTree ? table : <Conversation steps={steps} numbers={numbers} />}
+    </>
   );
 }
 
@@ -107,13 +121,13 @@ function Row({ node: { step, inside, spent }, depth, longestMs, numbers }: Place
         <td className="number step-time" style={{ backgroundSize: `${(100 * step.duration_ms) / longestMs}% 3px` }}>
           {duration(step.duration_ms)}
         </td>
-        <td className="number">{inWords(spent)}</td>
+        <td className="number">{costWords(spent)}</td>
       </tr>
       {step.result && (
         <tr className="step-values">
           <td colSpan={4} style={indent}>
             {step.input && <Preview label="input" text={step.input} />}
-            <Preview label="result" text={step.result} />
+            <Preview label="result" text={step.messages.map(textOf).join("\n") || step.result} />
           </td>
         </tr>
       )}
@@ -131,8 +145,4 @@ function Preview({ label, text }: { readonly label: string; readonly text: strin
       <code>{text}</code>
     </button>
   );
-}
-
-function inWords(spent: ReadonlyMap<string, number>): string {
-  return [...spent].map(([unit, amount]) => `${amount.toLocaleString("en")} ${unit}`).join(", ");
 }

@@ -1,4 +1,4 @@
-// Choosing a job of a run: by hand, by itself at a failure, and the keys and the focus that go with its panel.
+// Choosing a job of a run: by hand, by itself at a failure or for an agent, and the keys and the focus that go with its panel.
 
 import { useEffect, useRef } from "react";
 import { flushSync } from "react-dom";
@@ -12,14 +12,18 @@ export interface Choice {
   readonly close: () => void; // and back
 }
 
-/** `failedJobs`: the jobs of the run once it has failed, else null. `cause`: the job to blame, if the run names one. */
-export function useChoice(address: Address, failedJobs: ReadonlyMap<string, JobView> | null, cause = ""): Choice {
+/** `failedJobs`: the jobs of the run once it has failed, else null. `cause`: the job to blame, if the run names one.
+ * `agent`: the job whose conversation the page opens with. */
+export function useChoice(address: Address, failedJobs: ReadonlyMap<string, JobView> | null, cause = "", agent = ""): Choice {
   const opener = useRef<Element | null>(null);
   const isUntouched = useRef(true);
   if (address.job !== "" || address.group !== "" || address.view !== "graph") isUntouched.current = false;
   useEffect(() => {
     if (failedJobs !== null && isUntouched.current) move({ job: failedJobs.has(cause) ? cause : firstFailure(failedJobs) });
   }, [failedJobs]);
+  useEffect(() => {
+    if (agent !== "" && isUntouched.current) move({ job: agent, tab: "steps", wide: true });
+  }, [agent]);
 
   function choose(job: string) {
     if (job !== address.job) move({ job, tab: "log", attempt: 0, rank: null, line: null, wide: false });
