@@ -2,6 +2,7 @@
 
 Timeouts and `done()` are counted: so many looks have missed the end. Of `wait` and `as_completed`, the
 futures that they gave are recorded, and of `await`, the order. See `history.py` and `turns.py`.
+This reads the frames of `concurrent.futures`, so `wait_internals.py` checks them first.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from concurrent.futures import ALL_COMPLETED, Future
 from types import FrameType
 from typing import Any, Final, TypeVar
 
+from titan.sdk.task import wait_internals
 from titan.sdk.task.call_order import CallOrder, current_order
 from titan.sdk.task.turns import WOKEN, Turn, is_main_coroutine
 
@@ -35,6 +37,7 @@ class AskedFuture(Future[R]):
         super().__init__()
         self._order, self._is_asked = current_order(), False
         if self._order is not None:
+            wait_internals.check()
             self._hook_waits()
 
     def done(self) -> bool:
