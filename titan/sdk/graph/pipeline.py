@@ -437,7 +437,8 @@ class Pipeline:
 
     def detached(self) -> list[str]:
         """Returns the jobs that outlive the task that submits them."""
-        return [node.id for node in self if node.task.task_options.get("detached")]
+        names = ("outlive_parent", "detached")
+        return [node.id for node in self if any(map(node.task.task_options.get, names))]
 
     def idempotency_key(self, given: str | None) -> str | None:
         """Returns the run's key, which its tasks may set too. Raises `UserError` if there are several."""

@@ -42,7 +42,13 @@ from titan.sdk.edition import behavior, note_task
 from titan.sdk.futures.signatures import Submits
 from titan.sdk.graph.node import Node, _graph
 from titan.sdk.graph.values import Snapshots, ValueRef
-from titan.sdk.jobs.job import OLDER_NAMES, TitanJob, describe_older_names, given_twice, with_delay
+from titan.sdk.jobs.job import (
+    OLDER_OPTIONS,
+    TitanJob,
+    describe_older_names,
+    given_twice,
+    with_delay,
+)
 from titan.sdk.runtime import runtime
 from titan.sdk.user_code.callables import signature_of, with_name
 from titan.spec.call_values import CannotTravel
@@ -115,6 +121,7 @@ _NOT_IN_JOB_ID: Final = re.compile(r"[^A-Za-z0-9._-]")
 
 class _OlderOptions(TypedDict, total=False):
     job_id: str
+    detached: bool
     requirement: str | Sequence[str]
     trigger: str
     retry_backoff_ms: int
@@ -131,7 +138,7 @@ class TaskOptions(_OlderOptions, total=False):
     isolated: bool
     workspace: bool
     detach: bool
-    detached: bool
+    outlive_parent: bool
     budget: Mapping[str, Any]
     idempotency_key: str
     retries: int
@@ -183,6 +190,7 @@ _OWN: Final = (
     "workspace",
     "detach",
     "detached",
+    "outlive_parent",
     "budget",
     "keep_warm",
     "calls_per_process",
@@ -336,7 +344,7 @@ class Task(Submits[P, R]):
         if changes == {"detach": True}:
             return cast("Task[P, R]", self._detached)
         kept = dict(self.task_options)
-        for pair in OLDER_NAMES.items():
+        for pair in OLDER_OPTIONS.items():
             if not changes.keys().isdisjoint(pair):
                 kept = {name: value for name, value in kept.items() if name not in pair}
         return Task(self.__wrapped__, cast("TaskOptions", {**kept, **changes}))
@@ -730,7 +738,7 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
       outlives its caller. Any process can get its future with `client.future(future.id)`.
     - `budget` (dict): limits what each call with `detach` and its nested calls may use, such as
       `{"units": {"tokens": 50_000}}`. Other calls use the budget of their run.
-    - `detached` (bool): keeps a call running, in the same run, if the task that submitted it is
+    - `outlive_parent` (bool): keeps a call running, in the same run, if the task that submitted it is
       cancelled or times out.
     - `idempotency_key` (str): makes a repeated submission return the first one. It applies to a call
       with `detach`, and to the run that `client.submit` or `client.map` starts.
@@ -782,8 +790,9 @@ def without_default_retries(options: TaskOptions) -> dict[str, Any]:
 
 def _template(name: str, options: TaskOptions) -> JobSpec:
     """A job with these options; what it runs is put in later."""
-    if "id" in options and "job_id" in options:
-        raise given_twice(name, "id")
+    for option in ("id", "outlive_parent"):
+        if option in options and OLDER_OPTIONS[option] in options:
+            raise given_twice(name, option)
     fields: dict[str, Any] = {key: value for key, value in options.items() if key not in _OWN}
     if callable(fields.get("setup")):
         del fields["setup"]

@@ -36,6 +36,7 @@ OLDER_NAMES: Final = {  # by canonical argument
     "retry_backoff": "retry_backoff_ms",
     "retry_backoff_cap": "retry_backoff_cap_ms",
 }
+OLDER_OPTIONS: Final = {**OLDER_NAMES, "outlive_parent": "detached"}  # with those of tasks alone
 SDK_NAMES: Final = {**OLDER_NAMES, "id": "id", "with": "parameters"}  # the attribute of each field
 _UNSET: Final[Mapping[str, Any]] = {  # attributes whose argument is None when it is not given
     "job_type": "RUN_PAYLOAD",
@@ -578,7 +579,7 @@ def describe_older_names(entry: object, *, accepted: Container[str]) -> None:
     """Add them to `help(entry)`. The manual is built from the source, and has them on one page."""
     lines = [
         f"- `{older}` for `{name}`{', in milliseconds' if older.endswith('_ms') else ''}."
-        for name, older in OLDER_NAMES.items()
+        for name, older in OLDER_OPTIONS.items()
         if older in accepted
     ]
     if entry.__doc__:
@@ -599,7 +600,7 @@ def given_twice(job: str, name: str) -> InvalidSpec:
     """The error for an argument that is given under its canonical `name` and its older one."""
     from titan.spec.spellings import also_set
 
-    return _invalid(job, also_set(name), field=OLDER_NAMES[name])
+    return _invalid(job, also_set(name), field=OLDER_OPTIONS[name])
 
 
 def _invalid(job: str, why: str, *, field: str) -> InvalidSpec:
