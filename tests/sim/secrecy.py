@@ -66,6 +66,7 @@ class Secrecy:
                 *self._world.workload.fan_outs.runs,
                 *self._world.workload.volumes.runs,
                 *self._world.workload.archive.runs,
+                *self._world.workload.dependencies.runs,
             ):
                 continue
             submission = self._world.workload.submissions[execution.run]  # type: ignore[index]

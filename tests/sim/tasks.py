@@ -72,6 +72,7 @@ class Tasks:
             *self._world.workload.fan_outs.runs,
             *self._world.workload.volumes.runs,
             *self._world.workload.archive.runs,
+            *self._world.workload.dependencies.runs,
         ):
             return  # those jobs have no side effects
         if execution.job.startswith(CHILD) or self._begun >= TASKS_MAX or rng.random() > 0.3:

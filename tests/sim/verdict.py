@@ -25,6 +25,7 @@ from titan.fsm.files.blob_refs import with_parts
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.rules.ranks import record_of
 from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import AttemptId
 
@@ -81,6 +82,7 @@ def unsettled(world: World) -> str:
         or workload.open_runs.waiting(state)
         or workload.storage.waiting(state)
         or workload.archive.waiting(state)
+        or workload.dependencies.waiting(state)
         or workload.pools.waiting(state)
         or workload.happenings.waiting(state)
     )
@@ -162,6 +164,7 @@ def judge(world: World) -> None:
         *workload.volumes.judge(),
         *workload.storage.judge(state),
         *workload.archive.judge(state),
+        *workload.dependencies.judge(state),
         *workload.people.judge(state),
         *workload.secrecy.judge(),
         *workload.messages.judge(seen_from(state, "default")),
@@ -207,6 +210,8 @@ def _work(world: World, state: State) -> Iterator[str]:
         yield from _dispatch(world, execution)
     for run in state.runs.values():
         for job in run.jobs.values():
+            if job.features & Feature.DEPENDENCY:  # `dependencies.py` judges it
+                continue
             yield from _results(
                 run, job, by_attempt, world.witness.commits.outputs, world.executions
             )
@@ -286,6 +291,8 @@ def _order(
         return
     for parent in job.parents:
         if parent in run.foreach:  # `fanouts.py` checks what its children were given
+            continue
+        if run.jobs[parent].features & Feature.DEPENDENCY:
             continue
         ran = by_job.get((run.id, parent), [])
         ends = [one.ended_s for one in ran if one.exit_code == 0 and one.ended_s is not None]

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from chaos.history import History, Op
 from tests.sim.archive import Archive
 from tests.sim.calls import Calls
+from tests.sim.dependencies import Dependencies
 from tests.sim.fanouts import FanOuts
 from tests.sim.happenings import Happenings
 from tests.sim.locking import Locking
@@ -102,6 +103,7 @@ class Workload:
         self.volumes = Volumes(world)
         self.storage = Storage(world)
         self.archive = Archive(world)
+        self.dependencies = Dependencies(world)
         self.messages = Messages(world)
         self.happenings = Happenings(world)
 
@@ -156,6 +158,7 @@ class Workload:
         await self.volumes.tend(name, client)
         await self.storage.tend(name, client)
         await self.archive.tend(name, client)
+        await self.dependencies.tend(client)
         await self.people.tend(name, client)
         if self.messages.is_next():
             await self.messages.tend(name, client)
