@@ -96,6 +96,10 @@ def _overlapping(case: str) -> tuple[Side, ...]:
     return own, replace(own, name="baseline", case=f"plain_{case}")
 
 
+_OF_WORKFLOWS = (
+    Figure(key="per_s", title="calls, to the last result", unit="/s", is_rate=True, digits=0),
+    Figure(key="cpu_us", title="CPU time per call", unit="µs", digits=0),
+)
 _TOOK = Figure(key="took_s", title="to the last result", unit="s")
 _RATE = (Figure(key="per_s", title="jobs", unit="/s", is_rate=True, digits=0),)
 _HOP = (Figure(key="ms_per_hop", title="hop", unit="ms"),)
@@ -313,6 +317,26 @@ CASES = (
             "Here Redis has `appendfsync always`. DBOS is asked for 1,000 calls, polls every 50 ms, and "
             "runs them in the handlers' process without a limit on concurrency."
         ),
+    ),
+    Case(
+        name="A2-chord",
+        work="detached calls, and one that takes all their results",
+        target="≥ 1× Celery",
+        figures=_OF_WORKFLOWS,
+        sizes={"jobs": 10_000},
+        quick={"jobs": 500},
+        sides=_sides("A2-chord", "functions", "celery"),
+        note="Here Redis has `appendfsync always`.",
+    ),
+    Case(
+        name="A2-chains",
+        work="chains of three detached calls, from 16 request handlers",
+        target="≥ 1× Celery",
+        figures=_OF_WORKFLOWS,
+        sizes={"chains": 1000, "handlers": 16},
+        quick={"chains": 150, "handlers": 16},
+        sides=_sides("A2-chains", "functions", "celery"),
+        note="Here Redis has `appendfsync always`.",
     ),
     Case(
         name="Q2",

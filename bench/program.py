@@ -85,6 +85,17 @@ def queue_figures(
     }
 
 
+def sum_figures(compute: Callable[[int], int], *, count: int, calls: int) -> Figures:
+    """Time a workflow of so many `calls` that adds up the numbers below `count`."""
+    compute(20)  # This warms up.
+    cpu_s, start = family_cpu_s(), time.perf_counter()
+    assert compute(count) == sum(range(count))
+    return {
+        "per_s": calls / (time.perf_counter() - start),
+        "cpu_us": (family_cpu_s() - cpu_s) * 1e6 / calls,
+    }
+
+
 def family_cpu_s() -> float:
     """The processor time so far of this process and all its descendants, also the ended ones."""
     children: dict[int, list[int]] = {}

@@ -1,7 +1,7 @@
 """Celery with Redis as broker and store of results: a prefork worker of two, started like a user's.
 
 Redis runs with its built-in defaults: snapshots now and then, no append-only file, so a crash of it loses
-what was written since. For Q1 it syncs an append-only file before every reply.
+what was written since. For Q1 and A2 it syncs an append-only file before every reply.
 """
 
 from __future__ import annotations
@@ -11,17 +11,19 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import celery
-from celery import Celery, chain, group
+from celery import Celery, chain, chord, group
 
 from bench import program
 
 SLOTS = 2
 PATIENCE_S = 60
+DURABLE = ("--appendonly", "yes", "--appendfsync", "always")
 URL = os.environ.get("BENCH_REDIS", "")
 app = Celery("bench", broker=URL, backend=URL)
 
@@ -35,6 +37,12 @@ def nothing(_before: object = None) -> None:
 def same(item: int) -> int:
     """Return the argument. The late acknowledgement lets the call survive its worker."""
     return item
+
+
+@app.task(name="total", acks_late=True)
+def total(items: list[int]) -> int:
+    """Return the sum."""
+    return sum(items)
 
 
 @app.task(name="command")
@@ -76,6 +84,22 @@ def queued(sizes: Mapping[str, Any]) -> program.Figures:
     return program.queue_figures(
         lambda item: same.delay(item).id, lambda ticket: app.AsyncResult(ticket).get(), sizes
     )
+
+
+def one_chord(sizes: Mapping[str, Any]) -> program.Figures:
+    def compute(count: int) -> int:
+        return int(chord([same.s(item) for item in range(count)])(total.s()).get())
+
+    return program.sum_figures(compute, count=sizes["jobs"], calls=sizes["jobs"] + 1)
+
+
+def chains(sizes: Mapping[str, Any]) -> program.Figures:
+    def compute(count: int) -> int:
+        with ThreadPoolExecutor(sizes["handlers"]) as handlers:
+            ends = handlers.map(lambda n: chain(same.s(n), same.s(), same.s())().id, range(count))
+            return sum(app.AsyncResult(end).get() for end in list(ends))
+
+    return program.sum_figures(compute, count=sizes["chains"], calls=3 * sizes["chains"])
 
 
 def _rate(count: int, one: Any) -> program.Figures:
@@ -128,7 +152,9 @@ def _versions() -> Mapping[str, str]:
 if __name__ == "__main__":
     program.main(
         {
-            "Q1": _inside(queued, "--appendonly", "yes", "--appendfsync", "always"),
+            "Q1": _inside(queued, *DURABLE),
+            "A2-chord": _inside(one_chord, *DURABLE),
+            "A2-chains": _inside(chains, *DURABLE),
             "B1": _inside(processes),
             "B2": _inside(scripts),
             "B3": _inside(functions),

@@ -7,6 +7,7 @@ import os
 import sys
 import time
 from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -111,6 +112,26 @@ def detached(sizes: Sizes) -> program.Figures:
         )
 
 
+def detached_chord(sizes: Sizes) -> program.Figures:
+    same, total = noop.same.options(detach=True), noop.total.options(detach=True)
+
+    def compute(count: int) -> int:
+        return total.submit(same.map(range(count))).result()
+
+    return program.sum_figures(compute, count=sizes["jobs"], calls=sizes["jobs"] + 1)
+
+
+def detached_chains(sizes: Sizes) -> program.Figures:
+    same = noop.same.options(detach=True)
+
+    def compute(count: int) -> int:
+        with ThreadPoolExecutor(sizes["handlers"]) as handlers:
+            ends = handlers.map(lambda n: same.submit(same.submit(same.submit(n))), range(count))
+            return sum(end.result() for end in list(ends))
+
+    return program.sum_figures(compute, count=sizes["chains"], calls=3 * sizes["chains"])
+
+
 def _submitted(measure: program.Measure) -> program.Measure:
     """Through `task.submit`, which finds the cluster by the environment.
 
@@ -146,6 +167,8 @@ if __name__ == "__main__":
         {
             "steps": _submitted(steps),
             "Q1": _submitted(detached),
+            "A2-chord": _submitted(detached_chord),
+            "A2-chains": _submitted(detached_chains),
             "tree": _submitted(tree),
             "B3": _submitted(mapped),
             "B4-functions": _submitted(chain_of_futures),

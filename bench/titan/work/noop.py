@@ -25,3 +25,9 @@ def following(before: None) -> None:
 def add(left: int, right: int) -> int:
     """Next to nothing."""
     return left + right
+
+
+@task(retries=0)
+def total(items: list[int]) -> int:
+    """Return the sum."""
+    return sum(items)
