@@ -227,6 +227,8 @@ def why_not(spec: JobSpec, *, version: int = Since.NESTED_QUOTING) -> str:
 def _why_not_limited(spec: JobSpec) -> str:
     if spec.concurrency and spec.type not in ("run", "pipeline"):
         return msg("concurrency requires a job of type run or pipeline, not {}", spec.type)
+    if spec.type != "run" and sharing.counts_only_running(spec.concurrency):
+        return f"concurrency: counts: running requires a job of type run, not {spec.type}"
     if spec.rates and spec.type != "run":
         return msg("rate requires a job of type run, not {}", spec.type)
     if problem := sharing.why_not_concurrency(spec.concurrency):
@@ -284,6 +286,8 @@ def why_not_keys(declared: Sequence[Concurrency], parameters: Mapping[str, objec
     has, None when they are not known yet."""
     if problem := sharing.why_not_concurrency(declared):
         return problem
+    if sharing.counts_only_running(declared):
+        return "counts: running applies to a job, not to a whole run"
     try:
         parts = [part for one in declared for part in templates.split(one.key)]
         found = [_checked(one, OF_RUNS) for one in parts if isinstance(one, templates.Source)]

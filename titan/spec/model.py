@@ -32,6 +32,7 @@ from titan.spec.versions import (
     Since8,
     Since9,
     Since10,
+    Since11,
     newer_values,
 )
 
@@ -224,6 +225,7 @@ class Concurrency(
     key: str = ""  # may hold expressions; "": the name of the pipeline, with that of the job
     limit: int = 1
     on_limit: str = "queue"
+    counts: Since11[str] = "all"  # "running": a job holds no key during a delay or a backoff
 
 
 class Rate(

@@ -19,12 +19,14 @@ _RATE: Final = re.compile(r"\s*([^/\s]+)\s*(?:/|\sper\s)\s*(\S.*)")
 _NO_KEYS: Final = ("true", "false", "yes", "no", "on", "off", "none", "unlimited")  # by themselves
 _PERIODS: Final = {1000: "s", 60_000: "m", 3_600_000: "h", limits.DAY_MS: "d"}
 _IN_THOUSANDTHS: Final = {MILLI: GPUS, "cpu_milli": "cpus"}
+_COUNTS: Final = ("all", "running")
 _LIMIT: Final[Mapping[str, Any]] = {
     "type": ["object", "integer", "string"],
     "properties": {
         "key": {"type": ["string", "number"]},
         "limit": {"type": "integer", "minimum": 1},
         "on_limit": {"enum": list(ON_LIMIT)},
+        "counts": {"enum": list(_COUNTS)},
     },
     "additionalProperties": False,
 }
@@ -62,7 +64,7 @@ def _count(field: str, value: object, *, low: int, high: int = limits.LIMIT_MAX)
 
 
 def read_concurrency(value: object) -> tuple[Concurrency, ...]:
-    """A number, a key, `{key, limit, on_limit}`, or a list of those. Raises `ValueError`."""
+    """A number, a key, `{key, limit, on_limit, counts}`, or a list of those. Raises `ValueError`."""
     found = tuple(map(_one_limit, value if isinstance(value, list | tuple) else [value]))
     if problem := why_not_concurrency(found):
         raise ValueError(problem)
@@ -86,7 +88,8 @@ def _one_limit(value: object) -> Concurrency:
     except ValueError as why:
         raise ValueError(f"on_limit: {why}") from None
     limit = _count("limit", value.get("limit", 1), low=1)
-    return Concurrency(key=values.text_of(key), limit=limit, on_limit=on_limit)
+    counts = str(value.get("counts", "all"))
+    return Concurrency(key=values.text_of(key), limit=limit, on_limit=on_limit, counts=counts)
 
 
 def why_not_concurrency(declared: Sequence[Concurrency]) -> str:
@@ -100,7 +103,17 @@ def why_not_concurrency(declared: Sequence[Concurrency]) -> str:
             return msg("a limit must be 1 to {}", limits.LIMIT_MAX)
         if one.on_limit not in ON_LIMIT:
             return msg("on_limit must be one of {}", ", ".join(ON_LIMIT))
+        if one.counts not in _COUNTS:
+            return f"counts must be one of {', '.join(_COUNTS)}"
+        if one.counts != declared[0].counts:
+            return "counts must be the same for all keys, because a job takes them together"
+        if one.counts == "running" and one.on_limit != "queue":
+            return "counts: running requires on_limit: queue, because each retry takes the key anew"
     return ""
+
+
+def counts_only_running(declared: Sequence[Concurrency]) -> bool:
+    return any(limit.counts == "running" for limit in declared)
 
 
 def written_concurrency(declared: Sequence[Concurrency]) -> Any:
@@ -109,6 +122,7 @@ def written_concurrency(declared: Sequence[Concurrency]) -> Any:
         ({"key": one.key} if one.key else {})
         | {"limit": one.limit}
         | ({"on_limit": one.on_limit} if one.on_limit != "queue" else {})
+        | ({"counts": one.counts} if one.counts != "all" else {})
         for one in declared
     ]
     return found[0] if len(found) == 1 else found

@@ -16,7 +16,7 @@ from titan.common.backoff import Backoff
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
 from titan.fsm.dates import ledger, superseded
-from titan.fsm.expressions.filling import renew_demand
+from titan.fsm.expressions.filling import known_spec, renew_demand
 from titan.fsm.files import checkpoints
 from titan.fsm.graph import dependents, propagation, subrun_links
 from titan.fsm.inputs import added_jobs, dated, sources
@@ -227,6 +227,8 @@ def _hold(turn: Turn, run: Run, job: Job, *, policy: Policy, delay_ms: int) -> N
     if not delay_ms and asks_for_worker(job):
         make_ready(turn, run, job, policy=policy)
         return
+    if job.features & Feature.LATE_KEYS:
+        claims.release(turn, run.id, job.id)
     job.not_before_ms = turn.at.now_ms + delay_ms
     timers.set_timer(turn.state, timers.JOB, run.id, job.id, due_ms=job.not_before_ms)
     if delay_ms and run.is_detached and turn.state.version >= Since.TASKS:
@@ -250,7 +252,10 @@ def make_ready(turn: Turn, run: Run, job: Job, *, policy: Policy) -> None:
         return
     if run.reopened and run.inputs is not None and sources.blocks(turn, run, job):
         return
-    if job.features & Feature.KEYED and claims.lacks_keys(turn.state, run, job):
+    if job.features & Feature.LATE_KEYS:
+        if not claims.claim_for_job(turn, run, job, known_spec(turn.state, run, job)):
+            return
+    elif job.features & Feature.KEYED and claims.lacks_keys(turn.state, run, job):
         ask_soon(turn, run, job)
         return
     job.not_before_ms = 0

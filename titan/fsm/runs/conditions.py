@@ -28,7 +28,7 @@ from titan.fsm.kernel.handlers import Turn
 from titan.fsm.mutations import foreach_lists
 from titan.fsm.rules.admission import demand_of
 from titan.fsm.rules.declared_versions import rules_of
-from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.rules.retry_policy import decode_spec, policy_of
 from titan.fsm.rules.trigger_rules import assess
 from titan.fsm.sharing import claims
 from titan.fsm.state.features import Feature
@@ -88,12 +88,22 @@ def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
         known = fill_in(turn, run, job, spec) if spec.expressions else spec
         if spec.cache_ms and cache.reuse(turn, run, job, known):
             return
-        if not spec.concurrency or claims.claim_for_job(turn, run, job, known):
-            lifecycle.release(turn, run, job)
+        _release(turn, run, job, known)
         return
     if not is_known:
         foreach.decide(turn, run, job, spec, _list(turn, run, spec))
     foreach.go_on(turn, run, job, spec)
+
+
+def _release(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
+    """Let the job take its keys and wait for its delay. With `counts: running`, the delay comes first."""
+    if not job.features & Feature.LATE_KEYS:
+        if not spec.concurrency or claims.claim_for_job(turn, run, job, spec):
+            lifecycle.release(turn, run, job)
+    elif claims.lacks_keys(turn.state, run, job):
+        lifecycle.release(turn, run, job)
+    else:
+        lifecycle.make_ready(turn, run, job, policy=policy_of(job))
 
 
 def _list(turn: Turn, run: Run, spec: JobSpec) -> tuple[bytes, ...]:

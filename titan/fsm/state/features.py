@@ -11,6 +11,7 @@ from titan.spec.dependencies import is_dependency
 from titan.spec.edition_rules import Rule
 from titan.spec.fast_paths import NEW_WORKER, OLD_WORKER, WORKER_7
 from titan.spec.model import JobSpec
+from titan.spec.sharing import counts_only_running
 from titan.spec.version_gates import Since
 from titan.spec.volumes import persistent
 
@@ -39,6 +40,7 @@ class Feature:
     USES: Final = 1 << 16  # it names services in `uses`
     ON_FAILURE: Final = 1 << 17  # `allow_failure` or `fail_fast`
     DEPENDENCY: Final = 1 << 18  # it stands for a job of another run, and needs no worker
+    LATE_KEYS: Final = 1 << 19  # its concurrency keys have `counts: running`
     VOLUME: Final = 1 << 20  # a persistent one
     NEEDS_WORKER_7: Final = 1 << 28  # a worker of an earlier version must not run it
     NEEDS_WORKER_8: Final = 1 << 29
@@ -77,6 +79,7 @@ def features_of(spec: JobSpec, *, encoded: bytes, version: int) -> int:
     found |= Feature.ON_FAILURE if spec.allow_failure or spec.fail_fast else 0
     found |= Feature.CACHED if spec.cache_ms else 0
     found |= Feature.KEYED if spec.concurrency else 0
+    found |= Feature.LATE_KEYS if spec.concurrency and counts_only_running(spec.concurrency) else 0
     found |= Feature.TIMED if spec.delay_ms or spec.queue_timeout_ms else 0
     found |= Feature.RATED if spec.rates else 0
     found |= Feature.PREEMPTIBLE if spec.preemptible else 0

@@ -234,7 +234,7 @@ PLACING: Final[tuple[Field, ...]] = (
         "concurrency",
         sharing.read_concurrency,
         sharing.CONCURRENCY_SCHEMA,
-        "Concurrency limit for jobs that share a key, across runs: a number, or {key, limit, on_limit}.",
+        "Limit for jobs that share a key, across runs: a number, or {key, limit, on_limit, counts}.",
         verbatim=True,
     ),
     Field(

@@ -1,0 +1,43 @@
+"""A concurrency limit with `counts: running` ignores jobs in a delay or a backoff."""
+
+import pytest
+
+from tests.fsm.driver import MachineDriver, job
+from titan.api.runs import SubmitRun
+from titan.fsm.state.model import is_ready
+from titan.spec.sharing import read_concurrency, written_concurrency
+
+RUNNING = read_concurrency({"key": "k", "counts": "running"})
+
+
+def ready_after(machine: MachineDriver, ms: int) -> list[str]:
+    machine.wait(ms)
+    return [
+        it.id for run in machine.state.runs.values() for it in run.jobs.values() if is_ready(it)
+    ]
+
+
+def test_by_default_a_delayed_job_keeps_its_place(machine: MachineDriver) -> None:
+    limit = read_concurrency("k")
+    machine.submit([job("late", delay_ms=5000, concurrency=limit), job("due", concurrency=limit)])
+    assert ready_after(machine, 1) == []
+
+
+def test_jobs_take_turns_around_delays_and_backoffs(machine: MachineDriver) -> None:
+    late = machine.submit([job("late", delay_ms=5000, concurrency=RUNNING)])
+    due = machine.submit([job("due", concurrency=RUNNING)])
+    assert ready_after(machine, 1) == ready_after(machine, 5000) == ["due"]
+    machine.run_job(due, "due", 1)
+    assert ready_after(machine, 1) == ready_after(machine, 5000) == ["late"]
+    machine.run_job(late, "late")
+    assert ready_after(machine, 1) == ["due"]
+
+
+def test_what_cannot_count_only_running_jobs_is_refused(machine: MachineDriver) -> None:
+    assert read_concurrency(written_concurrency(RUNNING)) == RUNNING
+    mixed = ["a", {"counts": "running"}]
+    for wrong in ({"counts": "some"}, {"counts": "running", "on_limit": "skip"}, mixed):
+        with pytest.raises(ValueError, match="counts"):
+            read_concurrency(wrong)
+    run = SubmitRun(run="r", name="n", jobs=(job("a"),), concurrency=RUNNING)
+    assert machine.refuse(run) == "invalid"
