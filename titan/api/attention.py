@@ -37,6 +37,7 @@ class AttentionKind(enum.StrEnum):
     APPROVAL = "approval"
     BUDGET = "budget"
     DEADLOCK = "deadlock"
+    STANDSTILL = "standstill"
     CRASH_LOOP = "crash_loop"
     NO_WORKER = "no_worker"
     POOL = "pool"
@@ -45,6 +46,7 @@ class AttentionKind(enum.StrEnum):
     TRIGGER = "trigger"
     SCHEDULE = "schedule"
     CHANNEL = "channel"
+    LOST_FILES = "lost_files"
     FAILURE = "failure"
 
 
@@ -63,8 +65,10 @@ class AttentionItem(msgspec.Struct, frozen=True, kw_only=True):
     """One thing that needs attention. `command` and the dashboard path `link` act on it or explain it.
 
     `kind` is master, disk, storage, bucket, certificate, worker, service, volume, approval, budget,
-    deadlock, crash_loop, no_worker, pool, backup, deadline, trigger, schedule, channel or failure;
-    later releases may add more. `since_ms` is 0 if unknown; for a failure, pool, backup,
+    deadlock, standstill, crash_loop, no_worker, pool, backup, deadline, trigger, schedule, channel,
+    lost_files or failure; later releases may add more.
+
+    `since_ms` is 0 if unknown; for a failure, pool, backup,
     trigger or schedule, it is the time of the latest error. `count` is the number of a pipeline's
     failed runs, of which `run` is the newest, or of a service's crashing replicas.
     """

@@ -14,6 +14,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
         "unsent_files": "An argument of `titan run` is a local file that is not uploaded.",
         "unreadable_git": "Git could not report the project's tracked files or its version.",
         "volume_snapshot": "A volume's snapshot was taken with a warning.",
+        "env_file": "The uploaded project contains a `.env` file.",
         "home_upload": "The uploaded project is the whole home directory.",
         "file_attributes": "An upload does not preserve a link, special file, mode or time.",
         "local_files": "A download has replaced, removed or kept local files that differ from the job's.",

@@ -34,6 +34,7 @@ from titan.master.duties.key_escrow import KeyEscrow
 from titan.master.duties.object_upkeep import BlobMover, DamageChecker, ObjectCollector
 from titan.master.duties.original_watch import OriginalWatch
 from titan.master.duties.replicas import ReplicaController
+from titan.master.duties.standstill_monitor import StandstillMonitor
 from titan.master.duties.storage_budgets import StorageEnforcer
 from titan.master.duties.storage_reclaimer import BlobReclaimer
 from titan.master.duties.version_upgrade import VersionUpgrade
@@ -332,6 +333,7 @@ class Master:
             DeadlockMonitor(term, now_ms),
             ArchivedInputs(term, self._segments.store),
             DependencyAdoption(term),
+            StandstillMonitor(term, now_ms),
             ReplicaController(term, now_ms),
             StorageEnforcer(term, peers, self.storage),
             BlobReclaimer(term, problems.is_disk_short, now_ms),

@@ -168,6 +168,7 @@ def bundle_project(
         )
     ignored: list[str] = []
     entries = _project_entries(root, watch=watch, ignored=ignored)
+    _warn_of_env_file(root, entries)
     repository = repository_files(root)
     beside = {**repository, **beside}
     found = [entry for entry in entries if entry.name not in beside]
@@ -294,6 +295,17 @@ def _project_entries(
         modes = [f"{name} ({it:o})" for name, it in restricted.items() if ".git/" not in name]
         _warn("private and read-only files arrive with mode 644 or 755", modes, reported=reported)
     return entries
+
+
+def _warn_of_env_file(root: Path, entries: list[Entry]) -> None:
+    """A job's own folder was uploaded before, so only the first submitter is warned."""
+    names = (one.name for one in entries if one.size and f"/{one.name}".endswith("/.env"))
+    if "TITAN_ATTEMPT" not in os.environ and (name := next(names, "")):
+        warn(
+            "env_file",
+            f"{root / name} is uploaded with the project, where others in the namespace can read it; "
+            "if it holds passwords, list it in .titanignore and use `titan secrets set`",
+        )
 
 
 def _warn(text: str, names: list[str], *, reported: set[str]) -> None:

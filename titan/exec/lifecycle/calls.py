@@ -181,6 +181,8 @@ class CallExecutor:
         elif process.has_unknown_files:
             end = replace(end, finding=AFTER_RESTART)
         elif (dropped := process.take_dropped()) and execution.has_succeeded(end):
+            if not end.log_bytes:
+                self.completion.separate_log(execution)
             end = with_dropped_files(execution, end, dropped)
         if process.end is None or execution.is_signalled:
             written = None

@@ -22,12 +22,13 @@ from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
 from titan.exec.launch import secret_env
 from titan.exec.leader.session import LeaderPresence
 from titan.exec.lifecycle.execution import Execution, Executions, Stage, Upload
+from titan.exec.lifecycle.log_lines import with_log_line
 from titan.exec.logs.store import LogStore
 from titan.exec.volumes import mounts, outside
 from titan.exec.volumes.mounts import Mount
 from titan.exec.workspaces.strays import Strays
 from titan.limits import UPLOAD_RECONNECTS_MAX
-from titan.spec.call_marks import RAISED
+from titan.spec.call_marks import DETACHED_PREFIX, RAISED
 from titan.wire.attempt_details import CALL_FILES_DROPPED, ON_WORKER, is_of_call
 from titan.wire.in_threads import undisturbed
 
@@ -78,6 +79,10 @@ class Completion:
             execution.task = asyncio.create_task(work, name=f"end of attempt {end.attempt}")
         else:
             self._judge(execution, end, None)
+
+    def separate_log(self, execution: Execution) -> None:
+        """Give a silent call a log of its own, because its process keeps the file for the next call."""
+        execution.log = self._logs.separate(execution.key)
 
     async def _inspect(
         self, execution: Execution, end: ProcessEnded, replaced: list[Mount]
@@ -185,6 +190,8 @@ def with_dropped_files(execution: Execution, end: ProcessEnded, names: list[str]
     """The end of a call that has changed these files, which nobody keeps."""
     remark = secret_env.masked(execution.order, remark_of_call(names))
     detail = "; ".join(filter(None, (end.detail, remark)))
+    if execution.order.spec.program.startswith(DETACHED_PREFIX):  # It may have no reader to warn.
+        end = with_log_line(execution, end, remark)
     return replace(end, detail=detail, finding=(CALL_FILES_DROPPED,))
 
 

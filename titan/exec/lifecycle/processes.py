@@ -45,6 +45,7 @@ from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.exec.launch.script_remarks import exception_in, remark_on
 from titan.exec.lifecycle.completion import Completion, with_dropped_files
 from titan.exec.lifecycle.execution import Execution, Executions, Resource, Upload
+from titan.exec.lifecycle.log_lines import append_to_log, with_log_line
 from titan.exec.lifecycle.start_costs import StartCosts, is_avoidable
 from titan.exec.lifecycle.warm_forks import PRELOAD, may_fork
 from titan.exec.services.monitor import ServiceMonitor
@@ -54,7 +55,6 @@ from titan.exec.warden.client import WardenClient
 from titan.exec.warden.custody import Exit, now_ms
 from titan.exec.warden.helpers import last_of
 from titan.ids import AttemptId
-from titan.limits import LOG_INLINE_BYTES_MAX
 from titan.spec import globs
 from titan.spec.call_marks import RAISED
 from titan.spec.edition_rules import Rule
@@ -416,27 +416,9 @@ def with_unkept_files(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     return with_dropped_files(execution, end, names) if names else end
 
 
-def append_to_log(execution: Execution, text: str) -> bytes:
-    """Append a line of the worker's to the log file, as standard error. Returns what was written."""
-    line = f"titan: {text}\n".encode(errors="replace")
-    if execution.order.spec.may_mark_stderr:
-        line = line.join(MARKS)
-    try:
-        with execution.log.open("ab") as file:
-            file.write(line)
-    except OSError:
-        return b""
-    return line
-
-
 def _add_to_log(execution: Execution, text: str) -> None:
-    """Append to the log of a job whose end already describes its log."""
-    end = execution.end
-    assert end is not None
-    if line := append_to_log(execution, text):
-        end = replace(end, log_bytes=end.log_bytes + len(line), log=end.log + line)
-        is_small = end.log_bytes <= LOG_INLINE_BYTES_MAX
-        execution.end = end if is_small else replace(end, log=b"", log_times=b"")
+    assert execution.end is not None
+    execution.end = with_log_line(execution, execution.end, text)
 
 
 # --- Signals that somebody sends to all processes of the worker -----------------------------------

@@ -24,7 +24,7 @@ from titan.exec.isolation import left_processes
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.lifecycle.execution import Execution, Holder, Resource, Wait
 from titan.exec.lifecycle.idle_processes import IdleProcesses
-from titan.exec.lifecycle.processes import append_to_log
+from titan.exec.lifecycle.log_lines import append_to_log
 from titan.exec.logs.shipping import Finished, LogShipper
 from titan.exec.logs.store import LogStore
 from titan.exec.proxy.addresses import StableAddresses

@@ -108,6 +108,14 @@ class LogStore:
         self._running[attempt] = _Running(run, job, path, is_elsewhere=at is not None)
         return path
 
+    def separate(self, attempt: AttemptId) -> Path:
+        """Continue an empty log in its own file, instead of the one that `begin` was given."""
+        running = self._running[attempt]
+        with contextlib.suppress(OSError):  # On a full disk, the log stays empty.
+            self._make_folder(running.run)
+        running.at, running.is_elsewhere = self._path(running.run, running.job, attempt), False
+        return running.at
+
     def resume(self, run: RunId, job: JobId, attempt: AttemptId, *, at: Path | None = None) -> Path:
         """Like `begin`, for an adopted attempt whose log and time index already exist."""
         path = self._path(run, job, attempt)

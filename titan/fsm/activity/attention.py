@@ -412,6 +412,19 @@ def no_worker(run: Run, job: Job, *, cause: str) -> Finding:
     return _known(AttentionKind.NO_WORKER, run.namespace, _ready_ms(run, job), details)
 
 
+def standstill(run: Run, job: JobId, *, cause: str, since_ms: int) -> Finding:
+    """Return the finding for a ready job that does not get a free slot."""
+    details = _of_job(run, job, cause=f"slots are free, but it does not start: {cause}", verb="why")
+    return _known(AttentionKind.STANDSTILL, run.namespace, since_ms, details)
+
+
+def lost_files(run: Run, call: Job) -> Finding:
+    """Return the finding for a detached call whose files were discarded."""
+    cause = f"{call.reason}; write them outside the project, or declare them as artifacts"
+    details = _of_job(run, JobId(""), cause=cause, verb="status")
+    return _known(AttentionKind.LOST_FILES, run.namespace, run.ended_ms, details)
+
+
 def deadlock(run: Run, found: DeadlockView, *, since_ms: int) -> Finding:
     """The finding for a deadlock. Cancelling its youngest member ends it."""
     details = _of_job(run, found.job, cause=found.text.removeprefix("deadlock: "), verb="cancel")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
+from itertools import chain
 
 from titan.api.attention import Attention
 from titan.api.blockers import DeadlockView
@@ -16,12 +17,16 @@ from titan.fsm.activity.attention import (
     no_worker,
     of_schedules,
     of_triggers,
+    standstill,
 )
+from titan.fsm.activity.lost_files import LostFiles
 from titan.fsm.state.model import State
+from titan.limits import RUNS_PER_TURN
 from titan.master.leader.problems import ClusterProblems
 from titan.master.process.shared_answers import SharedAnswers
-from titan.master.process.slices import runs_where, search_table
+from titan.master.process.slices import in_slices, runs_where, search_table, still_kept
 from titan.sched.planner import Planner
+from titan.sched.why.standstill import Standstills
 from titan.sched.why.unserved import stranded
 
 
@@ -33,6 +38,7 @@ class AttentionWatch:
         self.deadlocks: list[tuple[int, DeadlockView]] = []  # since when; set by their monitor
         self.cluster: ClusterProblems | None = None
         self.failed_calls: Callable[[], Awaitable[FailedCalls]] | None = None
+        self.standstills = Standstills()  # updated by their monitor
         self._answers = SharedAnswers[Attention]()
 
     async def look(
@@ -45,13 +51,16 @@ class AttentionWatch:
             starters = await search_table(state.schedules, partial(of_schedules, state))
             find = partial(of_triggers, state, now_ms=self._now_ms())
             starters += await search_table(state.triggers, find)
-            runs = await runs_where(state, may_need_attention)
+            runs, losses = await runs_where(state, may_need_attention), LostFiles()
+            async for part in in_slices(runs, size=RUNS_PER_TURN):
+                losses.add(part)
+            runs = still_kept(state, runs)
             now_ms, more = self._now_ms(), self._findings(state, planner())
             return attention(
                 state,
                 namespaces=namespaces,
                 now_ms=now_ms,
-                more=more,
+                more=chain(more, losses.findings(state, now_ms=now_ms)),
                 among=runs,
                 starters=starters,
                 failed_calls=failed_calls,
@@ -66,6 +75,11 @@ class AttentionWatch:
             run, job = state.runs.get(view.run), state.job(view.run, view.job)
             if run is not None and not run.ended_ms and not (job and job.state.is_over):
                 yield deadlock(run, view, since_ms=since_ms)
+        listed: set[tuple[str, str]] = set()
+        for ready, since_ms, _, cause in self.standstills.found(planner, now_ms=self._now_ms()):
+            if (run := state.runs.get(ready.run)) and (run.namespace, cause) not in listed:
+                listed.add((run.namespace, cause))
+                yield standstill(run, ready.job, cause=cause, since_ms=since_ms)
         for ready, cause in stranded(state, planner):
             if (job := state.job(ready.run, ready.job)) is not None:
                 yield no_worker(state.runs[ready.run], job, cause=cause)

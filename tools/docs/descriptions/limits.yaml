@@ -56,6 +56,7 @@ Runs:
   STREAM_PAUSE_S: Pause between two batches of a stream
   OPEN_RUN_JOBS_MAX: Calls of an executor before it starts a new run
   CALL_WAIT_S: How long a master holds one request for the end of a detached call
+  DETACHED_INPUTS_MAX: Calls that one detached call depends on
   CALL_WAITS_MAX: Futures by ID that one client waits for at once; further ones take turns
   CALL_ID_SKEW_MS: Clock difference that is allowed for in telling an expired ID from an unknown one
   CALLS_AWAITED_MAX: Calls that `as_completed` watches at once
@@ -229,6 +230,7 @@ Debugging:
 Workers, pools and services:
   WORKERS_MAX: Workers per cluster
   SLOTS_PER_WORKER_MAX: Slots per worker
+  STANDSTILL_MS: Time for which ready jobs do not get free slots before that needs attention
   LENDERS_PER_SLOT_MAX: Waiting processes per slot
   TIME_MARGIN_MS: Default time before its limit at which a worker interrupts its jobs
   TIME_STARTUP_MS: Part of a pool's time limit that starting a worker is assumed to take

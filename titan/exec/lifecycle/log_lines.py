@@ -1,0 +1,31 @@
+"""Adds lines of the worker's own to the log of an attempt."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from titan.exec.core_events import ProcessEnded
+from titan.exec.lifecycle.execution import Execution
+from titan.limits import LOG_INLINE_BYTES_MAX
+from titan.wire.log_streams import MARKS
+
+
+def append_to_log(execution: Execution, text: str) -> bytes:
+    """Append a line of the worker's to the log file, as standard error. Returns what was written."""
+    line = f"titan: {text}\n".encode(errors="replace")
+    if execution.order.spec.may_mark_stderr:
+        line = line.join(MARKS)
+    try:
+        with execution.log.open("ab") as file:
+            file.write(line)
+    except OSError:
+        return b""
+    return line
+
+
+def with_log_line(execution: Execution, end: ProcessEnded, text: str) -> ProcessEnded:
+    """Append to a log that `end` already describes, and return the updated end."""
+    if not (line := append_to_log(execution, text)):
+        return end
+    end = replace(end, log_bytes=end.log_bytes + len(line), log=end.log + line)
+    return end if end.log_bytes <= LOG_INLINE_BYTES_MAX else replace(end, log=b"", log_times=b"")
