@@ -286,3 +286,60 @@ if __name__ == "__main__":
 async def test_each_detached_call_has_a_budget_of_its_own(shared, tmp_path):
     outcome = await run_main(shared, tmp_path, PYPROJECT | {"main.py": BUDGETS})
     assert outcome.value == [3, 3]
+
+
+async def test_chords_and_handlers_need_no_process_to_wait(shared: Cluster, tmp_path: Path) -> None:
+    main = """
+from titan.sdk.open_runs import edges
+edges.JOB_SPEC_BYTES_MAX = 2000
+chord = same.submit(same.options(delay=1).map(range(80)))
+large = same.submit(same.submit(answer.submit("x", 100_000)))
+failed = answer.submit("")
+cleanup = same.options(after=[failed], trigger_rule="all_done").submit("cleaned")
+print(json.dumps([
+    chord.result(), sum(job.attempts for job in client.list_jobs(chord.run_id)),
+    len(large.result().text), "Refused" in str(same.submit(same.submit(failed)).exception()),
+    cleanup.result(), client.get_run(cleanup.run_id).state,
+]))
+"""
+    expected = [list(range(80)), 1, 100_000, True, "cleaned", "COMPLETED"]
+    assert await run(shared, tmp_path, main) == expected
+
+
+async def test_labels_and_qualified_names_select_calls(shared: Cluster, tmp_path: Path) -> None:
+    main = """
+own = same.options(labels={"customer": "17"}, qualified_name=True)
+calls = [own.submit(1), own.options(idempotency_key="k").submit(2), same.submit(3)]
+views = [client.get_run(call.run_id) for call in calls if call.result()]
+refusals = [error_of(it.submit, 1) for it in (own.options(labels={" ": ""}), own.options(detach=False))]
+print(json.dumps([[view.name, view.labels.get("customer")] for view in views] + refusals))
+"""
+    expected = [["tasks.same", "17"]] * 2 + [["same", None], "InvalidSpec", "UserError"]
+    assert await run(shared, tmp_path, main) == expected
+
+
+async def test_lost_files_a_cancelled_key_and_env_are_reported(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    tasks = """
+@task(detach=True)
+def save(text):
+    print(text, end="")
+    with open(f"upload{text}.txt", "w") as file:
+        file.write(open(".env").read())
+"""
+    main = """
+logs = []
+for one, text in ((save, ""), (save, "2"), (same, "")):
+    (call := one.submit(text)).result()
+    logs.append(client.fetch_logs(call.job_id, call.run_id).count("upload"))
+reminder = same.options(idempotency_key="k", delay="1h")
+reminder.submit(1).cancel()
+reminder.submit(1)
+items = client.get_attention().items
+print(json.dumps([logs, [one.kind for one in items if one.subject == "save"]]))
+"""
+    files = {"tasks.py": TASKS + tasks, "main.py": HEAD + main, ".env": "A=1"} | PYPROJECT
+    outcome = await run_main(shared, tmp_path / "project", files)
+    assert outcome.value == [[1, 1, 0], ["lost_files"]]
+    assert [outcome.stderr.count(code) for code in ("[env_file]", "[reused_run]")] == [1, 1]

@@ -20,11 +20,12 @@ from titan.fsm.activity.attention import (
     standstill,
 )
 from titan.fsm.activity.lost_files import LostFiles
+from titan.fsm.activity.scan import still_kept
 from titan.fsm.state.model import State
 from titan.limits import RUNS_PER_TURN
 from titan.master.leader.problems import ClusterProblems
 from titan.master.process.shared_answers import SharedAnswers
-from titan.master.process.slices import in_slices, runs_where, search_table, still_kept
+from titan.master.process.slices import in_slices, runs_where, search_table
 from titan.sched.planner import Planner
 from titan.sched.why.standstill import Standstills
 from titan.sched.why.unserved import stranded

@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 from titan import limits
 from titan.fsm.state.model import Attempt, State
-from titan.sched.placing.placement import pinned_load
 from titan.sched.planner import Planner
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.why.explain import binding_of_lane
 from titan.sched.why.survey import survey
 from titan.sched.workers import filters
+from titan.sched.workers.fleet import pinned_load
 from titan.sched.workers.worker_load import WorkerLoad
 
 

@@ -12,10 +12,11 @@ from msgspec.structs import replace
 
 from titan.api.runs import SubmitRun
 from titan.common.singletons import fork_safe_lock
+from titan.common.user_log import warn
 from titan.errors import UserError
 from titan.ids import new_run_id
 from titan.sdk import idempotency
-from titan.sdk.caller import budget_of, owner
+from titan.sdk.caller import budget_of, labels_of, owner
 from titan.sdk.fingerprint import Walk, digest, name_of
 from titan.sdk.futures.by_id import FutureById, _unknown_task
 from titan.sdk.graph.cache_key import as_one_call
@@ -24,7 +25,7 @@ from titan.sdk.graph.pipeline import numbered_call
 from titan.sdk.graph.project_layout import settle_in
 from titan.sdk.graph.task import _marked
 from titan.sdk.graph.values import Snapshots
-from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of
+from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of, with_short_names
 from titan.sdk.open_runs.run import CallerProject
 from titan.sdk.sending import prepare, start_run, upload_project
 from titan.spec.call_marks import DETACHED_PREFIX
@@ -55,6 +56,7 @@ class DetachedCall(FutureById[R]):
         super().__init__(link, new_run_id())
         project = _project_of((args[0] if sent._carries_globals else sent).__module__)
         self._budget = budget_of(sent.task_options.get("budget"))
+        self._labels = labels_of(sent.task_options.get("labels"))
         edges = Edges(self)
         with _choosing_project:
             homes = project.homes_of(args)
@@ -101,15 +103,25 @@ class DetachedCall(FutureById[R]):
             bundle_times=times,
             owner=owner(),
             budget=self._budget,
+            labels=self._labels,
             is_detached=True,
         )
+        if self._copies and await cluster.has_version(Since.DEPENDENCIES):
+            command = replace(command, jobs=with_short_names(*command.jobs))
         if key is None:
             await start_run(cluster, command)
             return
         run = await idempotency.run_of_key(cluster, key)
-        await start_run(cluster, replace(command, run=run, labels={idempotency.LABEL: work}))
+        labels = {**self._labels, idempotency.LABEL: work}
+        await start_run(cluster, replace(command, run=run, stage=command.run, labels=labels))
         found = await cluster.run(run)
         idempotency.check_work(found, key=key, digest=work)
+        if found.state == "CANCELLED":
+            warn(
+                "reused_run",
+                f"the idempotency key {key!r} returns the cancelled call {run}, so nothing will run; "
+                "use a new key for its replacement",
+            )
         self._set_id(f"{run}.{found.created_ms}")
 
 

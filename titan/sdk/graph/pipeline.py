@@ -239,6 +239,11 @@ class Pipeline:
                 f"{task.__qualname__} has a budget, which only a detached call can have",
                 hint="set detach=True, or give the budget to the run that contains the call",
             )
+        if task.task_options.get("labels") and not self._is_detached:
+            raise UserError(
+                f"{task.__qualname__} has labels, which only a detached call can have",
+                hint="set detach=True, or give the labels to the run that contains the call",
+            )
         where = _Placeholders(task, self._own)
         token, reducing = placing.set(where if self._edges else None), reductions.of_call.set({})
         try:

@@ -29,6 +29,7 @@ from typing import (
 )
 
 from titan.calls.setup import run_once
+from titan.calls.variables import SCRIPT_MODULE
 from titan.common.lazy_annotations import read_signature
 from titan.common.singletons import attempt_variables
 from titan.errors import UserError
@@ -132,6 +133,7 @@ class TaskOptions(_OlderOptions, total=False):
     """The types of a task's options. `task` describes their meanings and defaults."""
 
     id: str
+    qualified_name: bool
     description: str
     after: Sequence[Any]
     serializer: str
@@ -140,6 +142,7 @@ class TaskOptions(_OlderOptions, total=False):
     detach: bool
     outlive_parent: bool
     budget: Mapping[str, Any]
+    labels: Mapping[str, str] | None
     idempotency_key: str
     retries: int
     retry_backoff: Duration
@@ -192,6 +195,8 @@ _OWN: Final = (
     "detached",
     "outlive_parent",
     "budget",
+    "labels",
+    "qualified_name",
     "keep_warm",
     "calls_per_process",
     "retry_on",
@@ -360,7 +365,12 @@ class Task(Submits[P, R]):
     def job_name(self) -> str:
         """The base name of the task's jobs."""
         options = self.task_options
-        return options.get("id") or options.get("job_id") or _job_name(self.__qualname__)
+        if chosen := options.get("id") or options.get("job_id"):
+            return chosen
+        name = _job_name(self.__qualname__)
+        if options.get("qualified_name") and self.__module__ not in ("__main__", SCRIPT_MODULE):
+            return _NOT_IN_JOB_ID.sub("-", f"{self.__module__}.{name}")[-100:]
+        return name
 
     def spec(self, job_id: str, call: Call, parents: Iterable[str]) -> JobSpec:
         """Returns the job definition for one call. Shared options are not validated again."""
@@ -724,7 +734,7 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
     - `preemptible` (bool): lets a job of higher priority interrupt the call, which reruns later.
     - `affinity` (bool): prefers the worker of a call that this one depends on.
     - `concurrency` (int, str, dict or list): how many calls may run at once across runs, such as `4`
-      or `{"key": "db", "limit": 4}`.
+      or `{"key": "db", "limit": 4}`. With `"counts": "running"`, calls in a delay or backoff do not count.
     - `rate` (dict): how often calls may start across runs, such as `{"openai": "60/m"}`.
     - `delay` (duration): the wait before starting. Before edition 3, a number is in milliseconds.
     - `after` (list): futures or nodes that must finish first, without passing their results.
@@ -733,6 +743,8 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
     Identity and lifetime:
 
     - `id` (str, default the function's name): the base name of its jobs.
+    - `qualified_name` (bool): puts the module before the default `id`, as in `shop.mail.send`.
+    - `labels` (dict): the labels of each call with `detach`, such as `{"customer": "17"}`.
     - `description` (str): what the task does, for people.
     - `detach` (bool): makes each call a run of its own, which is durable when `submit` returns and
       outlives its caller. Any process can get its future with `client.future(future.id)`.

@@ -1,7 +1,7 @@
 """Results of earlier calls as arguments: each becomes an edge of the run's graph.
 
 Pickle finds them, so they may be inside any object. An edge cannot leave its run, so a result of another
-run is copied by a job of this one.
+run is copied by a dependency in this one (`titan/spec/dependencies.py`).
 """
 
 from __future__ import annotations
@@ -13,14 +13,19 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
 
+import msgspec
+
 from titan.calls.values import Noted
-from titan.errors import UserError
+from titan.errors import LimitExceeded, UserError
+from titan.limits import DETACHED_INPUTS_MAX, JOB_SPEC_BYTES_MAX
 from titan.sdk.graph.node import Node, Pending, as_argument
 from titan.sdk.graph.task import Task
 from titan.sdk.results import Results
 from titan.sdk.runtime import default_link
+from titan.sdk.task.children import renamed
 from titan.sdk.task.context import attempt_id, identity
 from titan.sdk.task.looks import AskedFuture
+from titan.spec import dependencies
 from titan.spec.model import Call, JobSpec
 
 if TYPE_CHECKING:
@@ -132,6 +137,8 @@ class Edges:
             raise TypeError(f"{given!r} is not the future of a call")
         is_here = not run or (attempt_id(os.environ) and run == identity().run)
         name = job if is_here else f"{job[:_NAME_CHARS]}.from.{run[-8:]}"
+        if not is_here and place_of(self.sources.get(name, source)) != place_of(source):
+            name = f"{job[:_NAME_CHARS]}.from.{run}"  # Two runs' IDs end alike.
         self.sources[name] = source
         return Node(name, _copying(), ())
 
@@ -144,8 +151,22 @@ def place_of(source: Source) -> Elsewhere:
 def copy_spec(name: str, place: Elsewhere) -> JobSpec:
     """A job whose result is that of a job in another run."""
     arguments = _copying().encode(tuple(place), {}, where=None)
-    call = Call(module=__name__, name=copy_result.__name__, args=arguments.args)
+    call = Call(module=dependencies.MODULE, name=dependencies.FUNCTION, args=arguments.args)
     return _copying().spec(name, call, ())
+
+
+def with_short_names(call: JobSpec, *inputs: JobSpec) -> tuple[JobSpec, ...]:
+    """Number the inputs of a detached call if their names do not fit into its declaration."""
+    if len(inputs) > DETACHED_INPUTS_MAX:
+        raise LimitExceeded(
+            f"{call.id} depends on {len(inputs)} calls; the limit is {DETACHED_INPUTS_MAX}",
+            hint="combine them in groups, and pass the futures of the groups",
+        )
+    if len(msgspec.msgpack.encode(call)) <= JOB_SPEC_BYTES_MAX:
+        return call, *inputs
+    names: dict[str, str] = {spec.id: str(number) for number, spec in enumerate(inputs)}
+    names[call.id] = call.id
+    return tuple(renamed(spec, names) for spec in (call, *inputs))
 
 
 @functools.cache
@@ -154,7 +175,7 @@ def _copying() -> Task[..., Any]:
 
 
 def copy_result(run: str, job: str) -> Any:
-    """Runs on a worker. The value is not decoded, so this needs none of the user's packages."""
+    """Runs on a worker up to cluster version 10. It decodes nothing, so it needs no user's package."""
     link = default_link()
     return link.call(_raw_result(Results(link.cluster), run, job))
 
