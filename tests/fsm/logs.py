@@ -649,10 +649,13 @@ def _dependency(state: State, dice: Dice) -> Command:
 
 
 def _with_overlap(jobs: tuple[JobSpec, ...], state: State, run: RunId) -> tuple[JobSpec, ...]:
-    """Add calls that share processes to one of the runs."""
+    """Add calls that share processes, and jobs that take their keys late, to one of the runs."""
     if state.version < 10 or run != RUNS[1]:
         return jobs
     fields = {"call": Call("m", "f", keep_warm_ms=1000), "edition": 3, "calls_per_process": 2}
+    if state.version >= 11:
+        limit = (Concurrency(key="k", counts="running"),)
+        jobs += tuple(job(f"keyed{n}", concurrency=limit, delay_ms=300 * n) for n in range(2))
     return (*jobs, *(job(f"overlap{n}", argv=(), **fields) for n in range(3)))
 
 
