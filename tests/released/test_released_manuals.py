@@ -12,6 +12,7 @@ import pytest
 
 from tests.cluster.test_upgrade import COMMITS
 from tests.examples import manual, test_tutorials
+from tests.frameworks import test_web_guides
 from tests.integrations.test_guides_alone import SECURE, reader_of
 from tests.released.releases import Reader, files_of, pages_of, reader_on
 from titan.cli.local import quiet_ports
@@ -23,10 +24,10 @@ REUSED = {"masters": 1, "workers": 1, "slots": 4}
 PYPROJECT = '[project]\nname = "shop"\nversion = "1"\n[dependency-groups]\ndocs = ["mkdocs"]\n'
 TUTORIALS = ("get-started/from-", "get-started/tutorial-")
 NEED_A_CLUSTER = (*SECURE, "operate/", "workflows/multi-node.md")
+WITH_A_SERVER = ("recipes/django.md", "recipes/fastapi.md")
 ONLY_VALIDATED = {
     "operate/deployment.md": "It needs several machines.",
     "operate/upgrades.md": "It prints the release's version.",
-    **dict.fromkeys(("recipes/django.md", "recipes/fastapi.md"), "It starts a web server."),
     "recipes/database-load.md": "It needs PostgreSQL.",
     **dict.fromkeys(
         (
@@ -108,7 +109,7 @@ GUIDES = [
     (release, page)
     for release in list(COMMITS)[1:]
     for page in distinct_pages(release)
-    if not page.startswith(TUTORIALS)
+    if not page.startswith((*TUTORIALS, *WITH_A_SERVER))
 ]
 FOR_OPERATORS = [guide for guide in GUIDES if guide[1].startswith(NEED_A_CLUSTER)]
 
@@ -138,6 +139,13 @@ async def test_a_released_operators_guide_works_as_written(release, page, tmp_pa
 def test_a_released_tutorial_works_as_written(release: str, page: str, tmp_path: Path) -> None:
     with ExitStack() as terminals:
         test_tutorials.Reader(tmp_path, terminals).follow(Path(pages_of(release)[page]))
+
+
+@pytest.mark.parametrize("page", WITH_A_SERVER)
+async def test_a_web_guide_of_0_5_works_as_written(page: str, reused, tmp_path: Path) -> None:
+    await test_web_guides.test_a_web_guide_works_as_written(
+        pages_of("0.5.0")[page], reused, tmp_path
+    )
 
 
 def save_program(place: str, folder: Path) -> str:
