@@ -48,9 +48,12 @@ _replaced: Final[dict[str, tuple[int, bool, list[logging.Handler]]]] = {}
 _added: Final[list[tuple[logging.Logger, logging.Handler]]] = []
 
 
+_decode = msgspec.msgpack.Decoder(Console).decode
+
+
 def opened(data: bytes) -> Console:
     """The inverse of `Console.sealed`."""
-    return msgspec.msgpack.decode(data, type=Console) if data else _DEFAULT
+    return _decode(data) if data else _DEFAULT
 
 
 def _has_separate_streams() -> bool:

@@ -34,6 +34,9 @@ class OlderBehavior(Behavior):
     def begin(self) -> None:
         imports.watch()
 
+    def preload(self) -> None:
+        from titan.compat.calls import marks  # noqa: F401
+
     def end(self) -> None:
         if adapters := sys.modules.get("titan.compat.agents.entry"):
             adapters.undo_preparations()

@@ -46,6 +46,9 @@ class Behavior:
     def begin(self) -> None:
         """Prepare the process for this edition."""
 
+    def preload(self) -> None:
+        """Import what every call needs, so that the forks of a warm interpreter need not."""
+
     def end(self) -> None:
         """Undo `begin`, because the program has another edition after all."""
 

@@ -68,7 +68,7 @@ def _refusal(order: CallOrder, error: OtherPython) -> CallFailed:
 
 def _raise_refusal() -> None:
     """An adapter's refusal of a replay would come again in every retry."""
-    if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.current_order()) and own.refusal:
+    if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.used_order()) and own.refusal:
         own.is_function = True
         raise CallFailed(own.refusal)
 

@@ -5,6 +5,7 @@ Tasks that have waited use it, and calls with a process of their own. These impo
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import os
 import re
@@ -25,12 +26,23 @@ _CLIENT: Final = (
     "titan.sdk.task.steps",
     "titan.spec.fields",  # `@task` checks its options
     "titan.project.requirements",
+    "titan.calls.console",
     "titan.calls.pickles",
     "titan.calls.portable",
     "cloudpickle",
     "ctypes",
     "encodings.idna",
 )
+_REHEARSALS: Final = 10  # Python rewrites a function's bytecode during its first calls.
+
+
+def _rehearse() -> None:
+    """Fill the caches that every call would fill. A fork has to copy each page that it writes to."""
+    sdk = importlib.import_module("titan.sdk")
+    with contextlib.suppress(ModuleNotFoundError):  # Edition 3 works without `titan.compat`.
+        sdk.edition.behavior().preload()
+    for _ in range(_REHEARSALS):
+        sdk.task(_rehearse)
 
 
 def _load() -> re.Pattern[str]:
@@ -38,6 +50,7 @@ def _load() -> re.Pattern[str]:
     before = set(sys.modules)  # as in a new process, when the project joins the path
     for name in _CLIENT:
         importlib.import_module(name)
+    _rehearse()
     names = "|".join(re.escape(name) for name in sys.modules.keys() - before if "." not in name)
     return re.compile(rf"[/\0]({names})(\.pyc?|(?:\.[\w-]+)?\.so|)(?=\0)")
 

@@ -562,6 +562,11 @@ def current_order() -> CallOrder | None:
     return _of(attempt) if attempt else None
 
 
+def used_order() -> CallOrder | None:
+    """Return `current_order`, but create none in a process that has never needed one."""
+    return current_order() if _current or OVERLAPPING.get() is not None else None
+
+
 _current: dict[int, CallOrder] = {}
 
 

@@ -172,10 +172,11 @@ def modules_here() -> dict[str, str]:
 
 def is_installed(path: Path) -> bool:
     """Return whether a file lies in the library folders of this Python."""
-    places = {sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")}
+    paths = sysconfig.get_paths()
+    places = {paths[name] for name in ("stdlib", "platstdlib", "purelib", "platlib")}
     if "TITAN_BASE_PYTHON" in os.environ:  # a job also imports from below its layer
         places.update(one for one in sys.path if one.endswith(("/site-packages", "/dist-packages")))
-    return any(path.is_relative_to(Path(place).resolve()) for place in places if place)
+    return any(f"{path}/".startswith(f"{os.path.realpath(place)}/") for place in places if place)
 
 
 @functools.lru_cache(maxsize=4096)
