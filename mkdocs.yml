@@ -101,6 +101,7 @@ nav:
           - workflows/multi-node.md
       - Services:
           - workflows/services.md
+          - workflows/publishing.md
           - workflows/service-discovery.md
           - workflows/volumes.md
   - Run workflows:

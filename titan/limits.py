@@ -561,6 +561,10 @@ PROXY_BUFFER_BYTES: Final = 64 * KIB  # for each direction; a larger read costs 
 PROXY_LISTENERS_MAX: Final = 1024  # every change sends a worker all of its routes
 PROXY_START_TIMEOUT_S: Final = 30.0  # a Python has to start, possibly on a busy machine
 PROXY_CONTROL_BYTES_MAX: Final = 64 * MIB  # the routes of all listeners fit
+PUBLISHED_CONNECTIONS_MAX: Final = 16_384  # the published ports of a worker get equal shares
+PUBLISHED_PORTS_MAX: Final = 128  # each keeps a useful share of those connections
+PUBLISH_HOSTS_MAX: Final = 4  # leaves half of a proxy's listeners to the stable addresses
+PUBLISH_PATIENCE_MS: Final = 3_000  # the port's previous owner may be closing it
 PORT_PATIENCE_S: Final = 10.0  # an attempt that is being killed still holds its port for a moment
 # --- adapters ------------------------------------------------------------------------------
 RECORDS_AT_ONCE: Final = 32  # threads that store steps or checkpoints; as many as asyncio's at most

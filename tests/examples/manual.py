@@ -56,7 +56,8 @@ ALONE = (
     *(f"workflows/{name}.md" for name in (
         "artifacts", "containers", "coordination", "dagster", "executor", "functions", "load-once",
         "overlapping-calls",
-        "multi-node", "project-environments", "python-environments", "service-discovery", "services",
+        "multi-node", "project-environments", "publishing", "python-environments",
+        "service-discovery", "services",
         "streaming", "testing",
     )),
 )  # fmt: skip

@@ -244,3 +244,25 @@ def test_the_gateway_is_found_only_for_a_bridge_of_this_machine() -> None:
     assert found(Driver="bridge", IPAM=here) == Bridge("127.0.0.0/8", "127.0.0.1")
     assert found(Driver="bridge", IPAM=elsewhere) is None
     assert find_bridge("Error: no such network") is None
+
+
+async def test_a_full_published_port_leaves_room_at_other_listeners(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("titan.exec.proxy.main.PUBLISHED_CONNECTIONS_MAX", 4)
+    monkeypatch.setattr("titan.exec.proxy.main.PROXY_CONNECTIONS_MAX", 1)
+    published = [replace(LISTENER, id=ListenerId(KEY, control.ANYONE, one)) for one in "ab"]
+    async with rigged() as rig:
+        route = ServiceRoute(key=KEY, endpoints=(await rig.replica(1),))
+        rig.proxy.configure(Config(listeners=(LISTENER, *published), routes=(route,)))
+        inner, full, other = rig.proxy.status().listeners
+
+        async def is_served(listener: Listener) -> bool:
+            with contextlib.suppress(ConnectionError):
+                reader, writer = await asyncio.open_connection(listener.host, listener.port)
+                rig.stack.callback(writer.close)
+                return await reader.read(1) == b"1"
+            return False
+
+        served = [await is_served(one) for one in (full, full, full, other, inner)]
+        assert served == [True, True, False, True, True]

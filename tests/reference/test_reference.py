@@ -52,6 +52,7 @@ def test_the_generator_knows_every_job_field():
     generator = Generator(random.Random(0), is_tolerant=True)
     used = {name for _ in range(500) for job in generator.pipeline() for name in job}
     used.add("function")  # the loader makes it a call, and `CallScenario` draws those
+    used.add("publish")  # it has an effect only in a deploy
     for field in JOB_FIELDS:
         assert {field.name, *field.aliases} & used, (
             f'add the line `"{field.name}": [A_VALID_VALUE],` to NEUTRAL in'

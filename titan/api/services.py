@@ -10,7 +10,7 @@ from titan.api.base import ClientCommand, Command, Query
 from titan.api.rules import LEADER_ONLY, RUN, Audit, Can, Growth, Rules, had_effect, named
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec.model import JobSpec
-from titan.spec.service import ReplicasSpec
+from titan.spec.service import PublishedPort, ReplicasSpec
 from titan.spec.versions import Since7, Since8
 
 ACTIONS: Final = ("deploy", "restart", "rollback")
@@ -134,6 +134,17 @@ class SetServiceHealth(Command, frozen=True, kw_only=True, tag="service.health")
     remote_host: Since8[str] = ""  # where other machines reach it, if that differs
 
 
+class NotePublishedPorts(Command, frozen=True, kw_only=True, tag="service.published"):
+    """Record which published ports a worker has opened, and why it has not opened the others."""
+
+    growth = Growth.ONGOING
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 11
+
+    worker: WorkerId
+    ports: tuple[PublishedPort, ...]
+
+
 class ListServices(Query, frozen=True, kw_only=True, tag="services"):
     """Services that have not ended, oldest run first → list[ServiceView], at most a page."""
 
@@ -191,6 +202,8 @@ class ServiceView(msgspec.Struct, frozen=True, kw_only=True):
     service: str = ""  # that it is a replica of; for the first replica, `name`
     revision: int = 0  # 0 unless a rollout has started it
     in_rotation: bool = True  # False while it is on trial or draining
+    published: tuple[str, ...] = ()  # the service's published addresses, as host:port
+    publish_problems: tuple[str, ...] = ()  # why its published port does not work somewhere
 
 
 class GetServiceStatus(Query, frozen=True, kw_only=True, tag="service.status"):

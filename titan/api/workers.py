@@ -12,7 +12,7 @@ from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.errors import UserError
 from titan.ids import AttemptId, WorkerId
 from titan.spec.service import PortUse
-from titan.spec.versions import Since2, Since4, Since7, Since8, newer_values
+from titan.spec.versions import Since2, Since4, Since7, Since8, Since11, newer_values
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -100,6 +100,7 @@ class DescribeWorker(Command, frozen=True, kw_only=True, tag="worker.describe"):
     ports: tuple[int, int]  # first and last; (0, 0) to record only `reads`
     reads: Since7[int] = 0  # the version of declarations that it can read
     found_host: Since8[str] = ""  # see `Worker`
+    publish_ports: Since11[tuple[int, int]] = (0, 0)  # see `Worker`
 
 
 class ReportBuild(Command, frozen=True, kw_only=True, tag="attempt.build"):

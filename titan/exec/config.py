@@ -84,6 +84,8 @@ class WorkerConfig:
     advertise: str = ""  # where others reach its services; "": where it reaches the masters from
     peer_port: int | None = 0  # where workers fetch its transient results; 0: any, None: nowhere
     direct_addresses: bool = False  # its jobs connect to services without its proxy
+    publish_hosts: tuple[str, ...] = (LOOPBACK,)  # IP addresses on which it opens published ports
+    publish_ports: tuple[int, int] = (0, 0)  # first and last that it may publish
     namespaces: tuple[str, ...] = ()  # whose jobs it accepts; (): all
     requires_isolation: bool = False  # it accepts only sandboxed and container jobs
     run_as: str = ""  # the system user of its jobs; "": its own

@@ -130,6 +130,8 @@ class LeaderHandler:
             host=self._config.host,
             machine=host.machine_id(),
             ports=self._config.service_ports,
+            publish_ports=self._config.publish_ports,
+            has_addresses=self._parts.addresses.has_had_any,
             port_uses=self._parts.port_uses.all(),
             lost_after_ms=self._config.lost_after_ms,
             time_left_ms=self.time_left_ms(),

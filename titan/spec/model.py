@@ -442,6 +442,8 @@ class JobSpec(
     cache_ignores: Annotated[Since10[tuple[str, ...]], IsInput(ALL, old_workers=True)] = ()
     # one process, on one slot, makes up to this many such calls at the same time
     calls_per_process: Annotated[Since10[int], NoInput(ALL & ~(Fast.LOOKAHEAD | Fast.PREFILL))] = 1
+    # services: the port that workers open for it while it is deployed
+    publish: Annotated[Since11[int], IsInput(ALL, old_workers=True)] = 0
 
     @property
     def may_mark_stderr(self) -> bool:

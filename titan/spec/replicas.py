@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.config import PORT_MAX
 from titan.errors import UserError
 from titan.limits import DURATION_MS_MAX, REPLICAS_MAX
 from titan.spec import cache, globs, values
@@ -19,6 +20,7 @@ from titan.spec.service import (
     STOP_SIGNALS,
     UPDATES,
     ReplicasSpec,
+    why_not_published,
 )
 from titan.spec.volumes import persistent
 
@@ -113,7 +115,7 @@ def why_not_scale(scale: ReplicasSpec) -> str:
 
 def problem_of(spec: JobSpec) -> str:
     """What is wrong with the fields that say how a service is replaced and ended, or ""."""
-    if problem := _why_not_stopping(spec):
+    if problem := _why_not_stopping(spec) or _why_not_publishing(spec):
         return problem
     given = (spec.replicas, spec.drain_ms, spec.lifetime, spec.watch)
     if given == (None, DEFAULT_DRAIN_MS, "forever", None):
@@ -127,6 +129,17 @@ def problem_of(spec: JobSpec) -> str:
     if spec.watch and (problem := cache.why_not_files(spec.watch, has_expressions=False)):
         return f"watch: {problem}"
     return "" if spec.replicas is None else why_not_replicas(spec, spec.replicas)
+
+
+def _why_not_publishing(spec: JobSpec) -> str:
+    if not spec.publish:
+        return ""
+    if spec.type != "service" or not spec.listens or not 0 < spec.publish <= PORT_MAX:
+        return f"publish must be 1 to {PORT_MAX}, and needs a service with a port"
+    if spec.foreach or spec.foreach_items or spec.foreach_of:
+        return "publish cannot be combined with foreach"
+    why = why_not_published(spec.publish, port=spec.port, lifetime=spec.lifetime)
+    return why and f"publish {why}"
 
 
 def _why_not_stopping(spec: JobSpec) -> str:

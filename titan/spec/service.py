@@ -64,6 +64,16 @@ class PortUse(msgspec.Struct, frozen=True, kw_only=True):
     is_deployed: bool
 
 
+class PublishedPort(msgspec.Struct, frozen=True, kw_only=True):
+    """What became of a worker's attempt to open a published port on one of its addresses."""
+
+    since: ClassVar[int] = 11
+    host: str
+    port: int
+    is_open: bool
+    problem: str = ""
+
+
 class ReplicasSpec(
     msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True
 ):
@@ -78,6 +88,13 @@ class ReplicasSpec(
 
 DEFAULT_HEALTH: Final = HealthSpec()
 DEFAULT_RESTART: Final = RestartSpec()
+
+
+def why_not_published(publish: int, *, port: int, lifetime: str) -> str:
+    """Return why a service with this `port` and `lifetime` cannot publish that port, or ""."""
+    if publish and publish == port:
+        return "must differ from `port`, on which a replica listens; write `port: 0`"
+    return "cannot be combined with `lifetime: run`" if publish and lifetime == "run" else ""
 
 
 def variable_of(service: str) -> str:

@@ -11,13 +11,20 @@ from titan.config import PORT_MAX
 from titan.limits import PROBE_INTERVAL_MS_MIN, PROBES_IN_A_ROW_MAX, RETRIES_MAX, USES_PER_JOB_MAX
 from titan.spec import foreign_words, values
 from titan.spec.model import DEFAULT_TIMEOUT_MS
-from titan.spec.service import HEALTH_KINDS, NO_LIMIT, HealthSpec, RestartSpec, shared_variable
+from titan.spec.service import (
+    HEALTH_KINDS,
+    NO_LIMIT,
+    HealthSpec,
+    RestartSpec,
+    shared_variable,
+    why_not_published,
+)
 
 Readers = Mapping[str, tuple[str, Callable[[Any], Any]]]
 
 _PUBLISHED: Final = re.compile(r"(\d+):\d+")  # as containers write it
 _ONLY_SERVICES: Final = (
-    "replicas", "drain_ms", "lifetime", "watch", "update", "stop_signal", "stop_scope"
+    "replicas", "drain_ms", "lifetime", "watch", "update", "stop_signal", "stop_scope", "publish"
 )  # fmt: skip
 _NUMBER: Final = {"type": ["number", "string"], "minimum": 0}
 _COUNT: Final = {"type": "integer", "minimum": 1, "maximum": PROBES_IN_A_ROW_MAX}
@@ -189,6 +196,8 @@ def _uses_faults(attrs: Mapping[str, Any]) -> Iterator[ServiceFault]:
 
 def _use_of_port(attrs: Mapping[str, Any], *, in_command: bool) -> str:
     """What needs the port that a service does not have, or ""."""
+    if attrs.get("publish"):
+        return "`publish`"
     health = attrs.get("health")
     if health is not None and health.kind != "command":
         # A mapping without a check type reads as `tcp`. Only `min_healthy` means something then.
@@ -219,6 +228,10 @@ def service_faults(attrs: Mapping[str, Any], *, needs_port: bool = True) -> Iter
         return
     if not attrs.get("listens", True) and (what := _use_of_port(attrs, in_command=needs_port)):
         yield ServiceFault("port", f"is required for {what}; 0 assigns one automatically")
+    if why := why_not_published(
+        attrs.get("publish", 0), port=attrs.get("port", 0), lifetime=attrs.get("lifetime", "")
+    ):
+        yield ServiceFault("publish", why)
     if "timeout_ms" in attrs and attrs["timeout_ms"] != DEFAULT_TIMEOUT_MS:
         yield ServiceFault(
             "timeout", "is not allowed for a service, which runs until it is stopped"

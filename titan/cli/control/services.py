@@ -103,6 +103,17 @@ def show(name: str, *, run: str = "", unconfirmed: bool = False) -> None:
         ],
         empty="no services; deploy one with: titan services deploy FILE",
     )
+    _show_published(found)
+
+
+def _show_published(found: list[ServiceView]) -> None:
+    for name, addresses, problems in dict.fromkeys(
+        (view.service, view.published, view.publish_problems) for view in found
+    ):
+        if addresses:
+            output.say(f"{name} is published at {', '.join(addresses)}")
+        for problem in problems:
+            output.say(f"warning: {name}: {problem}", err=True)
 
 
 _timeout_option = seconds_option(
@@ -212,6 +223,7 @@ def _show_replicas(found: list[ServiceView]) -> None:
     for view in found:
         where = f" at {view.address}" if view.address else ""
         output.say(f"{view.name} is {view.health}{where} (run {view.run})")
+    _show_published(found)
 
 
 @services.command()

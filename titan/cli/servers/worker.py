@@ -28,7 +28,7 @@ from titan.cli.options import (
     seconds_option,
     service_ports_option,
 )
-from titan.cli.servers import process, systemd_notify
+from titan.cli.servers import process, publish_options, systemd_notify
 from titan.cli.units import Duration, Size
 from titan.config import DEFAULT_LISTEN, PORT_MAX
 from titan.errors import UserError
@@ -181,6 +181,8 @@ def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path |
 @click.option("--no-peer-port", is_flag=True,
               help="Accept no connections from other workers; the leader relays instead.")  # fmt: skip
 @service_ports_option()
+@publish_options.hosts_option
+@publish_options.ports_option
 @click.option("--direct-addresses", is_flag=True,
               help="Give jobs the current address of a service instead of a stable one.")  # fmt: skip
 @seconds_option("--checkpoint-every", "checkpoint_s", default=CHECKPOINT_PERIOD_S, least=0.1,
@@ -228,6 +230,8 @@ def worker(
     no_peer_port: bool,
     direct_addresses: bool,
     service_ports: tuple[int, int],
+    publish_hosts: tuple[str, ...],
+    publish_ports: tuple[int, int] | None,
     checkpoint_s: float,
     name: str,
     python: str,
@@ -295,6 +299,9 @@ def worker(
         peer_port=None if no_peer_port else peer_port,
         direct_addresses=direct_addresses,
         service_ports=service_ports,
+        publish_hosts=publish_hosts,
+        publish_ports=publish_ports
+        or (publish_options.NO_PORTS if ephemeral else publish_options.UNPRIVILEGED_PORTS),
         python=python,
         resources=allocation.resources | resources,
         time_limit_ms=min(limits_ms, default=None),

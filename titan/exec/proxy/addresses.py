@@ -1,6 +1,7 @@
 """A worker's stable addresses: one listener for each service that its jobs use, kept up to date.
 
 An address stays open after its jobs have ended, until the service stops: they may have passed it on.
+Published ports are listeners too. They stay open until a leader withdraws them.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from titan.exec.proxy.client import ProxyClient
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
 from titan.ids import AttemptId
 from titan.limits import PROXY_LISTENERS_MAX, PROXY_START_TIMEOUT_S
+from titan.spec.service import PublishedPort
 from titan.wire.messages import RunAttempt
 from titan.wire.messages.discovery import (
     ProxyCounts,
@@ -38,6 +40,7 @@ from titan.wire.messages.discovery import (
 log = logging.getLogger(__name__)
 
 _RESTART_DELAY_S: Final = 0.2
+_OLD_PROXY: Final = "its proxy is of an earlier release; drain the worker and start it again"
 
 
 class StableAddresses:
@@ -67,7 +70,9 @@ class StableAddresses:
         self._status = Status(index=0)
         self._outdated: set[AttemptId] = set()  # their orders may have routes that were dropped
         self._changed = asyncio.Event()
-        self._told = WatchServices()
+        self._told: WatchServices | None = None
+        self.has_had_any = bool(self._listeners)
+        self._is_proxy_old = inherited is not None and not before.can_publish
         self._can_watch = False
         self._host = ""
 
@@ -143,7 +148,9 @@ class StableAddresses:
 
     def _unused(self) -> list[ListenerId]:
         used = {name for order in self._orders() for name in self._needs(order).values()}
-        return [name for name in self._listeners if name not in used]
+        return [
+            name for name in self._listeners if name not in used and name.scope != control.ANYONE
+        ]
 
     def _make_room(self) -> None:
         if len(self._listeners) < PROXY_LISTENERS_MAX:
@@ -165,7 +172,7 @@ class StableAddresses:
 
     def on_registered(self, *, can_watch: bool) -> None:
         """A new session knows nothing of this worker's services. `can_watch`: it is new enough."""
-        self._can_watch, self._told = can_watch, WatchServices()
+        self._can_watch, self._told = can_watch, None if self.has_had_any else WatchServices()
         self._watch()
 
     def on_routes(self, table: ServiceRoutes) -> None:
@@ -175,13 +182,57 @@ class StableAddresses:
             self._outdated = {order.attempt for order in self._orders()}
             self._routes = {key: replace(one, endpoints=()) for key, one in self._routes.items()}
         self._table = table
+        self._publish()
         self._routes |= {route.key: route for route in table.routes if route.key in self._routes}
         self._drop([name for name in self._unused() if self._routes[name.key].is_stopped])
+
+    def _wanted_ports(self) -> list[Listener]:
+        first, last = self._config.publish_ports
+        return [
+            Listener(
+                id=ListenerId(key, control.ANYONE, join_address(host, port)), host=host, port=port
+            )
+            for port, key in self._table.published.items()
+            if first <= port <= last
+            for host in self._config.publish_hosts
+        ]
+
+    def _published(self) -> list[Listener]:
+        return [one for name, one in self._listeners.items() if name.scope == control.ANYONE]
+
+    def _publish(self) -> None:
+        for one in self._published():
+            del self._listeners[one.id]
+        for one in () if self._is_proxy_old else self._wanted_ports():
+            self._listeners[one.id] = one
+            self._routes.setdefault(one.id.key, ServiceRoute(key=one.id.key))
+
+    def _port_reports(self) -> tuple[PublishedPort, ...]:
+        listeners, errors = self._published(), dict(self._status.errors)
+        if self._is_proxy_old:
+            listeners = self._wanted_ports()
+            errors = {one.id: _OLD_PROXY for one in listeners}
+        opened = {one.id for one in self._status.listeners}
+        return tuple(
+            PublishedPort(
+                host=one.host,
+                port=one.port,
+                is_open=one.id in opened,
+                problem=errors.get(one.id, ""),
+            )
+            for one in listeners
+            if one.id in opened or one.id in errors
+        )
 
     def _watch(self) -> None:
         status = self._status
         index = self._table.index if self._proxy is None or status.index is None else status.index
-        watch = WatchServices(keys=tuple(self._routes), connections=status.connections, index=index)
+        watch = WatchServices(
+            keys=tuple(self._routes),
+            connections=status.connections,
+            index=index,
+            published=self._port_reports(),
+        )
         if self._can_watch and watch != self._told and self._leader.send(watch):
             self._told = watch
 
@@ -206,18 +257,23 @@ class StableAddresses:
             proxy, self._proxy = self._proxy, None
             if proxy is not None:
                 await proxy.close()
+            if self._is_proxy_old:
+                self._is_proxy_old = False
+                self._publish()
             self._on_status(Status(index=0))
             await asyncio.sleep(_RESTART_DELAY_S)
 
     async def close(self, *, is_handed_over: bool) -> None:
         """Stop the proxy, or leave it to the next worker process. `run` must have ended."""
-        is_kept = is_handed_over and any(order.services for order in self._orders())
+        is_needed = bool(self._published()) or any(order.services for order in self._orders())
+        is_kept = is_handed_over and is_needed
         self._linger_ms = self._config.restart_ms if is_kept else 0
         if self._proxy is not None:
             self._sync()
             await self._proxy.close(is_kept=is_kept)
 
     def _sync(self) -> None:
+        self.has_had_any |= bool(self._listeners)
         if self._proxy is not None:
             config = Config(
                 listeners=tuple(self._listeners.values()),
@@ -226,13 +282,15 @@ class StableAddresses:
                 peers=self._table.peers,
                 linger_ms=self._linger_ms,
                 index=self._table.index,
+                can_publish=True,
             )
             self._proxy.configure(config)
         self._notify()
 
     def _on_status(self, status: Status) -> None:
         for name, why in set(status.errors) - set(self._status.errors):
-            log.error("no stable address for service '%s': %s", name.key.name, why)
+            if name.scope != control.ANYONE:  # another worker of this machine may have that port
+                log.error("no stable address for service '%s': %s", name.key.name, why)
         self._status = status
         self._listeners |= {one.id: one for one in status.listeners if one.id in self._listeners}
         self._notify()

@@ -14,11 +14,14 @@ import random
 import select
 import socket
 import time
+from collections import Counter
 from collections.abc import Collection, Container, Iterable, Sequence
+from functools import partial
 from socket import SocketType
 from typing import Any, Final, NamedTuple
 
 from titan.config import split_address
+from titan.exec.proxy.control import ANYONE, ListenerId
 from titan.exec.proxy.poller import Poller
 from titan.exec.proxy.relay import Relay, configure, reset
 from titan.ids import AttemptId
@@ -49,10 +52,9 @@ class Balancer:
         self._failed_s: dict[ServiceEndpoint, float] = {}
         self._updated = asyncio.Event()
         self._relayed = self._refused = self._failures = 0
-
-    def __len__(self) -> int:
-        """Return the clients that are relayed or wait for that."""
-        return len(self._relays) + len(self._waiting)
+        self._origins: dict[SocketType, ListenerId] = {}  # of clients that are relayed or wait
+        self.clients: Counter[ListenerId] = Counter()
+        self.insiders = 0  # those that have not come through a published port
 
     def update(self, routes: Iterable[ServiceRoute], *, lost: Collection[AttemptId] = ()) -> None:
         """Use these routes for new connections, and reset those to `lost` replicas."""
@@ -80,8 +82,11 @@ class Balancer:
             connect_failures=self._failures,
         )
 
-    def serve(self, client: SocketType, key: ServiceKey) -> None:
+    def serve(self, client: SocketType, origin: ListenerId) -> None:
         """Relay a connection to the service, or reset it if no replica accepts in time."""
+        key, self._origins[client] = origin.key, origin
+        self.clients[origin] += 1
+        self.insiders += origin.scope != ANYONE
         route, begun = self._routes.get(key), None
         if route is not None and route.endpoints:
             endpoint = self._by_preference(route.endpoints)[0]
@@ -127,6 +132,7 @@ class Balancer:
                     return
         finally:
             if not is_relayed:
+                self._forget(client)
                 self.refuse(client)
 
     def _has_waited(self, task: asyncio.Task[None]) -> None:
@@ -169,13 +175,21 @@ class Balancer:
         return True
 
     def _relay(self, client: SocketType, server: SocketType, endpoint: ServiceEndpoint) -> None:
-        relay = Relay(client, server, poller=self._poller, on_closed=self._closed)
+        relay = Relay(client, server, poller=self._poller, on_closed=partial(self._closed, client))
         self._relays[relay] = endpoint
         self._open.setdefault(endpoint, set()).add(relay)
         self._relayed += 1
         relay.start()
 
-    def _closed(self, relay: Relay) -> None:
+    def _forget(self, client: SocketType) -> None:
+        origin = self._origins.pop(client)
+        self.insiders -= origin.scope != ANYONE
+        self.clients[origin] -= 1
+        if not self.clients[origin]:
+            del self.clients[origin]
+
+    def _closed(self, client: SocketType, relay: Relay) -> None:
+        self._forget(client)
         self._leave(self._relays.pop(relay), relay)
 
     def _leave(self, endpoint: ServiceEndpoint, user: object) -> None:

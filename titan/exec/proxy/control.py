@@ -16,6 +16,7 @@ from titan.wire.messages.discovery import ProxyCounts, ServiceEndpoint, ServiceK
 MACHINE: Final = "machine"
 WORKERS: Final = "workers"
 CONTAINERS: Final = "containers"
+ANYONE: Final = "anyone"  # a published port
 
 
 class ListenerId(msgspec.Struct, frozen=True):
@@ -23,6 +24,7 @@ class ListenerId(msgspec.Struct, frozen=True):
 
     key: ServiceKey
     scope: str
+    address: str = ""  # of a published port
 
 
 class Listener(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,6 +45,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[str, ...] = ()
     linger_ms: int = 0  # it keeps running for this long without a worker
     index: int = 0  # of the leader's route table
+    can_publish: bool = False  # always sent, so it is missing from the greeting of an older proxy
 
 
 class Status(msgspec.Struct, frozen=True, kw_only=True):

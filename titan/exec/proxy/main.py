@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
+import resource
 import select
 import signal
 import socket
@@ -25,7 +26,7 @@ from titan.exec.proxy.balancer import Balancer
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
 from titan.exec.proxy.poller import new_poller
 from titan.exec.proxy.relay import configure
-from titan.limits import PROXY_CONNECTIONS_MAX, PROXY_CONTROL_BYTES_MAX
+from titan.limits import PROXY_CONNECTIONS_MAX, PROXY_CONTROL_BYTES_MAX, PUBLISHED_CONNECTIONS_MAX
 
 _STATUS_PERIOD_S: Final = 0.25
 _ACCEPT_RETRY_S: Final = 0.1
@@ -44,6 +45,7 @@ class Proxy:
         self._peers: frozenset[str] = frozenset()
         self._listeners: dict[ListenerId, tuple[Listener, socket.socket]] = {}
         self._errors: dict[ListenerId, str] = {}
+        self._share = 0  # of connections, for each published port
 
     def configure(self, config: Config) -> None:
         """Open and close listeners. Connections outlive the listener that accepted them."""
@@ -55,7 +57,18 @@ class Proxy:
         for listener in config.listeners:
             if listener.id not in self._listeners:
                 self._open(listener)
-        self.config = replace(config, listeners=self.status().listeners)
+        published = [one for one in config.listeners if one.id.scope == control.ANYONE]
+        self._share = _published_connections_max() // max(1, len(published))
+        blocked = (one for one in published if one.id in self._errors)
+        self.config = replace(config, listeners=(*self.status().listeners, *blocked))
+
+    async def stand_by(self) -> None:
+        """Open each published port as soon as the process that has it lets go, also without a worker."""
+        while True:
+            await asyncio.sleep(_STATUS_PERIOD_S)
+            for listener in self.config.listeners if self._errors else ():
+                if self._errors.pop(listener.id, ""):
+                    self._open(listener)
 
     def status(self) -> Status:
         """What to tell the worker."""
@@ -105,18 +118,30 @@ class Proxy:
             asyncio.get_running_loop().call_later(_ACCEPT_RETRY_S, self._watch, bound, listener)
             return
         client = SocketType(family, socket.SOCK_STREAM, 0, fd)
-        if len(self._balancer) < PROXY_CONNECTIONS_MAX and self.admits(source[0], listener):
-            self._balancer.serve(client, listener.id.key)
+        if self._has_room(listener.id) and self.admits(source[0], listener):
+            self._balancer.serve(client, listener.id)
         else:
             self._balancer.refuse(client)
 
+    def _has_room(self, name: ListenerId) -> bool:
+        """Outsiders can use up neither the connections of jobs nor those of another published port."""
+        if name.scope == control.ANYONE:
+            return self._balancer.clients[name] < self._share
+        return self._balancer.insiders < PROXY_CONNECTIONS_MAX
+
     def admits(self, source: str, listener: Listener) -> bool:
-        """Whether a client at this IP address may connect: the proxy is no way into the cluster."""
-        if source == listener.host or listener.id.scope == control.MACHINE:
+        """Whether a client at this IP address may connect. Only published ports admit outsiders."""
+        if source == listener.host or listener.id.scope in (control.MACHINE, control.ANYONE):
             return True
         if source in self._peers or not listener.subnet:
             return source in self._peers
         return ipaddress.ip_address(source) in ipaddress.ip_network(listener.subnet)
+
+
+def _published_connections_max() -> int:
+    """They may take half of the descriptors, and each connection needs two."""
+    files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    return min(PUBLISHED_CONNECTIONS_MAX, files // 4)
 
 
 def _listen(listener: Listener) -> socket.socket:
@@ -124,6 +149,8 @@ def _listen(listener: Listener) -> socket.socket:
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if listener.subnet:  # Podman creates its bridge with the first container
             bound.setsockopt(socket.IPPROTO_IP, _IP_FREEBIND, 1)
+        if bound.family == socket.AF_INET6:  # so that `::` opens no IPv4 address
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         configure(bound)
         bound.bind((listener.host, listener.port))
         bound.listen(socket.SOMAXCONN)
@@ -152,12 +179,15 @@ async def serve(workers: socket.socket) -> None:
     """Serve the worker processes that connect, one after the other."""
     loop, proxy, wait_s = asyncio.get_running_loop(), Proxy(), _FIRST_WORKER_S
     workers.setblocking(False)
+    standing_by = asyncio.create_task(proxy.stand_by(), name="published ports")
     with contextlib.suppress(TimeoutError):
         while wait_s:
             link, _ = await asyncio.wait_for(loop.sock_accept(workers), wait_s)
             await _serve_worker(proxy, link)
             wait_s = proxy.config.linger_ms / 1000
     workers.close()
+    standing_by.cancel()
+    await asyncio.wait([standing_by])
     await proxy.close()
 
 

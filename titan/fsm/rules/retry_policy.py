@@ -53,6 +53,7 @@ class ServicePolicy(msgspec.Struct, frozen=True, gc=False):
     lifetime: str = "forever"
     listens: bool = True
     update: str = "start_first"
+    publish: int = 0
 
 
 _ASKS_FIRST = (
@@ -119,4 +120,5 @@ def new_service(job: Job, *, of: str = "") -> Service:
         scale=policy.replicas,
         ends_with_run=policy.lifetime == "run",
         listens=policy.listens,
+        publish=policy.publish,
     )

@@ -26,7 +26,7 @@ from titan.fsm.replicas.deployments import key_of
 from titan.fsm.replicas.endpoints import resolve
 from titan.fsm.rules.retry_policy import decode_spec, service_policy_of
 from titan.fsm.runs import submit as runs
-from titan.fsm.services import rollouts, scaling
+from titan.fsm.services import publishing, rollouts, scaling
 from titan.fsm.services.reconcile import remove, rescale
 from titan.fsm.services.steps import stops_first
 from titan.fsm.services.stopping import end_replaced, end_service, hold
@@ -276,6 +276,8 @@ def _why_not(
         refusal = _why_not_name(state, name, namespace=namespace)
         if refusal is not None:
             return refusal
+    if (refusal := publishing.why_not(state, cmd, namespace=namespace)) is not None:
+        return refusal
     return rollouts.why_not(state, cmd, namespace=namespace)
 
 

@@ -22,7 +22,7 @@ from titan.fsm.replicas import ports, unconfirmed
 from titan.fsm.replicas.counts import Replica, all_replicas, live_replicas, rolling_names, wanted
 from titan.fsm.replicas.deployments import current_run, failed_job, is_held, is_open, key_of
 from titan.fsm.rules.retry_policy import decode_spec
-from titan.fsm.services import deploy_jobs, scaling
+from titan.fsm.services import deploy_jobs, publishing, scaling
 from titan.fsm.services.steps import (
     Action,
     Facts,
@@ -79,6 +79,8 @@ def rolling_steps(facts: Facts, run: Run) -> list[Step]:
     failure = _failure(state, run, rollout, pairs) or _ended_kept(state, run, rollout)
     if failure is not None:
         return [failure]
+    if (waiting := publishing.awaited(facts, run, rollout)) is not None:
+        return waiting
     if not all(job.state.is_over for job in _prepares(run, rollout)):
         return _timeout(facts, run, rollout, pairs)
     has_jobs = is_open(run) and bool(

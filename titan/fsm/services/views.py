@@ -26,6 +26,7 @@ from titan.fsm.replicas.counts import failed_replicas, live_replicas, name_of, w
 from titan.fsm.replicas.deployments import key_of
 from titan.fsm.replicas.endpoints import resolve, versions
 from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.services import publishing
 from titan.fsm.services.deploy_jobs import current_jobs
 from titan.fsm.services.history import revision_of
 from titan.fsm.state.model import Job, Run, State, Worker
@@ -53,6 +54,7 @@ def service_view(state: State, run: Run, job: Job) -> ServiceView:
     version = ""
     if known is not None and run.id in (known.current, known.candidate):
         version = "candidate" if run.id == known.candidate else "current"
+    port = publishing.port_of(run, name) if version else 0
     return ServiceView(
         name=job.id,
         run=run.id,
@@ -70,6 +72,8 @@ def service_view(state: State, run: Run, job: Job) -> ServiceView:
         service=name,
         revision=revision_of(run, name),
         in_rotation=not service.out_ms,
+        published=publishing.addresses(state, port) if port else (),
+        publish_problems=publishing.problems(state, port) if port else (),
     )
 
 

@@ -84,6 +84,7 @@ from titan.spec.manifest import Manifest
 from titan.spec.model import Concurrency
 from titan.spec.notify import Rules
 from titan.spec.objects import StoredObject
+from titan.spec.service import PublishedPort
 from titan.spec.version_gates import Since
 from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since10, Since11
 from titan.spec.worker_policy import WorkerPolicy
@@ -373,6 +374,8 @@ class Worker(msgspec.Struct, kw_only=True):
     unconfirmed: Since8[dict[AttemptId, UnconfirmedJob]] = {}
     shared: Since10[dict[str, int]] = {}  # an index: attempts that are not lent, by their `process`
     suspended: Since11[tuple[AttemptId, ...]] = ()  # the latest, which must not get SIGTERM
+    publish_ports: Since11[tuple[int, int]] = (0, 0)  # first and last that it may publish
+    published: Since11[tuple[PublishedPort, ...]] = ()
 
     @property
     def is_overdue(self) -> bool:

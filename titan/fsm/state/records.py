@@ -550,6 +550,7 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     # The secrets whose values differ from the deployed ones, each with its `Secret.revision`.
     secrets: Since10[dict[str, int]] = {}  # in the latest attempt
     healthy_secrets: Since10[dict[str, int]] = {}  # in the last attempt that stayed healthy
+    publish: Since11[int] = 0  # as declared
 
     @property
     def address(self) -> str:

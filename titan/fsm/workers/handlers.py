@@ -402,6 +402,7 @@ def describe_worker(state: State, cmd: DescribeWorker, at: Stamp) -> Outcome:
                 HOST_CHARS_MAX,
             ),
         )
+    worker.publish_ports = cmd.publish_ports
     described = cmd.host, cmd.machine, cmd.ports, cmd.reads, cmd.found_host
     if (worker.host, worker.machine, worker.ports, worker.reads, worker.found_host) == described:
         return Applied()

@@ -115,19 +115,8 @@ def described(state: State, message: DescribeJob) -> RunAttempt:
         raise Conflict(f"job '{job.id}' lacks an input: {why}", reason="not_ready") from None
 
 
-def _order(
-    state: State, run: Run, job: Job, attempt: Attempt, *, epoch: int, reads: int
-) -> RunAttempt:
-    declared = _decode_spec(job.spec)
-    if declared.cache_ignores:  # it narrows only the key, not what the job receives
-        declared = msgspec.structs.replace(declared, cache_ignores=())
-    parameters = run.parameters
-    dated = date_variables(state, run, declared) if run.date else {}
-    if declared.cache_ms:
-        parameters = parameters_for(state, run, declared)
-        declared = msgspec.structs.replace(declared, cache_files=None)  # only masters use it
-    if declared.expressions:
-        declared = filled_spec(state, run, declared)
+def _for_workers(declared: JobSpec, attempt: Attempt) -> JobSpec:
+    """Leave out the fields that only the masters act on."""
     if declared.concurrency or declared.rates or declared.lost_after_ms is not None:
         # Only the masters act on these, except that a worker paces overlapping calls.
         declared = msgspec.structs.replace(
@@ -146,13 +135,32 @@ def _order(
             lifetime="forever",
             watch=None,
             update="start_first",
+            publish=0,
         )
     if declared.nodes != 1:
         declared = msgspec.structs.replace(declared, nodes=1)  # each worker runs one rank
-    if uses := declared.uses:  # resolved below
+    if declared.uses:  # the order has their routes
         declared = msgspec.structs.replace(declared, uses=())
     if declared.transient:  # the leader decides for each attempt
         declared = msgspec.structs.replace(declared, transient=False)
+    return declared
+
+
+def _order(
+    state: State, run: Run, job: Job, attempt: Attempt, *, epoch: int, reads: int
+) -> RunAttempt:
+    declared = _decode_spec(job.spec)
+    if declared.cache_ignores:  # it narrows only the key, not what the job receives
+        declared = msgspec.structs.replace(declared, cache_ignores=())
+    parameters = run.parameters
+    dated = date_variables(state, run, declared) if run.date else {}
+    if declared.cache_ms:
+        parameters = parameters_for(state, run, declared)
+        declared = msgspec.structs.replace(declared, cache_files=None)  # only masters use it
+    if declared.expressions:
+        declared = filled_spec(state, run, declared)
+    whole, uses = declared, declared.uses
+    declared = _for_workers(declared, attempt)
     if reads < Since.CALL_FILES and declared.call is not None:  # not worth a warning for each call
         call = msgspec.structs.replace(
             declared.call, keeps_files=False, returns_plain=False, alias=()
@@ -186,6 +194,10 @@ def _order(
         if run.services or uses
         else ({}, {}, ())
     )
+    if whole.publish:
+        env["PORT"] = str(attempt.port)
+        if run.rollout is None:
+            warnings = (*warnings, "only `titan services deploy` opens the port in `publish`")
     code = code_of(run, declared, attempt=attempt.id)
     checkpoint = state.checkpoints.get(run.id, {}).get(job.id)
     fed = spec.call if spec.call is not None and spec.call.inputs else None

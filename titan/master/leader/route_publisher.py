@@ -1,4 +1,4 @@
-"""Keeps the service proxies of workers up to date. Only their acknowledgements enter the log."""
+"""Keeps the service proxies of workers up to date. Only acknowledgements and open ports enter the log."""
 
 from __future__ import annotations
 
@@ -6,9 +6,13 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
+from msgspec.structs import replace
+
 from titan import limits
+from titan.api.services import NotePublishedPorts
 from titan.api.workers import AcknowledgeRoutes
 from titan.fsm.replicas.routes import is_recorded
+from titan.fsm.services import publishing
 from titan.fsm.state.model import State
 from titan.ids import AttemptId
 from titan.limits import PROXY_LISTENERS_MAX
@@ -22,6 +26,7 @@ from titan.wire.messages.discovery import ServiceKey, ServiceRoutes, WatchServic
 if TYPE_CHECKING:
     from titan.master.leader.worker_sessions import WorkerSession
 
+_UNREACHABLE: Final = "the replicas are on other machines, and do not listen on $TITAN_BIND_HOST"
 _PEERS_EVERY_TICKS: Final = 10  # finding them visits every worker
 
 
@@ -33,19 +38,30 @@ class RoutePublisher(LeaderService):
     _index: int = field(default=0, init=False)
     _ticks: int = field(default=0, init=False)
     _peers: tuple[str, ...] = field(default=(), init=False)
+    _published: dict[int, ServiceKey] = field(default_factory=dict, init=False)
 
     def is_dormant(self) -> bool:
-        return not (self._ticks or self.term.sessions.watchers or self.term.state.route_holders)
+        state = self.term.state
+        return not (
+            self._ticks or self.term.sessions.watchers or state.route_holders or state.services
+        )
 
     async def tick(self) -> None:
         """Compare the routes if the state has changed, and now and then for the peers."""
         state, sessions = self.term.state, self.term.sessions
         stale = (sessions.get(name) for name, holder in state.route_holders.items() if holder.stale)
         watchers = sessions.watchers | dict.fromkeys(filter(None, stale))
+        is_due, self._index = state.index != self._index, state.index
+        if is_due:
+            self._published = {
+                port: ServiceKey(namespace=namespace, name=name)
+                for port, (namespace, name) in publishing.owners(state).items()
+            }
+        if self._published:
+            watchers |= dict.fromkeys(sessions)
         if not watchers:
             self._ticks = 0
             return
-        is_due, self._index = state.index != self._index, state.index
         if self._ticks % _PEERS_EVERY_TICKS == 0:
             is_due, self._peers = True, self._find_peers()
         self._ticks += 1
@@ -60,15 +76,32 @@ class RoutePublisher(LeaderService):
             counts = {one.attempt: count for one, count in watch.connections if count}
             self.term.service_load.report(session.worker, counts)
             self._acknowledge(session, watch)
+            self._note_published(session)
             if not is_due and session.routes is not None:
                 continue
             worker = state.workers.get(session.worker)
             machine = "" if worker is None else worker.machine
+            published = {
+                port: key
+                for port, key in self._published.items()
+                if worker and publishing.may_publish(worker, port, namespace=key.namespace)
+            }
+            # No assignment records these routes, and ports are withheld only for recorded ones.
+            unrecorded = {
+                key
+                for key in published.values()
+                if not is_recorded(state, session.worker, qualified(key.namespace, key.name))
+            }
             table = ServiceRoutes(
                 epoch=self.term.epoch,
-                routes=tuple(route(key, machine=machine) for key in _allowed(session, watch)),
+                routes=tuple(
+                    route(key, machine=machine)
+                    for key in _allowed(session, watch)
+                    if key not in unrecorded
+                ),
+                published=published,
                 lost=_lost(state, watch),
-                peers=self._peers,
+                peers=self._peers if watch.keys else (),
                 index=_stale_index(state, session),
             )
             if table != session.routes:
@@ -92,6 +125,22 @@ class RoutePublisher(LeaderService):
             command = AcknowledgeRoutes(worker=session.worker, index=index, services=services)
             self.spawn(session.worker, self.commit(command))
 
+    def _note_published(self, session: WorkerSession) -> None:
+        worker, watch = self.term.state.workers.get(session.worker), reported_by(session)
+        table, task = session.routes, (session.worker, "published")
+        if worker is None or watch is None or table is None or task in self.tasks:
+            return
+        refusing = {route.key for route in table.routes if route.is_stopped}
+        ports = tuple(
+            replace(one, problem=_UNREACHABLE)
+            if one.is_open and table.published[one.port] in refusing
+            else one
+            for one in watch.published[:PROXY_LISTENERS_MAX]
+            if one.port in table.published
+        )
+        if ports != worker.published:
+            self.spawn(task, self.commit(NotePublishedPorts(worker=worker.id, ports=ports)))
+
     def _find_peers(self) -> tuple[str, ...]:
         hosts = {
             one.found_host or one.host
@@ -101,6 +150,13 @@ class RoutePublisher(LeaderService):
         links = filter(None, (session.connection for session in self.term.sessions))
         hosts |= {link.remote.rpartition(":")[0].strip("[]") for link in links}
         return tuple(sorted(hosts - {""}))
+
+
+def reported_by(session: WorkerSession) -> WatchServices | None:
+    """Return what the worker's proxy serves, or None if its first report is still on the way."""
+    if session.watch is None and session.offers is not None and not session.offers.has_addresses:
+        return WatchServices()
+    return session.watch
 
 
 def _stale_index(state: State, session: WorkerSession) -> int:

@@ -534,8 +534,12 @@ class WorkerSessions:
                 ports=message.ports,
                 reads=reads,
                 found_host=self._found_host(session, message),
+                publish_ports=self._publish_ports(message),
             )
             self._insist(session, describe)
+
+    def _publish_ports(self, message: Register) -> tuple[int, int]:
+        return message.publish_ports if self._state.version >= Since.PUBLISHED_PORTS else (0, 0)
 
     def _found_host(self, session: WorkerSession, message: Register) -> str:
         """Behind address translation it is private, and may be another worker's too: it must be the
@@ -587,6 +591,7 @@ class WorkerSessions:
         # At every heartbeat: a description from before the upgrade may be committed after a later one.
         if session.offers is not None and worker is not None and version >= NEW_WORKER:
             is_outdated = worker.found_host != self._found_host(session, session.offers)
+            is_outdated |= worker.publish_ports != self._publish_ports(session.offers)
             if worker.reads != session.reads or is_outdated:
                 self._describe(session, session.offers)
         if worker is not None and (tasks := self.volumes.tasks_for(self._state, worker)):

@@ -187,6 +187,7 @@ class TitanJob:
     - `stop_signal`, `stop_scope`: such as `"SIGINT"`, and `"main"` to signal only the main process.
       By default, all processes get SIGTERM.
     - `replicas`: a number (1 by default), or `{"min": 2, "max": 10}` with a `cpu` or `connections` target.
+    - `publish`: a stable port that workers open while the service is deployed.
     - `drain`: how long a replica keeps running for its open connections, by default 10 seconds.
     - `lifetime`: `"run"` stops the service once the other jobs of its run have ended.
     - `watch`: the project files whose changes make a deploy replace the service.
@@ -301,6 +302,7 @@ class TitanJob:
         stop_scope: str | None = None,
         allow_failure: bool | int | str | None = None,
         fail_fast: bool = False,
+        publish: int | None = None,
     ) -> None:
         if job_id is None and id is None:
             raise TypeError("a job needs an id")
@@ -351,6 +353,7 @@ class TitanJob:
         self.stop_timeout, self.lost_after = stop_timeout, lost_after
         self.health, self.restart, self.uses = health, restart, uses
         self.replicas, self.drain, self.lifetime, self.watch = replicas, drain, lifetime, watch
+        self.publish = publish
         self.update, self.stop_signal, self.stop_scope = update, stop_signal, stop_scope
         self.secrets = secrets
         self.artifacts = artifacts

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from titan.config import PORT_MAX
 from titan.limits import NODES_MAX, RETRIES_MAX
 from titan.spec import (
     cache,
@@ -542,6 +543,13 @@ SERVICES: Final[tuple[Field, ...]] = (
         service_values.port,
         service_values.PORT_SCHEMA,
         "Port that a service listens on, passed as $TITAN_PORT. 0 assigns one. By default, none.",
+        per_job=False,
+    ),
+    Field(
+        "publish",
+        "publish",
+        *whole(1, PORT_MAX),
+        "Stable port that workers open for a deployed service. Anyone who reaches it can connect.",
         per_job=False,
     ),
     Field(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from titan.ids import AttemptId, JobId, RunId, WorkerId
+from titan.spec.service import PublishedPort
 from titan.wire.messages.base import Message
 
 
@@ -52,6 +53,7 @@ class WatchServices(Message, frozen=True, kw_only=True, tag="services.watch"):
     keys: tuple[ServiceKey, ...] = ()
     connections: tuple[tuple[ServiceEndpoint, int], ...] = ()
     index: int = 0  # of the `ServiceRoutes` that the proxy follows
+    published: tuple[PublishedPort, ...] = ()
 
 
 class ServiceRoutes(Message, frozen=True, kw_only=True, tag="services.routes"):
@@ -64,3 +66,4 @@ class ServiceRoutes(Message, frozen=True, kw_only=True, tag="services.routes"):
     index: int = (
         0  # of the log, if ports are withheld until the worker has dropped its older routes
     )
+    published: dict[int, ServiceKey] = {}  # the ports that the worker is to open

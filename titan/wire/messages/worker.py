@@ -50,6 +50,8 @@ class Register(Message, frozen=True, kw_only=True, tag="worker.register"):
     replaced: dict[str, int] = {}  # what `VolumeTasks` have said of those folders
     found_host: str = ""  # its end of this connection, if it was given no `host`
     port_uses: tuple[PortUse, ...] = ()  # the last replica on each of its ports
+    publish_ports: tuple[int, int] = (0, 0)  # first and last that it may publish
+    has_addresses: bool = False  # a `WatchServices` follows
 
 
 class Registered(Message, frozen=True, kw_only=True, tag="worker.registered"):

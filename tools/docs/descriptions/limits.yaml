@@ -323,6 +323,10 @@ Workers, pools and services:
   PROXY_CONNECTIONS_MAX: Open connections through the stable addresses of one worker
   PROXY_BUFFER_BYTES: Data that the service proxy buffers for each direction of a connection
   PROXY_LISTENERS_MAX: Stable addresses on one worker
+  PUBLISHED_CONNECTIONS_MAX: Connections that the published ports of one worker divide equally
+  PUBLISHED_PORTS_MAX: Published ports of a cluster
+  PUBLISH_HOSTS_MAX: Addresses on which one worker opens published ports
+  PUBLISH_PATIENCE_MS: Wait of a deploy for a published port that every worker has failed to open
   SERVICE_PORTS_FIRST: First automatic service port
   SERVICE_PORTS_LAST: Last automatic service port
   SERVICE_STABLE_MS: Uptime that resets restart backoff

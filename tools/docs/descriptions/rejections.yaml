@@ -89,7 +89,8 @@ Workers, pools and services:
   over_limit: A quota, concurrency limit or rate limit blocks the job.
   permanent: The operation applies only to ephemeral workers.
   pool_full: The pool is at its maximum size.
-  port_taken: Another service uses this port on the worker.
+  port_not_allowed: No worker may publish this port.
+  port_taken: Another service publishes this port, or uses it on the worker.
   rollout_in_progress: Another version of the service is being deployed.
   stale_incarnation: The worker has restarted since.
   unknown_launch: Worker launch not found.

@@ -1,0 +1,60 @@
+"""Published ports with real processes."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.cluster import Cluster, quiet_ports, titan, wait_until
+from tests.cluster.pipelines import write_pipeline
+from tests.cluster.test_replicas import QUICK
+from tests.cluster.test_services import server
+from titan.errors import DeployFailed
+from titan.sdk import TitanJob
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+
+async def get(port: int) -> str:
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    try:
+        writer.write(b"GET / HTTP/1.0\r\n\r\n")
+        return (await reader.read()).decode().rpartition("\n")[2]
+    finally:
+        writer.close()
+
+
+async def test_a_port_outlives_a_rollout_a_worker_restart_and_the_masters(
+    single: Cluster, tmp_path: Path
+) -> None:
+    client, ((port, _),) = single.client, quiet_ports(1)
+
+    def file(version: str) -> str:
+        web = server(tmp_path, version, publish=port, health=QUICK["health"])
+        return str(write_pipeline(tmp_path / "web.yaml", [web]))
+
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(DeployFailed, match=str(port)):
+        await client.deploy_services(file("v1"))
+    code, out, _ = await titan("services", "deploy", file("v1"), "--masters", single.addresses[0])
+    assert (code, out.split()[-1]) == (0, f"127.0.0.1:{port}")
+
+    async def change() -> None:
+        await client.deploy_services(file("v2"))
+        (worker,) = single.workers
+        worker.send(signal.SIGUSR2)
+        await wait_until(client.list_workers, lambda _: not worker.is_alive, timeout_s=30)
+        worker.start()
+        run = await client.submit_job(TitanJob("after", command="true"))
+        await single.wait_over(run.id, timeout_s=60)
+        single.kill_all_masters()
+
+    answers, changing = set(), asyncio.create_task(change())
+    while not changing.done():
+        answers.add(await get(port))
+        await asyncio.wait([changing], timeout=0.05)
+    await changing
+    assert (answers, await get(port)) == ({"v1", "v2"}, "v2")
