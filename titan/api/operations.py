@@ -36,12 +36,16 @@ class Operations(Generic[T]):
     ) -> None:
         self._write, self._recordable, self._by = write, recordable, by
 
-    async def cancel(self, run: str, job: str | None = None, *, reason: str = "") -> T:
+    async def cancel(
+        self, run: str, job: str | None = None, *, reason: str = "", clean_up: bool = False
+    ) -> T:
         """Cancel a run, or one of its jobs with the descendants."""
         reason = await self._recordable(reason)
         if job is None:
-            return await self._write(CancelRun(run=RunId(run), reason=reason))
-        return await self._write(CancelJob(run=RunId(run), job=JobId(job), reason=reason))
+            return await self._write(CancelRun(run=RunId(run), reason=reason, clean_up=clean_up))
+        return await self._write(
+            CancelJob(run=RunId(run), job=JobId(job), reason=reason, clean_up=clean_up)
+        )
 
     async def retry(self, run: str, job: str, *, reason: str = "") -> T:
         """Run a finished job again, with the descendants that ended because of it."""

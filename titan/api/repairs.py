@@ -298,7 +298,7 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         one.newer_success
         and f"; warning: run {one.newer_success} has succeeded for a newer event, and this may overwrite it"
     )
-    repeats = f"; warning: {one.steps.warning()}" if one.repeated_steps else ""
+    repeats = f"; warning: {one.steps.warning()}" if one.repeated_steps and dry_run else ""
     if one.new_run:
         verb = "would be" if dry_run else "is"
         text = f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}"

@@ -54,6 +54,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
     "Steps and agents": {
         "step_inputs": "A retry could not match a step's inputs with a record, or the record has none.",
         "repeated_step": "A retry runs a step again that an earlier attempt had finished or given up.",
+        "discarded_steps": "A rerun, repair or edit is about to make recorded steps run again.",
         "repeated_call": "A retried task makes calls again.",
         "kept_outcome": "A retried task keeps a call's earlier failure or outdated result.",
         "earlier_call_runs": "A retried task waits for a call of an earlier attempt.",

@@ -24,6 +24,7 @@ from titan.mcp import answers
 from titan.mcp.service import Service, Tools, tool
 from titan.sdk import RunEdits
 from titan.sdk.names import Pick
+from titan.sdk.repeated_steps import count_steps
 from titan.spec.model import JobSpec
 
 _PLANS_MAX: Final = 100
@@ -105,6 +106,8 @@ class ChangeTools(Tools):
         edits = RunEdits()
         said = [f"run {run}, revision {view.revision}:"]
         said += [await self._plan(edits, change, view, jobs) for change in changes]
+        if (steps := await count_steps(self.client._cluster, view.id, edits.edits)).repeated_steps:
+            said.append(f"warning: {steps.warning(option='plan_repair with keep_steps')}")
         said.append("No changes have been applied yet.")
         name = self._plans.keep(Plan(run, view.revision, edits, cancels))
         return "\n".join(said) + f" To apply them: apply_change(plan={name!r})"
@@ -124,6 +127,8 @@ class ChangeTools(Tools):
         items: list[str] | None = None,
         latest: bool = False,
         keep_completed: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         reason: str = "",
     ) -> str:
         """Preview a repair of one run or many. Show it to your user, then call apply_change.
@@ -132,7 +137,8 @@ class ChangeTools(Tools):
         (FIRST..LAST), since (such as 2d) and labels (KEY=VALUE). The action applies to their failed
         jobs, or to jobs and items; succeed marks them as succeeded. latest reruns with the saved
         pipeline's latest version, and also reruns completed jobs whose code has changed unless you
-        set keep_completed. That also keeps the completed calls of a failed task.
+        set keep_completed. That also keeps the completed calls of a failed task. keep_steps keeps its
+        recorded steps, and gives suspended tasks the latest version; old_code takes them back.
         """
         if runs == []:  # A list that came out empty must not widen the selection.
             return "no matching runs; nothing to repair"
@@ -150,6 +156,8 @@ class ChangeTools(Tools):
             items=tuple(items or ()),
             latest=latest,
             keep_completed=keep_completed,
+            keep_steps=keep_steps,
+            old_code=old_code,
         )
         view = await self.client._plan_repair(repair)
         if self.service.limits.budget is not None and any(one.new_run for one in view.runs):

@@ -124,12 +124,13 @@ class ControlTools(Tools):
     pick = Pick.ACTIVE
 
     @tool
-    async def cancel_run(self, run: str) -> str:
-        """Cancel a run and kill its running jobs. Ask your user first."""
+    async def cancel_run(self, run: str, *, clean_up: bool = False) -> str:
+        """Cancel a run and kill its running jobs. Ask your user first. clean_up wakes its suspended
+        tasks to run their compensations."""
         view = await self.client.get_run(run)
         if view.over:
             return f"run {view.id} has already finished ({view.state})"
-        await self.client.cancel(view.id)
+        await self.client.cancel(view.id, clean_up=clean_up)
         return f"run {view.id} {view.name!r} is cancelled"
 
     @tool

@@ -148,7 +148,9 @@ class CodeApi(RunsApi):
             changed += [source.name] if local != source.text else []
         return changed
 
-    async def _use_code(self, run: object, path: str | os.PathLike[str]) -> UseCode:
+    async def _use_code(
+        self, run: object, path: str | os.PathLike[str], *, moves_tasks: bool = False
+    ) -> UseCode:
         """Upload the folder or file, and return the edit that makes it the run's code."""
         await self._need_version(Since.NEW_CODE, what="a rerun with new code")
         code, place = await self._code(run, with_jobs=True), Path(path)
@@ -164,10 +166,15 @@ class CodeApi(RunsApi):
             warn("old_code", f"the code in {place} is what the run already has", once=False)
         for job, where in code.unaffected.items():
             warn("old_code", f"job '{job}' does not get the new code: {where}", once=False)
-        if code.in_progress:
+        staying = [
+            job
+            for job in code.in_progress
+            if not moves_tasks or (await self.get_job(job, run)).live
+        ]
+        if staying:
             warn(
                 "old_code",
-                f"jobs in progress keep their code: {', '.join(code.in_progress)}",
+                f"jobs in progress keep their code: {', '.join(staying)}",
                 once=False,
             )
         return edit

@@ -20,22 +20,27 @@ from titan.api.mutations import (
     GraphView,
     ListDead,
     ListRevisions,
+    Rerun,
     RevisionView,
     Undo,
     VertexView,
 )
 from titan.api.operations import rerun_edit
+from titan.api.repairs import Repaired, RepairRun
 from titan.api.states import JobState
+from titan.api.steps import StepCounts
 from titan.common.user_log import warn, warn_caller
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, strip_v1_prefix
 from titan.limits import LIST_PAGE_MAX
-from titan.sdk.caller import several
+from titan.sdk.caller import owner, several
 from titan.sdk.code import CodeApi
 from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.repairs import RepairsApi
+from titan.sdk.repeated_steps import announce, count_steps
 from titan.spec.model import JobSpec
+from titan.spec.version_gates import Since
 
 _REPLAYED_AT_ONCE: Final = 1000  # so many names fit into one entry of the log
 
@@ -69,6 +74,7 @@ class MutationsApi(CodeApi):
         listed = [await self._with_exact_name(run, one) for one in listed]
         if isinstance(edits, RunEdits) and edits.jobs:
             listed.insert(0, Add(jobs=await self._prepare(run, edits.jobs)))
+        announce(await count_steps(self._cluster, str(run), listed))
         revision: int = await self._cluster.operations.edit(
             str(run), listed, if_revision=if_revision, reason=note
         )
@@ -237,6 +243,8 @@ class MutationsApi(CodeApi):
         from_: str = "",
         code: str | os.PathLike[str] | None = None,
         latest: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         reason: str = "",
     ) -> list[str]:
         """Reruns a run's failed jobs and the jobs that ended because of them. Returns their IDs.
@@ -249,15 +257,26 @@ class MutationsApi(CodeApi):
 
         `latest` uses the saved pipeline's latest version, as `runs.repair` does. If the run cannot
         take that version, a warning names the new run that replaces it.
+
+        With `keep_steps`, unfinished tasks keep their steps despite new code or secrets, and suspended
+        ones take the new code too. A task whose code does not replay fails before its first new step,
+        and `old_code` takes it back.
         """
-        if latest and code is not None:
-            raise UserError("latest and code are mutually exclusive")
+        if latest + (code is not None) + old_code > 1:
+            raise UserError("latest, code and old_code are mutually exclusive")
+        if (keep_steps or old_code) and not latest:
+            kept = await self._rerun_with_steps(
+                run, from_=from_, code=code, old_code=old_code, reason=reason
+            )
+            return [*kept.jobs, *kept.following]
         before = await self.list_jobs(run)
         if not latest:
             await self.rerun(run, from_=from_, code=code, reason=reason)
             return started_again(before, await self.list_jobs(run))
         repairs = cast("RepairsApi", self)  # every client has both parts
-        found = await repairs._repair(str(run), jobs=from_ or (), latest=True, reason=reason)
+        found = await repairs._repair(
+            str(run), jobs=from_ or (), latest=True, keep_steps=keep_steps, reason=reason
+        )
         for one in found.refused:
             raise Conflict(f"run {run}: {one.why}", reason=one.refused)
         for one in found.runs:
@@ -266,7 +285,32 @@ class MutationsApi(CodeApi):
                     "replaced_run", f"run {one.new_run} replaces {run}: {one.why}", stacklevel=3
                 )
                 return [job.id for job in await self.list_jobs(one.new_run)]
+            if keep_steps:
+                return [*one.jobs, *one.following]
         return started_again(before, await self.list_jobs(run))
+
+    async def _rerun_with_steps(
+        self,
+        run: object,
+        *,
+        from_: str,
+        code: str | os.PathLike[str] | None,
+        old_code: bool,
+        reason: str,
+    ) -> Repaired:
+        await self._need_version(Since.INHERITANCE, what="keeping steps")
+        counts = await count_steps(self._cluster, str(run), [rerun_edit(from_ or None)])
+        announce(StepCounts(counts.repeated_steps - counts.keepable_steps))
+        command = RepairRun(
+            run=RunId(str(run)),
+            jobs=(JobId(from_),) if from_ else (),
+            code=None if code is None else await self._use_code(run, code, moves_tasks=True),
+            keep_steps=True,
+            old_code=old_code,
+            by=owner(),
+            note=reason,
+        )
+        return Repaired(*await self._write(command))
 
     async def _rerun_job(
         self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
@@ -382,11 +426,24 @@ class MutationsApi(CodeApi):
         for passed, why in {one.run: one.left_out for one in letters if one.left_out}.items():
             warn("not_replayed", f"run {passed}: left out, {why}", once=False)
         letters = [one for one in letters if not one.left_out]
-        if dry_run:
-            return len(letters)
         by_run: dict[RunId, list[JobId]] = {}
         for letter in reversed(letters):
             by_run.setdefault(letter.run, []).append(letter.job)
+        counts = [
+            await count_steps(
+                self._cluster,
+                name,
+                [
+                    Rerun(job=job, only_if=JobState.DEAD.value)
+                    for job in jobs[start : start + _REPLAYED_AT_ONCE]
+                ],
+            )
+            for name, jobs in by_run.items()
+            for start in range(0, len(jobs), _REPLAYED_AT_ONCE)
+        ]
+        announce(*counts, command="repair")
+        if dry_run:
+            return len(letters)
         replayed = 0
         for run_id, jobs in by_run.items():
             for start in range(0, len(jobs), _REPLAYED_AT_ONCE):

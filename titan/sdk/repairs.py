@@ -10,6 +10,7 @@ from titan.errors import UserError
 from titan.ids import RunId
 from titan.sdk.caller import dates_of, owner, several
 from titan.sdk.names import Pick
+from titan.sdk.repeated_steps import announce
 from titan.sdk.views import ViewsApi, label_filters
 from titan.spec.dates import Day
 from titan.spec.model import Scalar
@@ -35,6 +36,8 @@ class RepairsApi(ViewsApi):
         items: Iterable[str] = (),
         latest: bool = False,
         keep_completed: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         dry_run: bool = False,
         reason: str = "",
         before_change: Callable[[RepairView], None] | None = None,
@@ -48,6 +51,10 @@ class RepairsApi(ViewsApi):
         `latest` reruns with the saved pipeline's latest version. That includes the completed jobs whose
         definition or code has changed; `keep_completed` keeps those whose definition has not.
         A failed task makes all of its calls again, unless `keep_completed` is set.
+
+        `keep_steps` does the same, and keeps the steps of unfinished tasks despite new code or secrets.
+        Suspended tasks take the new code too. A task whose code does not replay fails before its first
+        new step, and `old_code` takes it back.
 
         The result's `runs` says what happened to each run, or would with `dry_run`. A run that cannot
         be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
@@ -79,6 +86,8 @@ class RepairsApi(ViewsApi):
             items=several(items),
             latest=latest,
             keep_completed=keep_completed,
+            keep_steps=keep_steps,
+            old_code=old_code,
         )
         plan = await self._plan_repair(repair)
         if before_change is not None and not dry_run:
@@ -87,7 +96,10 @@ class RepairsApi(ViewsApi):
 
     async def _plan_repair(self, repair: Repair) -> RepairView:
         await self._need_version(Since.MARKS, what="a repair")
+        if repair.keep_steps or repair.old_code:
+            await self._need_version(Since.INHERITANCE, what="keeping steps")
         return await self._read(PlanRepair(repair=repair), RepairView)
 
     async def _carry_out(self, repair: Repair, plan: RepairView, *, reason: str) -> RepairView:
+        announce(*(one.steps for one in plan.runs), command="repair")
         return await carry_out(repair, plan, self._write, by=owner(), note=reason)

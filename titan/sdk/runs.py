@@ -45,6 +45,7 @@ from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import Packed, Project, pack
 from titan.sdk.logs import LogsApi
 from titan.sdk.payloads import blob_of, plain_value
+from titan.sdk.repeated_steps import announce, count_steps
 from titan.sdk.results import Results
 from titan.sdk.sending import start_run
 from titan.sdk.signals import SignalsApi
@@ -449,32 +450,44 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
     # --- changing -------------------------------------------------------------------------------
 
-    async def cancel(self, target: object, run: object | None = None, *, reason: str = "") -> None:
-        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
+    async def cancel(
+        self, target: object, run: object | None = None, *, reason: str = "", clean_up: bool = False
+    ) -> None:
+        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
+        """
         text = str(target)
         if is_run_id(text):
-            await self._cluster.operations.cancel(text, reason=reason)
+            await self._cluster.operations.cancel(text, reason=reason, clean_up=clean_up)
             return
         found = await self.get_job(text, run)
-        await self._cluster.operations.cancel(found.run, found.id, reason=reason)
+        await self._cluster.operations.cancel(found.run, found.id, reason=reason, clean_up=clean_up)
 
     async def _cancel_job(
-        self, job_id: object, run: object | None = None, *, reason: str = ""
+        self, job_id: object, run: object | None = None, *, reason: str = "", clean_up: bool = False
     ) -> None:
-        """Cancels a job and its descendants. Raises `NotFound`."""
+        """Cancels a job and its descendants. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
+        """
         if is_run_id(str(job_id)):
             raise UserError(
                 "missing job argument", hint="to cancel a whole run: client.runs.cancel"
             )
-        await self.cancel(job_id, run, reason=reason)
+        await self.cancel(job_id, run, reason=reason, clean_up=clean_up)
 
-    async def _cancel_run(self, run: object, *, reason: str = "") -> None:
-        """Cancels a run. Raises `NotFound`."""
-        await self._cluster.operations.cancel(str(run), reason=reason)
+    async def _cancel_run(self, run: object, *, reason: str = "", clean_up: bool = False) -> None:
+        """Cancels a run. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
+        """
+        await self._cluster.operations.cancel(str(run), reason=reason, clean_up=clean_up)
 
     async def retry(self, job_id: str, run: object | None = None, *, reason: str = "") -> None:
         """Reruns a finished job and the descendants that ended because of it."""
         found = await self.get_job(job_id, run)
+        announce(await count_steps(self._cluster, found.run, retry=found.id))
         await self._cluster.operations.retry(found.run, found.id, reason=reason)
 
 

@@ -1307,9 +1307,14 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().get_output(job_id, run))
 
-    def cancel(self, target: object, run: object | None = None, *, reason: str = "") -> None:
-        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`."""
-        self._call(self._there().cancel(target, run, reason=reason))
+    def cancel(
+        self, target: object, run: object | None = None, *, reason: str = "", clean_up: bool = False
+    ) -> None:
+        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
+        """
+        self._call(self._there().cancel(target, run, reason=reason, clean_up=clean_up))
 
     def retry(self, job_id: str, run: object | None = None, *, reason: str = "") -> None:
         """Reruns a finished job and the descendants that ended because of it."""

@@ -19,6 +19,15 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 _EXIT_REFUSED: Final = 2
+keep_steps_option = click.option(
+    "--keep-steps",
+    is_flag=True,
+    help="Keep recorded steps and completed work despite new code or secrets. Suspended tasks take "
+    "the new code too.",
+)
+old_code_option = click.option(
+    "--old-code", is_flag=True, help="Take tasks back to the code that recorded their steps."
+)
 
 
 @click.command()
@@ -43,8 +52,10 @@ _EXIT_REFUSED: Final = 2
               help="This item of a fan-out; may be repeated.")  # fmt: skip
 @click.option("--latest", is_flag=True, help="Rerun with the saved pipeline's latest version.")
 @click.option("--keep-completed", is_flag=True,
-              help="Keep the completed calls of tasks, and with --latest all completed jobs "
+              help="Keep the calls and steps of tasks, and with --latest all completed jobs "
                    "whose definition is unchanged.")  # fmt: skip
+@keep_steps_option
+@old_code_option
 @click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
 @click.option("--wait", is_flag=True,
               help="Wait for the runs, and exit with 1 unless all of them complete.")  # fmt: skip

@@ -12,7 +12,7 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.confirmation import yes_option
-from titan.cli.control.repair import confirm_old_events, report
+from titan.cli.control.repair import confirm_old_events, keep_steps_option, old_code_option, report
 from titan.cli.display.pauses import say_if_paused
 from titan.cli.options import client_options, reason_option
 from titan.cli.submit.local_files import note
@@ -40,6 +40,8 @@ _NAMES_SHOWN: Final = 3
 @click.option(
     "--latest", is_flag=True, help="Use the saved pipeline's latest version; see `titan repair`."
 )
+@keep_steps_option
+@old_code_option
 @click.option(
     "-f", "--follow", is_flag=True, help="Show progress, and exit with 1 unless the run completes."
 )
@@ -54,6 +56,8 @@ def rerun(
     job: str,
     code: Path | None,
     latest: bool,
+    keep_steps: bool,
+    old_code: bool,
     follow: bool,
     out: tuple[str, ...],
     yes: bool,
@@ -65,16 +69,20 @@ def rerun(
     failed, reruns the cancelled jobs.
 
     They use the code that the run has, unless you pass --code or --latest. With --code, completed
-    jobs keep their results. Checkpoints and recorded steps from other code are discarded.
+    jobs keep their results. Checkpoints and recorded steps from other code are discarded, unless
+    you pass --keep-steps.
 
     \b
     Examples:
       titan rerun RUN --follow
       titan rerun RUN --code .
+      titan rerun RUN --code . --keep-steps
       titan rerun RUN --from transform
     """
     if latest and code is not None:
         raise UserError("--latest and --code are mutually exclusive")
+    if old_code and (latest or code is not None):
+        raise UserError("--old-code cannot be combined with --latest or --code")
     try:
         patterns = [*map(clean, out)]
     except ValueError as error:
@@ -103,13 +111,22 @@ def rerun(
         else:
             confirm_old_events(plan.runs, yes=yes)
         if latest:
-            found = await client._repair(run, jobs=job, latest=True, reason=reason)
+            found = await client._repair(
+                run, jobs=job, latest=True, keep_steps=keep_steps, reason=reason
+            )
             return await report(client, found, wait=follow, is_latest=True)
         before = [] if follow and code is None else await client.list_jobs(run)
-        revision = await client.rerun(run, from_=job, code=code, reason=reason)
-        if code is None:
+        names: list[str] = []
+        if keep_steps or old_code:
+            kept = await client._rerun_with_steps(
+                run, from_=job, code=code, old_code=old_code, reason=reason
+            )
+            revision, names = kept.revision, [*kept.jobs, *kept.following]
+        else:
+            revision = await client.rerun(run, from_=job, code=code, reason=reason)
+        if code is None and not old_code:
             await _note_local_changes(client, run, job)
-        elif not job:
+        elif not (job or old_code):
             _note_kept(before)
         await _hint_at_others(client, run, has_new_code=code is not None)
         await say_if_paused(client, run)
@@ -119,7 +136,7 @@ def rerun(
             return await follow_to_the_end(
                 client, RunId(run), as_json=output.wants_json(), outlives_us=True
             )
-        names = started_again(before, await client.list_jobs(run))
+        names = names or started_again(before, await client.list_jobs(run))
         words = f"rerunning {output.some(names)}" if names else "rerun requested"
         output.report(f"run {run}: {words}", run=run, revision=revision, jobs=names)
         return 0

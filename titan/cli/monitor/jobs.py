@@ -388,9 +388,10 @@ def _show_decisions(view: JobView) -> None:
 @click.command()
 @click.argument("what", nargs=-1, metavar="[RUN] [JOB]", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run, or the job's run.")
+@click.option("--clean-up", is_flag=True, help="Wake suspended tasks to run their compensations.")
 @reason_option()
 @client_options(json=True)
-def cancel(*, what: tuple[str, ...], in_run: str, reason: str) -> None:
+def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -> None:
     """Cancel a run, or a job and its descendants.
 
     Also cancels jobs that the job added. Running processes are killed with their children.
@@ -416,7 +417,7 @@ def cancel(*, what: tuple[str, ...], in_run: str, reason: str) -> None:
             run = await client.get_run(target.run)
             ended = run.state if run.over else ""
         if not ended:
-            await client.cancel(found.job or found.run, found.run, reason=reason)
+            await client.cancel(found.job or found.run, found.run, reason=reason, clean_up=clean_up)
         return found, ended
 
     found, ended = ask.run(about(target, work))

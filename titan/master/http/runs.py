@@ -92,10 +92,19 @@ async def get_run(api: Api, call: Call) -> RunView:
     return view
 
 
+class Cancellation(ChangeReason, frozen=True):
+    """`reason` is for the audit log. `clean_up` wakes suspended tasks to run their compensations."""
+
+    clean_up: bool = False
+
+
 async def cancel_run(api: Api, call: Call) -> Changed:
     """Every job that has not ended."""
     operations = api.operations(key=call.idempotency_key)
-    return Changed((await operations.cancel(call.path["run"], reason=call.body.reason)).index)
+    done = await operations.cancel(
+        call.path["run"], reason=call.body.reason, clean_up=call.body.clean_up
+    )
+    return Changed(done.index)
 
 
 async def list_jobs(api: Api, call: Call) -> JobsPage:
@@ -144,7 +153,9 @@ async def list_steps(api: Api, call: Call) -> Page[StepView]:
 async def cancel_job(api: Api, call: Call) -> Changed:
     """The job and its descendants."""
     run, job = api.job_named(call.path)
-    done = await api.operations(key=call.idempotency_key).cancel(run, job, reason=call.body.reason)
+    done = await api.operations(key=call.idempotency_key).cancel(
+        run, job, reason=call.body.reason, clean_up=call.body.clean_up
+    )
     return Changed(done.index)
 
 
@@ -162,14 +173,14 @@ ENDPOINTS: Final = (
              RunsQuery),
     Endpoint("GET", _RUN, Can.VIEW, get_run, "Get a run", RunView, ReadQuery),
     Endpoint("POST", f"{_RUN}/cancel", Can.CHANGE_RUNS, cancel_run, "Cancel a run", Changed,
-             body=ChangeReason),
+             body=Cancellation),
     Endpoint("GET", f"{_RUN}/jobs", Can.VIEW, list_jobs, "List a run's jobs", JobsPage, JobsQuery),
     Endpoint("GET", _JOB, Can.VIEW, get_job, "Get a job", JobView, ReadQuery),
     Endpoint("GET", f"{_JOB}/spec", Can.VIEW, get_spec, "Get a job's definition", JobSpec, ReadQuery),
     Endpoint("GET", f"{_JOB}/steps", Can.VIEW, list_steps, "List a job's steps", Page[StepView],
              StepsQuery),
     Endpoint("POST", f"{_JOB}/cancel", Can.CHANGE_RUNS, cancel_job,
-             "Cancel a job and its descendants", Changed, body=ChangeReason),
+             "Cancel a job and its descendants", Changed, body=Cancellation),
     Endpoint("POST", f"{_JOB}/retry", Can.CHANGE_RUNS, retry_job, "Retry a finished job",
              Changed, body=ChangeReason),
     Endpoint("GET", "/api/v1/jobs/{job}", Can.VIEW, get_job, "Get a job from the newest run that has it",

@@ -305,10 +305,13 @@ class AsyncRuns:
         run = await self._client._run_named(run, Pick.NEWEST)
         return await self._client.why_run(run=run)
 
-    async def cancel(self, run: object, *, reason: str = "") -> None:
-        """Cancels a run. Raises `NotFound`."""
+    async def cancel(self, run: object, *, reason: str = "", clean_up: bool = False) -> None:
+        """Cancels a run. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
+        """
         run = await self._client._run_named(run, Pick.ACTIVE)
-        await self._client._cancel_run(run=run, reason=reason)
+        await self._client._cancel_run(run=run, reason=reason, clean_up=clean_up)
 
     async def pause(
         self, run: object | None = None, *, pipeline: str = "", all: bool = False, reason: str = ""
@@ -350,6 +353,8 @@ class AsyncRuns:
         from_: str = "",
         code: str | os.PathLike[str] | None = None,
         latest: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         reason: str = "",
     ) -> builtins.list[str]:
         """Reruns a run's failed jobs and the jobs that ended because of them. Returns their IDs.
@@ -362,10 +367,20 @@ class AsyncRuns:
 
         `latest` uses the saved pipeline's latest version, as `runs.repair` does. If the run cannot
         take that version, a warning names the new run that replaces it.
+
+        With `keep_steps`, unfinished tasks keep their steps despite new code or secrets, and suspended
+        ones take the new code too. A task whose code does not replay fails before its first new step,
+        and `old_code` takes it back.
         """
         run = await self._client._run_named(run, Pick.ONLY)
         return await self._client._rerun_jobs(
-            run=run, from_=from_, code=code, latest=latest, reason=reason
+            run=run,
+            from_=from_,
+            code=code,
+            latest=latest,
+            keep_steps=keep_steps,
+            old_code=old_code,
+            reason=reason,
         )
 
     async def repair(
@@ -384,6 +399,8 @@ class AsyncRuns:
         items: Iterable[str] = (),
         latest: bool = False,
         keep_completed: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         dry_run: bool = False,
         reason: str = "",
         before_change: Callable[[RepairView], None] | None = None,
@@ -397,6 +414,10 @@ class AsyncRuns:
         `latest` reruns with the saved pipeline's latest version. That includes the completed jobs whose
         definition or code has changed; `keep_completed` keeps those whose definition has not.
         A failed task makes all of its calls again, unless `keep_completed` is set.
+
+        `keep_steps` does the same, and keeps the steps of unfinished tasks despite new code or secrets.
+        Suspended tasks take the new code too. A task whose code does not replay fails before its first
+        new step, and `old_code` takes it back.
 
         The result's `runs` says what happened to each run, or would with `dry_run`. A run that cannot
         be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
@@ -420,6 +441,8 @@ class AsyncRuns:
             items=items,
             latest=latest,
             keep_completed=keep_completed,
+            keep_steps=keep_steps,
+            old_code=old_code,
             dry_run=dry_run,
             reason=reason,
             before_change=before_change,
@@ -758,15 +781,23 @@ class AsyncJobs:
         return await self._client.why(job=job, run_id=run)
 
     async def cancel(
-        self, target: Any = None, job: Any = None, *, run: Any = None, reason: str = ""
+        self,
+        target: Any = None,
+        job: Any = None,
+        *,
+        run: Any = None,
+        reason: str = "",
+        clean_up: bool = False,
     ) -> None:
         """Cancels a job and its descendants. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
 
         `target` is the run if a job follows, and otherwise the job.
         """
         job, run = job_and_run(target, job, run)
         run = await self._client._run_named(run, Pick.ACTIVE)
-        await self._client._cancel_job(job_id=job, run=run, reason=reason)
+        await self._client._cancel_job(job_id=job, run=run, reason=reason, clean_up=clean_up)
 
     async def retry(
         self, target: Any = None, job: Any = None, *, run: Any = None, reason: str = ""

@@ -314,10 +314,15 @@ class Runs:
         run = self._client._call(self._client._there()._run_named(run, Pick.NEWEST))
         return TitanClient.why_run(self._client, run=run)
 
-    def cancel(self, run: object, *, reason: str = "") -> None:
-        """Cancels a run. Raises `NotFound`."""
+    def cancel(self, run: object, *, reason: str = "", clean_up: bool = False) -> None:
+        """Cancels a run. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
+        """
         run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
-        self._client._call(self._client._there()._cancel_run(run=run, reason=reason))
+        self._client._call(
+            self._client._there()._cancel_run(run=run, reason=reason, clean_up=clean_up)
+        )
 
     def pause(
         self, run: object | None = None, *, pipeline: str = "", all: bool = False, reason: str = ""
@@ -363,6 +368,8 @@ class Runs:
         from_: str = "",
         code: str | os.PathLike[str] | None = None,
         latest: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         reason: str = "",
     ) -> builtins.list[str]:
         """Reruns a run's failed jobs and the jobs that ended because of them. Returns their IDs.
@@ -375,11 +382,21 @@ class Runs:
 
         `latest` uses the saved pipeline's latest version, as `runs.repair` does. If the run cannot
         take that version, a warning names the new run that replaces it.
+
+        With `keep_steps`, unfinished tasks keep their steps despite new code or secrets, and suspended
+        ones take the new code too. A task whose code does not replay fails before its first new step,
+        and `old_code` takes it back.
         """
         run = self._client._call(self._client._there()._run_named(run, Pick.ONLY))
         return self._client._call(
             self._client._there()._rerun_jobs(
-                run=run, from_=from_, code=code, latest=latest, reason=reason
+                run=run,
+                from_=from_,
+                code=code,
+                latest=latest,
+                keep_steps=keep_steps,
+                old_code=old_code,
+                reason=reason,
             )
         )
 
@@ -399,6 +416,8 @@ class Runs:
         items: Iterable[str] = (),
         latest: bool = False,
         keep_completed: bool = False,
+        keep_steps: bool = False,
+        old_code: bool = False,
         dry_run: bool = False,
         reason: str = "",
         before_change: Callable[[RepairView], None] | None = None,
@@ -412,6 +431,10 @@ class Runs:
         `latest` reruns with the saved pipeline's latest version. That includes the completed jobs whose
         definition or code has changed; `keep_completed` keeps those whose definition has not.
         A failed task makes all of its calls again, unless `keep_completed` is set.
+
+        `keep_steps` does the same, and keeps the steps of unfinished tasks despite new code or secrets.
+        Suspended tasks take the new code too. A task whose code does not replay fails before its first
+        new step, and `old_code` takes it back.
 
         The result's `runs` says what happened to each run, or would with `dry_run`. A run that cannot
         be repaired raises nothing: it is left unchanged and listed in `refused`. Filters pass over
@@ -436,6 +459,8 @@ class Runs:
                 items=items,
                 latest=latest,
                 keep_completed=keep_completed,
+                keep_steps=keep_steps,
+                old_code=old_code,
                 dry_run=dry_run,
                 reason=reason,
                 before_change=before_change,
@@ -784,15 +809,25 @@ class Jobs:
         return TitanClient.why(self._client, job=job, run_id=run)
 
     def cancel(
-        self, target: Any = None, job: Any = None, *, run: Any = None, reason: str = ""
+        self,
+        target: Any = None,
+        job: Any = None,
+        *,
+        run: Any = None,
+        reason: str = "",
+        clean_up: bool = False,
     ) -> None:
         """Cancels a job and its descendants. Raises `NotFound`.
+
+        `clean_up` wakes suspended tasks once more, so that their compensations run.
 
         `target` is the run if a job follows, and otherwise the job.
         """
         job, run = job_and_run(target, job, run)
         run = self._client._call(self._client._there()._run_named(run, Pick.ACTIVE))
-        self._client._call(self._client._there()._cancel_job(job_id=job, run=run, reason=reason))
+        self._client._call(
+            self._client._there()._cancel_job(job_id=job, run=run, reason=reason, clean_up=clean_up)
+        )
 
     def retry(
         self, target: Any = None, job: Any = None, *, run: Any = None, reason: str = ""

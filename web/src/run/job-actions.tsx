@@ -7,7 +7,8 @@ import { useLive } from "../state/live";
 import type { Act } from "../ui/act";
 import { Confirm } from "../ui/confirm";
 import { isOver } from "../ui/states";
-import { RepairButton } from "./repair";
+import { RepairButton, RepairDialog } from "./repair";
+import { RepeatedSteps, useStepCount } from "./repeated-steps";
 
 interface Props {
   readonly job: JobView;
@@ -18,7 +19,9 @@ interface Props {
 
 export function JobActions({ job, isOutdated, act, onAgain }: Props) {
   const { client } = useLive();
-  const [asked, setAsked] = useState<"" | "cancel" | "alone" | "from here">("");
+  const [asked, setAsked] = useState<"" | "cancel" | "alone" | "from here" | "repair">("");
+  const countSteps = useStepCount();
+  const selection = { runs: [job.run], jobs: [job.id] };
   const post = (path: string, body?: unknown) => client.change("POST", `/api/v1/runs/${encodeURIComponent(job.run)}/${path}`, body);
   const own = `jobs/${encodeURIComponent(job.id)}`;
   if (!isOver(job.state)) {
@@ -37,8 +40,9 @@ export function JobActions({ job, isOutdated, act, onAgain }: Props) {
   }
   const alone = () => post(`${own}/retry`).then(onAgain);
   const fromHere = () => post("changes", { edits: [{ edit: "rerun", job: job.id }], by: name() }).then(onAgain);
+  const unlessStepsRepeat = async () => ((await countSteps(selection)) > 0 ? setAsked("repair") : fromHere());
   const repair = (
-    <RepairButton selection={{ runs: [job.run], jobs: [job.id] }} onDone={onAgain}>
+    <RepairButton selection={selection} onDone={onAgain}>
       Rerun from here…
     </RepairButton>
   );
@@ -48,11 +52,12 @@ export function JobActions({ job, isOutdated, act, onAgain }: Props) {
         {isOutdated ? (
           repair
         ) : (
-          <button type="button" disabled={act.isBusy} onClick={() => void act.run(fromHere)} title="Rerun this job and all downstream jobs">
+          <button type="button" disabled={act.isBusy} onClick={() => void act.run(unlessStepsRepeat)} title="Rerun this job and all downstream jobs">
             Rerun from here
           </button>
         )}
-        <RepairButton isOffered={job.state !== "SKIPPED"} action="skip" selection={{ runs: [job.run], jobs: [job.id] }}>
+        {asked === "repair" && <RepairDialog selection={selection} onDone={onAgain} onClose={() => setAsked("")} />}
+        <RepairButton isOffered={job.state !== "SKIPPED"} action="skip" selection={selection}>
           Skip or mark…
         </RepairButton>
       </>
@@ -73,6 +78,7 @@ export function JobActions({ job, isOutdated, act, onAgain }: Props) {
       {(asked === "alone" || asked === "from here") && (
         <Confirm title={`Rerun ${job.id}?`} verb="Rerun" act={asked === "alone" ? alone : fromHere} onClose={() => setAsked("")}>
           Its output and artifacts are replaced. {asked === "alone" ? "Completed downstream jobs keep their results." : "So are those of all downstream jobs."}
+          <RepeatedSteps selection={selection}>{(steps) => `${asked === "alone" ? "Up to " : ""}${steps} will run again.`}</RepeatedSteps>
         </Confirm>
       )}
     </>

@@ -55,7 +55,7 @@ export function RepairButton({ children, thing, isPrimary = false, isOffered = t
   );
 }
 
-function RepairDialog({ selection: chosen, action: first = "rerun", onClose, onDone }: Props & { readonly onClose: () => void }) {
+export function RepairDialog({ selection: chosen, action: first = "rerun", onClose, onDone }: Props & { readonly onClose: () => void }) {
   const { client } = useLive();
   const [location, go] = useLocation();
   const act = useAct();
@@ -64,11 +64,12 @@ function RepairDialog({ selection: chosen, action: first = "rerun", onClose, onD
   const [wantsLatest, setLatest] = useState<boolean | null>(null); // null: the latest if there is a newer one
   const [newest, setNewest] = useState(0);
   const [keeps, setKeeps] = useState(false);
+  const [keepsSteps, setKeepsSteps] = useState(false);
   const [reason, setReason] = useState("");
   const [found, setFound] = useState<{ readonly asked: string; readonly view: RepairView; readonly key: string } | null>(null);
   const [problem, setProblem] = useState("");
   const latest = action === "rerun" && (wantsLatest ?? newest > 0);
-  const request = { ...selection, action, latest, keep_completed: action === "rerun" && keeps };
+  const request = { ...selection, action, latest, keep_completed: action === "rerun" && keeps, ...(action === "rerun" && keepsSteps ? { keep_steps: true } : {}) };
   const asked = JSON.stringify(request);
   useEffect(() => {
     let isHere = true;
@@ -121,6 +122,11 @@ function RepairDialog({ selection: chosen, action: first = "rerun", onClose, onD
             {action === "rerun" && (latest || keeps || found?.view.runs.some((run) => run.repeated_calls)) && (
               <label className="check">
                 <input type="checkbox" checked={keeps} onChange={(event) => setKeeps(event.target.checked)} /> {latest ? "Keep completed jobs whose definition is unchanged, even if their code has changed" : "Keep the completed calls of tasks"}
+              </label>
+            )}
+            {action === "rerun" && (keepsSteps || found?.view.runs.some((run) => run.keepable_steps) || found?.view.refused.some((run) => run.refused === "not_over")) && (
+              <label className="check">
+                <input type="checkbox" checked={keepsSteps} onChange={(event) => setKeepsSteps(event.target.checked)} /> Keep recorded steps
               </label>
             )}
             <label>
@@ -180,14 +186,16 @@ function Preview({ view }: { readonly view: RepairView }) {
 
 function effect(run: RunRepair, action: Action): string {
   const newer = run.newer_success ? ` Warning: run ${run.newer_success} has succeeded for a newer event, and this may overwrite it.` : "";
-  if (run.new_run) return `A new run of version ${run.version} replaces it, because ${run.why}.${newer}`;
+  const repeats = run.repeated_steps ? ` Warning: ${countOf(run.repeated_steps, "recorded step")} will run again.` : "";
+  if (run.new_run) return `A new run of version ${run.version} replaces it, because ${run.why}.${repeats}${newer}`;
   const parts = [`${VERBS[action]}: ${some(run.jobs, run.job_count)}`];
   if (run.following_count) parts.push(`Then run: ${some(run.following, run.following_count)}`);
   if (run.version && action === "rerun") parts.push(run.version === run.version_before ? `Version ${run.version}` : `Version ${run.version_before} → ${run.version}`);
   if (run.repeated_calls) parts.push(`Repeat completed calls: ${run.repeated_calls}`);
   if (run.kept_count) parts.push(`Keep older results: ${some(run.kept, run.kept_count)}`);
+  if (run.kept_steps) parts.push(`Keep recorded steps: ${run.kept_steps}`);
   if (run.kept_calls) parts.push("Warning: a task's own code runs again. If that deletes what its kept calls wrote, they will not write it again");
-  return `${parts.join(". ")}.${newer}`;
+  return `${parts.join(". ")}.${repeats}${newer}`;
 }
 
 function some(names: readonly string[] = [], count = 0): string {
