@@ -190,7 +190,7 @@ CLIENT = {
     "run_schedule": "name, *, date=None",
     "backfill_schedule": "name, start, end",
     "delete_schedule": "name",
-    "cancel": "target, run=None, *, reason=''",
+    "cancel": "target, run=None, *, reason='', clean_up=False",
     "retry": "job_id, run=None, *, reason=''",
     "list_services": "name='', run=None, *, unconfirmed=False",
     "get_service": "name",
