@@ -125,11 +125,14 @@ class GraphCall:
             return
         known = messages_in(self._given)
         if head := self._start["head"]:
-            known += self._messages_at({"thread_id": self._thread, "checkpoint_id": head})
-        add_new(self._messages_at({"thread_id": self._thread}), known=known)
+            known += self._messages_at(head)
+        add_new(self._messages_at(None), known=known)
 
-    def _messages_at(self, place: dict[str, str]) -> list[BaseMessage]:
-        return messages_in(self._graph.get_state({"configurable": place}).values)
+    def _messages_at(self, checkpoint: str | None) -> list[BaseMessage]:
+        found = self._saver._channel(
+            "messages", thread=self._thread, namespace=self._namespace, id_=checkpoint
+        )
+        return messages_in({"messages": found})
 
     def finish(self) -> None:
         """Delete what only a retry needed. Nobody can continue a thread that the caller did not name."""

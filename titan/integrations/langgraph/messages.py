@@ -14,7 +14,9 @@ from titan.sdk import current
 
 def messages_in(state: Any) -> list[BaseMessage]:
     """Return the chat messages of a state or an input."""
-    found = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", None)
+    found: Any = (
+        state.get("messages") if isinstance(state, dict) else getattr(state, "messages", None)
+    )
     try:
         return convert_to_messages(found if isinstance(found, list) else [found])
     except Exception:  # A graph may keep anything under this name.

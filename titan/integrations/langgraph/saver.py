@@ -384,6 +384,15 @@ class TitanSaver(_ByEdition, BaseCheckpointSaver[int]):
     def _take_links(self, id_: str) -> _Links:
         return None
 
+    def _channel(self, name: str, *, thread: str, namespace: str, id_: str | None) -> Any:
+        """Return one value of a checkpoint, by default the newest, without loading the others."""
+        prefix = self._key(thread, "c", namespace, *([_inverted(id_)] if id_ else []))
+        for item in self._client.store_list(prefix, limit=1):
+            if stored := msgspec.msgpack.decode(item.value, type=_Row).channels.get(name):
+                known = dict(self._recent.get((thread, namespace), ("", {}))[1])
+                return self._load(stored, self._chunks(thread, known))
+        return None
+
     def _tuple(self, thread: str, row: _Row, chunks: Chunks) -> CheckpointTuple:
         checkpoint = self._load(row.checkpoint, chunks)
         values = {name: self._load(value, chunks) for name, value in row.channels.items()}
