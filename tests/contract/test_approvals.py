@@ -114,3 +114,39 @@ async def test_a_request_ends_with_its_task_and_a_cancelled_one_is_no_answer(sha
     await client.jobs.cancel(run, (await suspended_at_gate(client, run)).id)
     assert await run.wait() == "FAILED"
     assert len(await client.job_steps("a", run)) == 1
+
+
+RENTER = """
+import os
+step("rent", print)
+try:
+    current().request_approval("use", {"key": os.environ["KEY"]}, suspend_after=0)
+    step("use", print)
+finally:
+    step("release", undoes="rent")(print)
+"""
+
+
+async def test_a_request_goes_with_the_steps_of_its_task_and_a_cleanup_needs_no_answer(
+    shared, monkeypatch
+):
+    client = shared.client
+    await client.secrets.set("KEY", 'sé"cret-value')
+    script = "from titan.sdk import *\nuse_edition(3)\n" + RENTER
+    jobs = [
+        TitanJob("input", command="true"),
+        TitanJob("a", script_content=script, depends_on=["input"], secrets=["KEY"]),
+    ]
+    run = await client.submit_dag("rent", jobs)
+    first = await suspended_at_gate(client, run)
+    assert first.message == 'use(key="***")'
+    await client.jobs.rerun(run, "input")
+    await wait_until(
+        lambda: client.get_gate(first.id), lambda gate: gate.state == "CANCELLED", timeout_s=120
+    )
+    assert (await suspended_at_gate(client, run)).id != first.id
+    monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
+    assert (await titan("cancel", run.id, "--clean-up"))[0] == 0
+    assert (await shared.wait_over(run.id, timeout_s=120)).state == "CANCELLED"
+    names = [step.name for step in await client.job_steps("a", run)]
+    assert names == ["rent", "request approval", "release"]

@@ -14,7 +14,7 @@ from titan.fsm.tasks import steps
 from titan.limits import STEP_MESSAGES_BYTES_MAX
 from titan.sdk import AsyncClient
 from titan.sdk.fingerprint import name_of
-from titan.sdk.task.approvals import Request
+from titan.sdk.task.approvals import Request, _approval_of
 from titan.sdk.task.step_previews import preview_of_messages
 from titan.sdk.transport.retry import Transport
 from titan.testing import task_context
@@ -46,6 +46,11 @@ def test_a_request_shows_every_argument_whole_and_hides_no_character():
 def test_a_request_that_nobody_could_decide_is_refused(options):
     with task_context() as task, pytest.raises(UserError):
         task.request_approval("pay", **options)
+
+
+def test_a_rejected_gate_that_was_marked_as_succeeded_is_no_approval():
+    gate = mock.Mock(state="COMPLETED", approvals=[], decisions=[], wanted=1)
+    assert not _approval_of(gate)
 
 
 def test_messages_are_masked_and_the_latest_fit_into_the_record():

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
+import shutil
+import stat
 import sys
 import tempfile
 from collections.abc import AsyncIterator
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
     from titan.spec.model import JobSpec
     from titan.wire.messages import RunAttempt
 
-_PRIVATE: Final = Path(".titan/job")  # what a worker keeps beside the job's folder
+PRIVATE: Final = Path(".titan/job")  # what a worker keeps beside the job's folder
 _SCRIPT: Final = Path(".titan/run")
 _PYTHON: Final = '"${PYTHON:-python3}"'
 _UNBOUNDED: Final = 1 << 62
@@ -66,7 +68,7 @@ def checkout(*, what: tuple[str, ...], folder: Path, in_run: str, attempt: int |
         order = await client._ask(wanted, RunAttempt)
         if order.spec.type not in ("run", "service") or _has_instances(order):
             raise UserError(f"job '{job.id}' runs no command itself", hint=f"titan jobs {job.run}")
-        await _build(client, order, place)
+        await build(client, order, place)
         return order, job.command
 
     order, command = ask.run(about(target, work))
@@ -119,8 +121,10 @@ class _Blobs:
                 yield piece
 
 
-async def _build(client: AsyncClient, order: RunAttempt, folder: Path) -> None:
-    """Fill the folder, or leave it empty."""
+async def build(
+    client: AsyncClient, order: RunAttempt, folder: Path, *, project: Path | None = None
+) -> None:
+    """Fill the folder, or leave it empty. A local `project` takes the place of the job's code."""
     from titan.exec.blobs.cache import FileCache
 
     folder.mkdir(parents=True, exist_ok=True)
@@ -130,7 +134,10 @@ async def _build(client: AsyncClient, order: RunAttempt, folder: Path) -> None:
         blobs.mkdir()
         cache = FileCache(blobs, source=_Blobs(client), bytes_max=_UNBOUNDED)
         try:
-            await _unpack_code(client, order, files, archive=Path(scratch, "bundle"))
+            if project is not None:
+                await asyncio.to_thread(_copy_project, project, files)
+            else:
+                await _unpack_code(client, order, files, archive=Path(scratch, "bundle"))
             await _place_inputs(order, files, cache)
             await _write_call(order, files, cache, folder=folder)
         finally:
@@ -138,6 +145,18 @@ async def _build(client: AsyncClient, order: RunAttempt, folder: Path) -> None:
         _write_script(order, files, folder=folder)
         for entry in files.iterdir():
             entry.rename(folder / entry.name)
+
+
+def _copy_project(project: Path, files: Path) -> None:
+    """Copy what a submission would upload."""
+    from titan.project.ignore import walk
+
+    for name, status in walk(project):
+        (files / name).parent.mkdir(parents=True, exist_ok=True)
+        if stat.S_ISDIR(status.st_mode):
+            (files / name).mkdir(exist_ok=True)
+        else:
+            shutil.copy2(project / name, files / name, follow_symlinks=False)
 
 
 async def _unpack_code(
@@ -174,20 +193,18 @@ async def _place_inputs(order: RunAttempt, files: Path, cache: FileCache) -> Non
         order.spec.artifacts_in, order.inputs, cache=cache, optional=optional
     )
     await inputs.place(chosen, files, cache=cache, project=_mtimes(files))
-    if (files / _PRIVATE.parent).is_symlink() or any(
-        os.path.lexists(files / one) for one in (_PRIVATE, _SCRIPT)
+    if (files / PRIVATE.parent).is_symlink() or any(
+        os.path.lexists(files / one) for one in (PRIVATE, _SCRIPT)
     ):  # nothing may be written through the job's links
-        raise UserError(f"the job's own files occupy {_PRIVATE.parent}")
+        raise UserError(f"the job's own files occupy {PRIVATE.parent}")
     for name in ("checkpoint", "tmp"):
-        (files / _PRIVATE / name).mkdir(parents=True)
+        (files / PRIVATE / name).mkdir(parents=True)
     if order.checkpoint is not None:
-        await inputs.place_all(order.checkpoint, files / _PRIVATE / "checkpoint", cache=cache)
+        await inputs.place_all(order.checkpoint, files / PRIVATE / "checkpoint", cache=cache)
 
 
 async def _write_call(order: RunAttempt, files: Path, cache: FileCache, *, folder: Path) -> None:
     """The arguments of a function. `folder` is where `files` will be."""
-    import shutil
-
     from titan.exec.files.call_values import large_values
     from titan.exec.functions.orders import call_of
     from titan.exec.functions.protocol import encode
@@ -200,16 +217,16 @@ async def _write_call(order: RunAttempt, files: Path, cache: FileCache, *, folde
     paths = {}
     for digest in dict.fromkeys(one.digest for one in large_values(order)):
         async with cache.use(digest) as blob:
-            await asyncio.to_thread(shutil.copyfile, blob, files / _PRIVATE / digest)
-        paths[digest] = str(folder / _PRIVATE / digest)
-    (files / _PRIVATE / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
+            await asyncio.to_thread(shutil.copyfile, blob, files / PRIVATE / digest)
+        paths[digest] = str(folder / PRIVATE / digest)
+    (files / PRIVATE / CALL_FILE_NAME).write_bytes(encode(call_of(order, paths)))
 
 
 def _write_script(order: RunAttempt, files: Path, *, folder: Path) -> None:
     """It sets no TITAN_ATTEMPT or TITAN_MASTERS: the copy is not a job of the cluster."""
     from titan.exec.launch.command_line import COMMAND_VARIABLE
 
-    spec, private = order.spec, folder / _PRIVATE
+    spec, private = order.spec, folder / PRIVATE
     variables = {
         **order.env,
         **spec.env,
@@ -243,7 +260,7 @@ def _package_lines(spec: JobSpec, files: Path, *, folder: Path) -> list[str]:
     if packages.roots:
         roots = shlex.quote(os.pathsep.join(str(folder / one) for one in packages.roots))
         lines.append(f'export PYTHONPATH={roots}"${{PYTHONPATH:+:$PYTHONPATH}}"')
-        source, layer = _PRIVATE / "checkout_layer.py", folder / _PRIVATE / "python"
+        source, layer = PRIVATE / "checkout_layer.py", folder / PRIVATE / "python"
         (files / source).write_bytes(Path(__file__).with_name(source.name).read_bytes())
         words = shlex.join(map(str, (source, layer, *(folder / one for one in packages.roots))))
         programs = shlex.quote(str(layer / "bin"))
@@ -252,10 +269,10 @@ def _package_lines(spec: JobSpec, files: Path, *, folder: Path) -> list[str]:
             f'[ -d {programs} ] && export PYTHON={programs}/python PATH={programs}:"$PATH"',
         ]
     if packages.scripts:
-        (files / _PRIVATE / "bin").mkdir()
-        lines.append(f'export PATH={shlex.quote(str(folder / _PRIVATE / "bin"))}:"$PATH"')
+        (files / PRIVATE / "bin").mkdir()
+        lines.append(f'export PATH={shlex.quote(str(folder / PRIVATE / "bin"))}:"$PATH"')
     for name, code in packages.scripts.items():
-        program = files / _PRIVATE / "bin" / name
+        program = files / PRIVATE / "bin" / name
         program.write_text(f'#!/bin/sh\nexec {_PYTHON} -c {shlex.quote(code)} "$@"\n')
         program.chmod(0o755)
     return lines
@@ -266,7 +283,7 @@ def _command_lines(spec: JobSpec, files: Path, *, folder: Path) -> list[str]:
 
     if spec.call is not None:  # it needs a Python that has Titan
         own = shlex.quote(sys.executable)
-        call = shlex.join((str(folder / _PRIVATE / CALL_FILE_NAME), spec.id))
+        call = shlex.join((str(folder / PRIVATE / CALL_FILE_NAME), spec.id))
         return [
             f'[ "$PYTHON" ] || python3 -Pc "import titan.sdk" 2> /dev/null || PYTHON={own}',
             f"exec {_PYTHON} -m titan.testing.local_call {call}",

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import json
 import math
 import re
@@ -138,9 +139,9 @@ class Request:
         asked = self._gate.hitl_message, self._gate.approvers, self._gate.form
         return "request approval", Keyed(self.ask, msgspec.json.encode(asked, order="sorted"))
 
-    def second_step(self, gate: JobId) -> tuple[str, Keyed, JobId]:
-        """Return the name, function and argument of the step that returns the `Approval`."""
-        return "await approval", Keyed(self.decide, gate), gate
+    def second_step(self, gate: JobId) -> tuple[str, Keyed]:
+        """Return the name and function of the step that returns the `Approval`."""
+        return "await approval", Keyed(functools.partial(self.decide, gate), gate)
 
     def ask(self) -> Any:
         """Draw an ID that no earlier approval can have named."""

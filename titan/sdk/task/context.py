@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext
     from titan.spec.durations import Duration
 
+# The attempt of `titan.testing.replay`. No cluster has it, so each refuses its writes.
+REPLAYER_ATTEMPT: Final = 1 << 62
 # Inherited by asyncio tasks and by calls of the client, not by new threads.
 MAY_SUSPEND: ContextVar[int] = ContextVar("the attempt that this code may suspend", default=0)
 

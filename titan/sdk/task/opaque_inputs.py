@@ -60,7 +60,7 @@ class OpaqueInputs:
     def _read(self, value: object) -> Description:
         """Read each attribute alone, so that two wrappers around one client are equal."""
         parts = attributes_of(value) if _has_only_attributes(value) else {"": value}
-        contents, handles = [], []
+        contents, handles = [], list[int]()
         for name, part in sorted(parts.items()):
             owner = part.__self__ if type(part) is types.MethodType else part
             try:

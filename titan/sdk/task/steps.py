@@ -67,7 +67,13 @@ from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
 from titan.sdk.task.catching_up import catch_up, recall_awaited
-from titan.sdk.task.context import current_messages, current_step, part_here, shared_by
+from titan.sdk.task.context import (
+    REPLAYER_ATTEMPT,
+    current_messages,
+    current_step,
+    part_here,
+    shared_by,
+)
 from titan.sdk.task.equal_steps import EqualSteps
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
@@ -115,6 +121,7 @@ class Doing:
         old_key: str,
     ) -> None:
         self._shared = shared_by(attempt)
+        self._may_run = attempt != REPLAYER_ATTEMPT
         self._under_way = self._shared.doing
         self.name = name
         self.key = key
@@ -180,6 +187,8 @@ class Doing:
             )
 
     def __enter__(self) -> None:
+        if not self._may_run:  # The replayer holds its own steps, but not those of a subprocess.
+            raise UserError(f"step {self.name!r} has no record, and titan.testing.replay runs none")
         if self.effects is not None:
             self._watch.enter_context(self.effects.watched())
         self._token = (

@@ -1,0 +1,87 @@
+"""`replay` judges local code by the history of a real job, and has no effects."""
+
+import asyncio
+
+import pytest
+
+from tests.contract.programs import PYPROJECT, write_files
+from tests.contract.test_approvals import suspended_at_gate
+from titan.errors import UserError
+from titan.testing import ReplayFailed, replay
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+ORDER = """
+import asyncio, os, subprocess, sys
+from titan.sdk import current, step, task
+
+def effect(name):
+    with open(os.environ["EFFECTS"], "a") as file:
+        print(name, file=file)
+
+async def mail(name):
+    effect(name)
+
+async def mails():
+    await asyncio.gather(*(step("mail", mail, name) for name in ("mail1", "mail2")))
+
+@task
+def price():
+    effect("price")
+    return 5
+
+def main():
+    step("charge", effect, "charge")
+    current().client.store.set("attempt", str(current().number))
+    asyncio.run(mails())
+    if current().request_approval("ship", {"price": price.submit().result()}, suspend_after=0):
+        step("ship", effect, "ship")
+
+if __name__ == "__main__":
+    main()
+"""
+CHILD = (
+    """subprocess.run([sys.executable, "-c", "import order as o; o.step('x', o.effect, 'x')"])"""
+)
+
+
+@pytest.mark.parametrize(
+    ("work", "breaks"),
+    [
+        (
+            "command: python order.py",
+            [('effect, "charge"', 'effect, "more"'), ("  main()", f"  {CHILD}")],
+        ),
+        ("function: 'order.py:main'", [('"charge", effect', '"charge", print')]),
+    ],
+    ids=["script", "function"],
+)
+async def test_only_code_that_reaches_every_record_replays(
+    shared, tmp_path, monkeypatch, work, breaks
+):
+    monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
+    project, effects = tmp_path / "project", tmp_path / "effects"
+    pipeline = f"edition: 3\njobs: [{{id: a, {work}}}]"
+    source = ORDER.replace('os.environ["EFFECTS"]', repr(str(effects)))
+    write_files(project, PYPROJECT | {"order.py": source, "order.yaml": pipeline})
+    run = await shared.client.submit_yaml(project / "order.yaml")
+    gate = await suspended_at_gate(shared.client, run)
+
+    async def replay_with(old, new):
+        assert old in source
+        (project / "order.py").write_text(source.replace(old, new))
+        return await asyncio.to_thread(replay, run, "a", project=project)
+
+    fixed = await replay_with('effect, "ship"', 'effect, "express"')
+    assert fixed.steps == ["charge", "mail", "mail", "request approval"]
+    assert "await approval" in fixed.stopped_at
+    for old, new in breaks:
+        with pytest.raises(ReplayFailed, match="'charge'"):
+            await replay_with(old, new)
+    assert await shared.client.store.get("attempt") == "1"
+
+    await shared.client.approve(gate)
+    assert await run.wait() == "COMPLETED"
+    assert sorted(effects.read_text().split()) == ["charge", "mail1", "mail2", "price", "ship"]
+    with pytest.raises(UserError):
+        await replay_with("", "")
