@@ -67,6 +67,22 @@ def test_entries_and_votes_are_durable(tmp_path, at_risk, monkeypatch, request):
         assert at_risk() == []
 
 
+def test_what_a_restarted_master_reads_back_is_durable(tmp_path, at_risk, monkeypatch, request):
+    monkeypatch.setattr(limits, "SEGMENT_PREALLOCATE_BYTES", 4096)
+    killed, restarted = (Journal(OsDisk(), directory=tmp_path, watcher=Nobody()) for _ in range(2))
+    with monkeypatch.context() as unsynced:
+        for call in ("fsync", "fdatasync"):
+            unsynced.setattr(os, call, lambda _: None)
+        killed.open()
+        killed.add(b"entry", 1, 1)
+        killed.setCurrentTerm(1, "A")
+        killed.close()
+    assert at_risk() != []
+    restarted.open()
+    request.addfinalizer(restarted.close)
+    assert at_risk() == []
+
+
 def test_a_members_own_files_are_durable(tmp_path, at_risk):
     write_durably(OsDisk(), tmp_path / "members", data=b"A, B, C")
     assert at_risk() == []

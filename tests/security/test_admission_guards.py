@@ -85,3 +85,8 @@ def test_an_access_token_ends_for_good(monkeypatch, deleted):
     machine.do(SetUser(name="ann", role="submitter"))
     with pytest.raises(NotSignedIn):
         known.of_text(str(token))
+
+
+def test_an_http_request_needs_a_session_or_a_token(security):
+    with pytest.raises(NotSignedIn):
+        security.identities.of(Mock(headers={}, cookies={}))
