@@ -1,5 +1,6 @@
 """Calls, futures and steps need nothing but the interface `Cluster`."""
 
+import asyncio
 import concurrent.futures
 
 import pytest
@@ -11,6 +12,7 @@ from titan.api.runs import CancelJob
 from titan.errors import Conflict, InvalidSpec
 from titan.sdk import step, task
 from titan.sdk.futures import session
+from titan.sdk.open_runs.results import RunResults
 from titan.sdk.runtime import using
 from titan.sdk.task import call_order, context
 
@@ -116,3 +118,18 @@ def test_a_nested_call_outlives_its_parent_on_request(world, declared, state):
 def test_both_names_of_an_option_are_refused_together():
     with pytest.raises(InvalidSpec):
         divide.options(outlive_parent=True, detached=False)
+
+
+def test_a_skipped_call_waits_for_the_error_of_its_input_in_another_run(world, monkeypatch):
+    async def late(results, view, settle=RunResults._settle):
+        if view.state != "SKIPPED":
+            await asyncio.sleep(0.2)
+        await settle(results, view)
+
+    monkeypatch.setattr(RunResults, "_settle", late)
+    monkeypatch.setattr("titan.sdk.open_runs.sender.OPEN_RUN_JOBS_MAX", 1)
+    run = (first := divide.submit(1, 0)).run_id
+    assert (second := divide.submit(first)).run_id != run
+    world.work(first)
+    world.pass_time()
+    assert second.exception(10) is first.exception()

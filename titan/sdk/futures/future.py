@@ -35,7 +35,7 @@ from titan.sdk.edition import behavior
 from titan.sdk.futures.signatures import no_attribute
 from titan.sdk.futures.unread_maps import MapUse
 from titan.sdk.graph.node import Node, NotThereYet, as_argument, placing
-from titan.sdk.open_runs.edges import CallFuture, error_of
+from titan.sdk.open_runs.edges import CallFuture, error_of, until_ended
 from titan.sdk.results import Results
 from titan.sdk.runtime import runtime
 from titan.sdk.streams import items_before_failure, items_of
@@ -190,16 +190,7 @@ class TaskFuture(AskedFuture[R]):
         return self._in_turn(self._awaited).__await__()
 
     async def _ended(self) -> None:
-        """Others may wait for the same call, so a cancelled wait does not cancel it."""
-        if not Future.done(self):
-            loop, is_done = asyncio.get_running_loop(), asyncio.Event()
-
-            def wake(_: object) -> None:
-                with contextlib.suppress(RuntimeError):  # the loop has closed
-                    loop.call_soon_threadsafe(is_done.set)
-
-            Future.add_done_callback(self, wake)
-            await is_done.wait()
+        await until_ended(self)
 
     async def _awaited(self) -> R:
         self._note_asked()

@@ -6,6 +6,8 @@ run is copied by a dependency in this one (`titan/spec/dependencies.py`).
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import functools
 import os
 import threading
@@ -101,6 +103,19 @@ class NestedFuture(AskedFuture[R], CallFuture[R]):
 
     def _job_ids(self) -> Sequence[str]:
         return (self.job_id,)
+
+
+async def until_ended(future: Future[Any]) -> None:
+    """Others may wait for the same call, so a cancelled wait does not cancel it."""
+    if not Future.done(future):
+        loop, is_done = asyncio.get_running_loop(), asyncio.Event()
+
+        def wake(_: object) -> None:
+            with contextlib.suppress(RuntimeError):  # the loop has closed
+                loop.call_soon_threadsafe(is_done.set)
+
+        Future.add_done_callback(future, wake)
+        await is_done.wait()
 
 
 def error_of(failed: CallFailed) -> BaseException:

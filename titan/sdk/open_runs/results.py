@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
@@ -12,9 +13,10 @@ import msgspec
 from titan.api.jobs import ResultView
 from titan.api.waits import Wait
 from titan.common.user_log import UserLog
+from titan.errors import TitanError
 from titan.ids import JobId, RunId
-from titan.limits import CALL_UPLOADS_AT_ONCE
-from titan.sdk.open_runs.edges import CallFuture, Source, error_of
+from titan.limits import CALL_UPLOADS_AT_ONCE, CLIENT_DEADLINE_S
+from titan.sdk.open_runs.edges import CallFuture, Source, error_of, until_ended
 from titan.sdk.results import Results
 from titan.sdk.task.call_order import current_order
 from titan.wire.messages import WatchRun
@@ -181,7 +183,22 @@ class RunResults:
         parents = [one for one in call.sources.values() if isinstance(one, CallFuture)]
         if all(one._failure() is None for one in parents):  # its end may have been told first
             await self._ask([one.job_id for one in parents if one._run == self.run])
+        if all(one._failure() is None for one in parents):
+            await self._await_failure_elsewhere(parents)
         return next((error for one in parents if (error := one._failure()) is not None), None)
+
+    async def _await_failure_elsewhere(self, parents: list[CallFuture[Any]]) -> None:
+        """Another open run has its own watch, which may tell of a failure after its consequence here."""
+        by_run: dict[str, dict[str, CallFuture[Any]]] = {}
+        for one in parents:
+            if one._sender is not None and one._run not in ("", self.run) and not Future.done(one):
+                by_run.setdefault(one._run, {})[one.job_id] = one
+        with contextlib.suppress(TitanError, TimeoutError):  # The call then raises `CallFailed`.
+            for run, futures in by_run.items():
+                for view in await self._cluster.result_views(run, list(futures)):
+                    if view.over and view.state != "COMPLETED":
+                        await asyncio.wait_for(until_ended(futures[view.id]), CLIENT_DEADLINE_S)
+                        return
 
     @contextlib.contextmanager
     def _failing(self) -> Iterator[None]:
