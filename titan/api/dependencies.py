@@ -35,10 +35,11 @@ class ArchivedInput(msgspec.Struct, frozen=True):
     job: JobId
     outcome: SourceOutcome | None = None
     is_outdated: bool = False  # The archive was not read, so the dependency must look again.
+    is_pickle: dict[str, bool] = {}  # by the digest of the source's large result
 
 
 class SupplyInputs(Command, frozen=True, kw_only=True, tag="dependencies.supply"):
-    """Resolve dependencies with what the leader has found in the archive."""
+    """Resolve dependencies with what the leader has read from the archive and the blobs."""
 
     growth = Growth.ONGOING
     rules = LEADER_ONLY
