@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import signal
 import socket
+import sys
 from pathlib import Path
 
 import pytest
@@ -58,3 +59,33 @@ async def test_a_port_outlives_a_rollout_a_worker_restart_and_the_masters(
         await asyncio.wait([changing], timeout=0.05)
     await changing
     assert (answers, await get(port)) == ({"v1", "v2"}, "v2")
+
+
+async def test_a_service_lends_its_slots_while_it_sleeps_and_wakes_for_clients_and_jobs(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    client, ((port, _),) = shared.client, quiet_ports(1)
+    everything = {"slots": (await client.list_workers())[0].slots}
+    replicas = {"min": 0, "max": 1, "idle_after": 0.3}
+    web = server(tmp_path, publish=port, replicas=replicas, resources=everything, **QUICK)
+    file = write_pipeline(tmp_path / "web.yaml", [web])
+
+    async def until(code: str) -> None:
+        await wait_until(lambda: client.why("web"), lambda why: why.code == code, timeout_s=30)
+
+    await client.deploy_services(file)
+    await until("sleeping")
+    assert [one.action for one in await client.plan_services(file)] == ["keep"]
+    batch = await client.submit_job(TitanJob("batch", command="sleep 100", resources=everything))
+    await wait_until(lambda: client.get_job("batch"), lambda job: job.attempts, timeout_s=30)
+    answer = asyncio.create_task(get(port))
+    await until("slots")
+    await batch.cancel()
+    assert await answer == "v1"
+
+    await until("sleeping")
+    ask = "import os, urllib.request as r; r.urlopen('http://' + os.environ['TITAN_SERVICE_WEB'])"
+    user = TitanJob("user", command=[sys.executable, "-c", ask], uses="web", resources={"slots": 0})
+    run = await client.submit_job(user)
+    assert (await shared.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
+    await client.stop_service("web")

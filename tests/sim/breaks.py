@@ -29,6 +29,7 @@ from tests.sim.disk import HostDisk
 from titan.api.coordination import KvPut
 from titan.api.effects import CommitEffects
 from titan.api.rules import named
+from titan.api.services import SleepService
 from titan.consensus.raft import RaftNode
 from titan.exec.core import WorkerCore
 from titan.exec.proxy.addresses import StableAddresses
@@ -273,6 +274,17 @@ def shared_volumes() -> None:
     VolumeStore._hold = hold  # type: ignore[method-assign]
 
 
+def hasty_sleep() -> None:
+    """Replicas that stop together with the withdrawal of their routes."""
+    withdraw = HANDLERS[SleepService]
+
+    def at_once(state: State, cmd: SleepService, at: Stamp) -> Outcome:
+        withdraw(state, cmd, at)
+        return withdraw(state, msgspec.structs.replace(cmd, confirmed=at.index), at)
+
+    HANDLERS[SleepService] = at_once
+
+
 def empty_volumes() -> None:
     """Restores that leave the snapshot out."""
     open_runs.FIRST_SEED = 0
@@ -373,6 +385,7 @@ BREAKS: Final[dict[str, Callable[[], None]]] = {
         stale_results,
         swapped_inputs,
         blamed_workers,
+        hasty_sleep,
     )
 }
 
@@ -383,6 +396,7 @@ FAULTS: Final[dict[str, tuple[str, ...]]] = {
     "foreign-dispatch": ("estrange_leader",),
     "wall-clock": ("jump_clock", "kill_leader"),
     "blamed-workers": ("starve_leader",),
+    "hasty-sleep": ("transfer",),
     "no-pause": ("full_disk",),
     "unsynced-packs": ("cut_all_power",),
 }

@@ -271,6 +271,7 @@ class WorkerHost(Host):
                 time_limit_ms=self.time_limit_ms if self._has_limit else None,
                 advertise=self.name,
                 service_ports=(31_000, 31_019),  # so few that services meet on them
+                publish_ports=(8000, 8999),
                 wall_clock_ns=time.time_ns,  # the default is bound to the real clock
                 peer_port=None if self.name.endswith("2") else PORT,
             )

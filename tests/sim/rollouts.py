@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from tests.sim import open_runs
+from tests.sim import open_runs, sleepers
 from tests.sim.children import Execution
 from tests.sim.routes import stale_route
 from titan.api.base import ClientCommand
@@ -51,7 +51,7 @@ _SETTLE_S: Final = 15
 
 def is_service(execution: Execution) -> bool:
     """Whether the process is a replica, or a job of a deploy."""
-    return execution.job.partition(".")[0] in (*_NAMES, *_JOBS)
+    return execution.job.partition(".")[0] in (*_NAMES, *_JOBS, sleepers.NAME)
 
 
 async def probe(_monitor: object, context: ProcessContext, _health: HealthSpec) -> None:
@@ -168,6 +168,8 @@ class Rollouts:
                 yield f"I16 two migrations ran at once: {earlier} and {later}"
         for run in state.runs.values():
             yield from _against_verdict(run)
+            if run.name == sleepers.NAME:
+                continue
             if run.rollout is not None and run.rollout.failure:
                 self._world.happened("rollout rolled back")
             elif run.rollout is not None and b"bad" in run.jobs[_NAMES[0]].spec:

@@ -8,12 +8,14 @@ The proxy's process is simulated: it keeps its configuration and relays nothing.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from msgspec.structs import replace
 
+from tests.sim.sleepers import NAME, STEP_S, Visitor
 from titan.api.services import ServiceStatus
 from titan.exec.proxy.control import Config, Status
 from titan.wire.messages.discovery import ServiceRoute
@@ -36,6 +38,7 @@ class SimProxy:
         self._path = path
         self.inherited = self.config = inherited
         self._statuses: asyncio.Queue[Status] = asyncio.Queue()
+        self._visitor = Visitor(self.world)
 
     @classmethod
     async def start(cls, path: Path) -> SimProxy:
@@ -48,7 +51,7 @@ class SimProxy:
     def configure(self, config: Config) -> None:
         bound = tuple(replace(one, port=one.port or _FIRST_PORT) for one in config.listeners)
         self.config = replace(config, listeners=bound)
-        self._statuses.put_nowait(Status(listeners=bound, index=config.index))
+        self._statuses.put_nowait(self._status())
         ran = {one.attempt: one for one in self.world.executions.all}
         for route in config.routes:
             for endpoint in route.endpoints:
@@ -58,8 +61,23 @@ class SimProxy:
                     self.world.violate(f"I20 {route.key.name} is routed to {endpoint}: {one}")
 
     async def statuses(self) -> AsyncIterator[Status]:
-        while True:
-            yield await self._statuses.get()
+        """As a real proxy does, report a relayed connection only with the next period."""
+        for step in itertools.count():
+            if not self._statuses.empty() or not self._sleepers():
+                yield await self._statuses.get()
+                continue
+            await asyncio.sleep(STEP_S)
+            for route in self._sleepers():
+                self._visitor.step(route)
+                if route.sleep or step % 5 == 0:
+                    self._statuses.put_nowait(self._status())
+
+    def _sleepers(self) -> list[ServiceRoute]:
+        return [route for route in self.config.routes if route.wake_ms]
+
+    def _status(self) -> Status:
+        uses = tuple(map(self._visitor.use, self._sleepers()))
+        return Status(listeners=self.config.listeners, index=self.config.index, uses=uses)
 
     async def close(self, *, is_kept: bool = False) -> None:
         if is_kept:
@@ -86,7 +104,7 @@ def stale_route(world: World, services: Sequence[ServiceStatus]) -> str:
     """A route of a worker that differs from the replicas of its settled service; "" if there is none."""
     wanted = {one.name: {replica.attempt for replica in one.replicas} for one in services}
     for host in world.workers:
-        for route in _routes(host):
+        for route in (one for one in _routes(host) if one.key.name != NAME):
             if {one.attempt for one in route.endpoints} != wanted.get(route.key.name, set()):
                 return f"I20 {host.name} has the route {route}, but the replicas are {wanted}"
     return ""

@@ -89,6 +89,7 @@ def run_seed(
         _open_workers(world)
         world.as_admin(lambda client: world.workload.look_at_everything("admin", client))
         world.as_admin(world.workload.rollouts.finish)
+        world.as_admin(world.workload.sleepers.finish)
         if world.workload.pools.is_used:
             world.as_admin(world.workload.pools.finish)
         if world.workload.archive.is_on:

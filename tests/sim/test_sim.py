@@ -103,6 +103,7 @@ NOTICED_BY = {
     "foreign-dispatch": "I5",
     "stale-results": "I3",
     "blamed-workers": "I26",
+    "hasty-sleep": "I28",
     "lost-futures": "unexpected TypeError",
     "unsynced-packs": r"I\d+",
     "no-sync": r"(I\d+|ended by itself)",  # it depends on what the power cut took
@@ -120,6 +121,7 @@ FIRST_SEED = {
     "foreign-dispatch": 3,
     "no-sync": 2,
     "lost-futures": 41,
+    "hasty-sleep": 45,
 }
 
 

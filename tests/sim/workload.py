@@ -29,6 +29,7 @@ from tests.sim.ranks import Ranks
 from tests.sim.rollouts import Rollouts
 from tests.sim.secrecy import Secrecy
 from tests.sim.sharing import Sharing
+from tests.sim.sleepers import Sleepers
 from tests.sim.storage import Storage
 from tests.sim.tenants import Tenants
 from tests.sim.transient import TransientRuns
@@ -99,6 +100,7 @@ class Workload:
         self.sharing = Sharing(world)
         self.ranks = Ranks(world)
         self.rollouts = Rollouts(world)
+        self.sleepers = Sleepers(world)
         self.pools = Pools(world)
         self.volumes = Volumes(world)
         self.storage = Storage(world)
@@ -154,6 +156,7 @@ class Workload:
         await self.fan_outs.tend(name, client)
         self.open_runs.tend(name)
         await self.rollouts.tend(name, client)
+        await self.sleepers.tend(client)
         await self.pools.tend(name, client)
         await self.volumes.tend(name, client)
         await self.storage.tend(name, client)

@@ -134,6 +134,30 @@ class SetServiceHealth(Command, frozen=True, kw_only=True, tag="service.health")
     remote_host: Since8[str] = ""  # where other machines reach it, if that differs
 
 
+class SleepService(Command, frozen=True, kw_only=True, tag="service.sleep"):
+    """Withdraw the routes of an idle service, or stop its replicas once the proxies have `confirmed`
+    that sleep."""
+
+    growth = Growth.ONGOING
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 11
+
+    run: RunId
+    job: JobId
+    confirmed: int = 0  # a `Service.sleep`
+
+
+class WakeService(Command, frozen=True, kw_only=True, tag="service.wake"):
+    """Give a sleeping service its routes back, and start a replica if it has none."""
+
+    growth = Growth.NONE
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 11
+
+    run: RunId
+    job: JobId
+
+
 class NotePublishedPorts(Command, frozen=True, kw_only=True, tag="service.published"):
     """Record which published ports a worker has opened, and why it has not opened the others."""
 
@@ -190,7 +214,7 @@ class ServiceView(msgspec.Struct, frozen=True, kw_only=True):
     run: RunId
     run_name: str
     state: str  # of its job
-    health: str  # starting, healthy, unhealthy, crash-loop, disconnected
+    health: str  # starting, healthy, unhealthy, crash-loop, disconnected, sleeping
     address: str  # host:port where it listens, or listened last; "" before its first start
     worker: WorkerId
     reason: str
@@ -232,7 +256,7 @@ class ServiceStatus(msgspec.Struct, frozen=True, kw_only=True):
     failed: int = 0  # wanted replicas that only a restart or a deploy replaces
     waiting_for: tuple[JobId, ...] = ()  # the jobs that its rollout runs now
     volumes: tuple[str, ...] = ()  # the persistent ones that it declares
-    is_resuming: bool = False  # Titan has stopped it for its volume, as for a snapshot
+    is_resuming: bool = False  # Titan has stopped it to sleep, or for its volume's snapshot
 
 
 class ListServiceRevisions(Query, frozen=True, kw_only=True, tag="service.revisions"):

@@ -42,6 +42,7 @@ STATE_STYLES: Final = {
     "healthy": "green",
     "starting": "cyan",
     "unhealthy": "bold red",
+    "sleeping": "dim",
     "crash-loop": "bold red",
     "online": "green",
     "cordoned": "yellow",

@@ -58,7 +58,7 @@ from titan.fsm.secrets import handlers as secrets
 from titan.fsm.security import authorities, sign_in
 from titan.fsm.security import handlers as security
 from titan.fsm.services import handlers as services
-from titan.fsm.services import reconcile, redeploy
+from titan.fsm.services import reconcile, redeploy, sleeping
 from titan.fsm.sharing import teams
 from titan.fsm.snapshot import codec as snapshot
 from titan.fsm.snapshot.freeze import Frozen
@@ -122,6 +122,7 @@ HANDLER_FILES: Final = (
     reconcile,
     redeploy,
     services,
+    sleeping,
     signals,
     spending,
     staging,

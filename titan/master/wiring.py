@@ -34,6 +34,7 @@ from titan.master.duties.key_escrow import KeyEscrow
 from titan.master.duties.object_upkeep import BlobMover, DamageChecker, ObjectCollector
 from titan.master.duties.original_watch import OriginalWatch
 from titan.master.duties.replicas import ReplicaController
+from titan.master.duties.sleep import SleepController
 from titan.master.duties.standstill_monitor import StandstillMonitor
 from titan.master.duties.storage_budgets import StorageEnforcer
 from titan.master.duties.storage_reclaimer import BlobReclaimer
@@ -335,6 +336,7 @@ class Master:
             DependencyAdoption(term),
             StandstillMonitor(term, now_ms),
             ReplicaController(term, now_ms),
+            SleepController(term, now_ms),
             StorageEnforcer(term, peers, self.storage),
             BlobReclaimer(term, problems.is_disk_short, now_ms),
             RetentionEnforcer(term, self._segments, now_ms),

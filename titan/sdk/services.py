@@ -490,7 +490,7 @@ class ServicesApi(RunsApi):
 def _is_steady(replica: ServiceView) -> bool:
     is_stable = time.time() * 1000 - replica.since_ms >= SERVICE_STABLE_MS
     is_serving = replica.health == "healthy" and replica.in_rotation
-    return is_serving and (is_stable or not replica.restarts)
+    return replica.health == "sleeping" or (is_serving and (is_stable or not replica.restarts))
 
 
 def _failure(view: DeployView) -> DeployFailed:
@@ -693,7 +693,7 @@ def _change(
         detail = f"changed: {FILES} (without `watch`, every file in the project counts)"
     elif changed:
         detail = f"changed: {', '.join(changed)}"
-    elif force or not (status.ready or status.is_resuming):
+    elif force or not (status.ready or status.is_resuming or status.wanted == 0):
         detail = "forced" if force else "no replica is healthy"
     elif status.failed:
         detail = f"{status.failed} of {status.wanted} replicas have failed"

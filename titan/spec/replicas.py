@@ -22,11 +22,19 @@ from titan.spec.service import (
     ReplicasSpec,
     why_not_published,
 )
+from titan.spec.version_gates import Since
 from titan.spec.volumes import persistent
 
 NAME_CHARS_MAX: Final = 120  # leaves room in a job id for `.prepare` or a replica's number
 _TARGET_MAX: Final = 1_000_000
-_KEYS: Final = {"min": "min", "max": "max", "cpu": "cpu_percent", "connections": "connections"}
+_TIMES: Final = {"idle_after": "idle_ms", "wake_timeout": "wake_ms"}
+_KEYS: Final = {
+    "min": "min",
+    "max": "max",
+    "cpu": "cpu_percent",
+    "connections": "connections",
+    **_TIMES,
+}
 _COUNT: Final = {"type": "integer", "minimum": 1, "maximum": REPLICAS_MAX}
 SCHEMA: Final[Mapping[str, Any]] = {
     "anyOf": [
@@ -36,10 +44,11 @@ SCHEMA: Final[Mapping[str, Any]] = {
             "additionalProperties": False,
             "required": ["max"],
             "properties": {
-                "min": _COUNT,
+                "min": {**_COUNT, "minimum": 0},
                 "max": _COUNT,
                 "cpu": {"type": ["integer", "string"], "minimum": 1},
                 "connections": {"type": "integer", "minimum": 1},
+                **{key: {"type": ["number", "string"], "minimum": 0} for key in _TIMES},
             },
         },
     ]
@@ -61,7 +70,11 @@ def read_replicas(value: object) -> ReplicasSpec:
         high = REPLICAS_MAX if key in ("min", "max") else _TARGET_MAX
         try:
             number = given.removesuffix("%") if is_percent else given
-            found[_KEYS[key]] = values.whole(number, low=1, high=high)
+            found[_KEYS[key]] = (
+                values.seconds(given, low_ms=1)
+                if key in _TIMES
+                else values.whole(number, low=0 if key == "min" else 1, high=high)
+            )
         except ValueError as why:
             raise ValueError(f"{key} {why}") from None
     if "max" not in found:
@@ -73,21 +86,28 @@ def read_replicas(value: object) -> ReplicasSpec:
 
 
 def scale_for(value: object, *, before: ReplicasSpec | None) -> ReplicasSpec:
-    """As `read_replicas`, but a range without targets keeps the earlier ones. Raises `UserError`."""
+    """As `read_replicas`, but omitted targets and times stay as they were. Raises `UserError`."""
     try:
         scale = read_replicas(value)
     except ValueError as why:
         raise UserError(f"replicas: {why}") from None
-    if before is None or scale.cpu_percent or scale.connections:
+    if before is None:
         return scale
-    return msgspec.structs.replace(before, min=scale.min, max=scale.max)
+    kept = [] if scale.cpu_percent or scale.connections else ["cpu_percent", "connections"]
+    kept += [attr for attr in _TIMES.values() if not (scale.min or getattr(scale, attr))]
+    return msgspec.structs.replace(scale, **{attr: getattr(before, attr) for attr in kept})
 
 
-def written_replicas(scale: ReplicasSpec) -> int | dict[str, int]:
+def written_replicas(scale: ReplicasSpec) -> int | dict[str, int | str]:
     """The reverse of `read_replicas`."""
     if scale == ReplicasSpec(min=scale.min, max=scale.min):
         return scale.min
-    return {key: getattr(scale, attr) for key, attr in _KEYS.items() if getattr(scale, attr)}
+    given = {key: getattr(scale, attr) for key, attr in _KEYS.items()}
+    return {
+        key: f"{one}ms" if key in _TIMES else one
+        for key, one in given.items()
+        if one or key == "min"
+    }
 
 
 def in_words(scale: ReplicasSpec | None) -> str:
@@ -105,10 +125,20 @@ def read_watch(value: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(map(globs.clean, listed)))
 
 
+def why_not_yet(scale: ReplicasSpec | None, *, version: int) -> str:
+    """Earlier versions have logged commands with `min: 0`, and must go on rejecting them."""
+    is_early = scale is not None and not scale.min and version < Since.SLEEPING_SERVICES
+    return f"`min: 0` needs cluster version {Since.SLEEPING_SERVICES}" if is_early else ""
+
+
 def why_not_scale(scale: ReplicasSpec) -> str:
     """What is wrong with the numbers, or ""."""
-    if not 1 <= scale.min <= scale.max <= REPLICAS_MAX:
-        return f"min and max must be 1 to {REPLICAS_MAX}, and min at most max"
+    if scale.min and (scale.idle_ms or scale.wake_ms):
+        return "idle_after and wake_timeout need `min: 0`"
+    if not all(0 <= one <= DURATION_MS_MAX for one in (scale.idle_ms, scale.wake_ms)):
+        return f"idle_after and wake_timeout must be at most {DURATION_MS_MAX} ms"
+    if not 1 <= (scale.min or 1) <= scale.max <= REPLICAS_MAX:
+        return f"max must be 1 to {REPLICAS_MAX}, and min at most max"
     is_valid = all(0 <= one <= _TARGET_MAX for one in (scale.cpu_percent, scale.connections))
     return "" if is_valid else f"cpu and connections must be at most {_TARGET_MAX}"
 
@@ -164,6 +194,8 @@ def why_not_replicas(spec: JobSpec, scale: ReplicasSpec) -> str:
         return f"a service with replicas has an id of at most {NAME_CHARS_MAX} characters"
     if spec.foreach or spec.foreach_items or spec.foreach_of or spec.instance_of:
         return "replicas cannot be combined with foreach"
+    if not scale.min and not (spec.listens and is_deployed(spec)):
+        return "`min: 0` needs a port, whose connections wake the service, and no `lifetime: run`"
     if spec.concurrency:
         return "replicas cannot be combined with concurrency"
     if scale.max > 1 and is_exclusive(spec):

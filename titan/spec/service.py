@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import ClassVar, Final
+from typing import Annotated, ClassVar, Final
 
 import msgspec
 
 from titan.ids import AttemptId, RunId
-from titan.spec.versions import Since3
+from titan.spec.versions import Since3, Since11, newer_values
 
 HEALTH_KINDS: Final = ("tcp", "http", "command")
 NO_LIMIT: Final = -1
@@ -21,6 +21,8 @@ UPDATES: Final = ("start_first", "stop_first")
 STOP_SCOPES: Final = ("all", "main")
 STOP_SIGNALS: Final = ("SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH")
 DEFAULT_DRAIN_MS: Final = 10_000
+DEFAULT_IDLE_MS: Final = 300_000
+DEFAULT_WAKE_MS: Final = 120_000
 
 
 class HealthSpec(
@@ -80,10 +82,12 @@ class ReplicasSpec(
     """How many replicas a service has. Between `min` and `max`, the number follows the targets."""
 
     since: ClassVar[int] = 7
-    min: int
+    min: Annotated[int, newer_values({0: 11})]  # 0: it sleeps while nobody is connected
     max: int
     cpu_percent: int = 0  # per replica, of its `cpus` or else of one core; 0: no target
     connections: int = 0  # open connections per replica; 0: no target
+    idle_ms: Since11[int] = 0  # without a connection before it sleeps; 0: the default
+    wake_ms: Since11[int] = 0  # how long a connection waits for it; 0: the default
 
 
 DEFAULT_HEALTH: Final = HealthSpec()

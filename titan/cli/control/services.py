@@ -229,7 +229,13 @@ def _show_replicas(found: list[ServiceView]) -> None:
 @services.command()
 @click.argument("name")
 @click.argument("replicas", type=int, required=False)
-@click.option("--min", "low", type=int, metavar="N", help="Autoscale from this many replicas.")
+@click.option(
+    "--min",
+    "low",
+    type=int,
+    metavar="N",
+    help="Autoscale from this many replicas. With 0, an idle service sleeps.",
+)
 @click.option("--max", "high", type=int, metavar="N", help="Autoscale up to this many replicas.")
 @click.option("--cpu", type=int, metavar="PERCENT", help="Target CPU use per replica.")
 @click.option("--connections", type=int, metavar="N", help="Target open connections per replica.")
@@ -280,6 +286,8 @@ def _scale_words(status: ServiceStatus) -> str:
 
 
 def _ready_words(status: ServiceStatus) -> str:
+    if not status.wanted:
+        return "waking" if status.min else "sleeping"
     if status.ready > status.wanted:
         return f"stopping {status.ready - status.wanted} of {status.ready}"
     return f"{status.ready} of {status.wanted} ready"

@@ -89,6 +89,13 @@ class StableAddresses:
                 self._listeners[name] = self._listeners.pop(name)
                 self._revive(order.services[variable])
                 await self._until_bound(name)
+        for variable, route in order.services.items():
+            scope = route.wake_ms and scope_of(order, variable, engine=self._engine)
+            if scope and ListenerId(route.key, scope) not in self._listeners:
+                raise NotPrepared(
+                    f"service '{route.key.name}' may sleep, and its direct address cannot wake it",
+                    hint="give it `min: 1`, or run this job on a worker with stable addresses",
+                )
         return self.applied(order)
 
     def applied(self, order: RunAttempt) -> RunAttempt:
@@ -232,6 +239,7 @@ class StableAddresses:
             connections=status.connections,
             index=index,
             published=self._port_reports(),
+            uses=None if self._is_proxy_old else status.uses,
         )
         if self._can_watch and watch != self._told and self._leader.send(watch):
             self._told = watch

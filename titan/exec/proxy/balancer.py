@@ -15,7 +15,7 @@ import select
 import socket
 import time
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from functools import partial
 from socket import SocketType
 from typing import Any, Final, NamedTuple
@@ -26,7 +26,13 @@ from titan.exec.proxy.poller import Poller
 from titan.exec.proxy.relay import Relay, configure, reset
 from titan.ids import AttemptId
 from titan.limits import PROXY_CONNECT_TIMEOUT_S, PROXY_WAIT_S
-from titan.wire.messages.discovery import ProxyCounts, ServiceEndpoint, ServiceKey, ServiceRoute
+from titan.wire.messages.discovery import (
+    ProxyCounts,
+    RouteUse,
+    ServiceEndpoint,
+    ServiceKey,
+    ServiceRoute,
+)
 
 log = logging.getLogger(__name__)
 
@@ -54,11 +60,14 @@ class Balancer:
         self._relayed = self._refused = self._failures = 0
         self._origins: dict[SocketType, ListenerId] = {}  # of clients that are relayed or wait
         self.clients: Counter[ListenerId] = Counter()
+        self._accepted: Counter[ServiceKey] = Counter()
+        self.on_sleeper_called: Callable[[], None] = lambda: None
         self.insiders = 0  # those that have not come through a published port
 
     def update(self, routes: Iterable[ServiceRoute], *, lost: Collection[AttemptId] = ()) -> None:
         """Use these routes for new connections, and reset those to `lost` replicas."""
         self._routes = {route.key: route for route in routes}
+        self._accepted = Counter({key: self._accepted[key] for key in self._routes})
         routed = set(self._routed())
         self._failed_s = {one: at_s for one, at_s in self._failed_s.items() if one in routed}
         self._dialer.keep_only({one.address for one in routed})
@@ -72,6 +81,17 @@ class Balancer:
         """Return the open connections of each endpoint that is routed to or has some."""
         counts = {endpoint: len(users) for endpoint, users in self._open.items()}
         return tuple((dict.fromkeys(self._routed(), 0) | counts).items())
+
+    def uses(self) -> tuple[RouteUse, ...]:
+        """Return the clients of each service that may sleep."""
+        clients: Counter[ServiceKey] = Counter()
+        for origin, count in self.clients.items():
+            clients[origin.key] += count
+        return tuple(
+            RouteUse(key=key, clients=clients[key], accepted=self._accepted[key], sleep=route.sleep)
+            for key, route in self._routes.items()
+            if route.wake_ms
+        )
 
     def counts(self) -> ProxyCounts:
         return ProxyCounts(
@@ -88,6 +108,10 @@ class Balancer:
         self.clients[origin] += 1
         self.insiders += origin.scope != ANYONE
         route, begun = self._routes.get(key), None
+        if route is not None and route.wake_ms:
+            self._accepted[key] += 1
+            if route.sleep and self.clients[origin] == 1:
+                self.on_sleeper_called()
         if route is not None and route.endpoints:
             endpoint = self._by_preference(route.endpoints)[0]
             if (server := self._dialer.begin(endpoint.address)) is not None:
@@ -115,7 +139,7 @@ class Balancer:
             relay.cancel()
 
     async def _wait(self, client: SocketType, key: ServiceKey, begun: _Begun | None) -> None:
-        deadline_s, is_relayed = time.monotonic() + PROXY_WAIT_S, False
+        began_s, is_relayed = time.monotonic(), False
         try:
             is_relayed = begun is not None and await self._try(client, *begun)
             while not is_relayed and (route := self._routes.get(key)) and not route.is_stopped:
@@ -127,6 +151,7 @@ class Balancer:
                         break
                 with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(updated.wait(), _RETRY_S)
+                deadline_s = began_s + (route.wake_ms / 1000 or PROXY_WAIT_S)
                 # The request of a client that has given up must not overtake its later ones.
                 if time.monotonic() > deadline_s or _has_hung_up(client):
                     return

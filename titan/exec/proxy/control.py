@@ -10,7 +10,13 @@ from typing import Final
 import msgspec
 
 from titan.ids import AttemptId
-from titan.wire.messages.discovery import ProxyCounts, ServiceEndpoint, ServiceKey, ServiceRoute
+from titan.wire.messages.discovery import (
+    ProxyCounts,
+    RouteUse,
+    ServiceEndpoint,
+    ServiceKey,
+    ServiceRoute,
+)
 
 # Who can connect to a listener, besides processes of this machine.
 MACHINE: Final = "machine"
@@ -56,6 +62,7 @@ class Status(msgspec.Struct, frozen=True, kw_only=True):
     connections: tuple[tuple[ServiceEndpoint, int], ...] = ()
     counts: ProxyCounts = ProxyCounts()
     index: int | None = None  # of the `Config` in effect; None from a proxy of 0.3.0
+    uses: tuple[RouteUse, ...] = ()
 
 
 def encode(message: Config | Status) -> bytes:

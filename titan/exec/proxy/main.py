@@ -13,6 +13,7 @@ import resource
 import select
 import signal
 import socket
+from collections.abc import Callable
 from functools import partial
 from socket import SocketType
 from typing import Final
@@ -78,7 +79,12 @@ class Proxy:
             connections=self._balancer.connections(),
             counts=self._balancer.counts(),
             index=self.config.index,
+            uses=self._balancer.uses(),
         )
+
+    def report_to(self, tell: Callable[[], None]) -> None:
+        """Call `tell` when a status must not wait for its period."""
+        self._balancer.on_sleeper_called = tell
 
     async def close(self) -> None:
         """Close the listeners and reset all connections."""
@@ -163,16 +169,26 @@ async def _serve_worker(proxy: Proxy, link: socket.socket) -> None:
     reader, writer = await asyncio.open_unix_connection(sock=link, limit=PROXY_CONTROL_BYTES_MAX)
     writer.write(control.encode(proxy.config))
     told: Status | None = None
+
+    def tell() -> None:
+        nonlocal told
+        if (
+            writer.is_closing()
+            or writer.transport.get_write_buffer_size() > PROXY_CONTROL_BYTES_MAX
+        ):
+            return
+        if (status := proxy.status()) != told:
+            writer.write(control.encode(status))
+            told = status
+
+    proxy.report_to(tell)
     with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_STATUS_PERIOD_S):
                     proxy.configure(control.decode_config(await reader.readuntil()))
                 told = None
-            is_backed_up = writer.transport.get_write_buffer_size() > PROXY_CONTROL_BYTES_MAX
-            if (status := proxy.status()) != told and not (is_backed_up or writer.is_closing()):
-                writer.write(control.encode(status))
-                told = status
+            tell()
 
 
 async def serve(workers: socket.socket) -> None:

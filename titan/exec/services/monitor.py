@@ -100,7 +100,9 @@ class ServiceMonitor:
             judge.health = known.health
         told_ms = now_ms() - _EXPLAIN_EVERY_MS + _EXPLAIN_FIRST_MS
         while True:
-            await asyncio.sleep(judge.next_in_ms(now_ms=now_ms()) / 1000)
+            await asyncio.sleep(
+                judge.next_in_ms(now_ms=now_ms(), is_awaited=order.may_sleep) / 1000
+            )
             await self._locate(order)
             why = await self._ask(context, health)
             if context.mounts and mounts.replaced(context.mounts, context.workspace.cwd):

@@ -13,6 +13,7 @@ from titan.spec.service import HealthSpec, RestartSpec
 STARTING: Final = "starting"
 HEALTHY: Final = "healthy"
 UNHEALTHY: Final = "unhealthy"
+_AWAITED_SHARE: Final = 0.02  # of the time that the start has taken so far
 _EAGER_MS: Final = Backoff(25, cap=500)  # a new service is asked often: its dependants wait
 
 
@@ -46,11 +47,14 @@ class HealthThresholds:
         self.health, self._since_ms = verdict, now_ms
         return True
 
-    def next_in_ms(self, *, now_ms: int) -> int:
-        """How long to wait before the next question."""
+    def next_in_ms(self, *, now_ms: int, is_awaited: bool = False) -> int:
+        """How long to wait before the next question. `is_awaited`: by a connection."""
         is_new = not self.health and now_ms - self._started_ms < self._spec.start_period_ms
         if not is_new:
             return self._spec.interval_ms
+        if is_awaited and self._spec.kind != "command":  # a command would slow the start down
+            delay_ms = max(_EAGER_MS.delay(0), int((now_ms - self._started_ms) * _AWAITED_SHARE))
+            return min(delay_ms, self._spec.interval_ms)
         return min(_EAGER_MS.delay(self._asked), self._spec.interval_ms)
 
     def is_hopeless(self, *, now_ms: int) -> bool:

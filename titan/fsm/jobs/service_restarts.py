@@ -17,7 +17,7 @@ from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.replicas import deployments, ports
 from titan.fsm.rules.retry_policy import service_policy_of
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
-from titan.fsm.state.records import CRASH_LOOP, HEALTHY, STARTING, Service
+from titan.fsm.state.records import CRASH_LOOP, HEALTHY, SLEEPING, STARTING, Service
 from titan.ids import WorkerId
 from titan.limits import CRASH_LOOP_FAILURES, SERVICE_STABLE_MS
 from titan.spec.service import DEFAULT_RESTART, NO_LIMIT
@@ -160,6 +160,8 @@ def current_health(state: State, job: Job, service: Service) -> str:
 
 def shown_health(service: Service) -> str:
     """Return the service's health as one word for display."""
+    if service.sleep:
+        return SLEEPING
     if service.health == STARTING and service.quick_failures >= CRASH_LOOP_FAILURES:
         return CRASH_LOOP
     return service.health

@@ -44,8 +44,9 @@ def kept_by(state: State, run: Run, *, proposed: Mapping[JobKey, WorkerId]) -> I
     for name in {name_of(run, job): None for job in run.services}:
         versions = versions_of(state, run, name)
         if versions is None:
-            for _, job, _ in all_replicas(run, name):
-                if is_between_attempts(job) and (key := (run.id, job.id)) not in proposed:
+            for _, job, service in all_replicas(run, name):
+                key = run.id, job.id
+                if is_between_attempts(job) and not service.sleep and key not in proposed:
                     yield Kept(key, job.worker, job.demand, (key,))
         elif versions[0] is run:
             yield from _in_rollout(state, *versions, name=name, proposed=proposed)

@@ -80,7 +80,14 @@ def is_running(run: Run, name: JobId) -> bool:
 def wanted(service: Service) -> int:
     """Return how many replicas a declared service should have."""
     scale = service.scale
-    return 1 if scale is None else max(scale.min, min(scale.max, service.count))
+    if service.sleep:
+        return 0
+    return 1 if scale is None else max(1, scale.min, min(scale.max, service.count))
+
+
+def may_sleep(service: Service) -> bool:
+    """Return whether a declared service has a minimum of no replicas."""
+    return service.scale is not None and not service.scale.min
 
 
 def rolling_names(state: State, run: Run) -> list[JobId]:

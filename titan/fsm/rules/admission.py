@@ -137,6 +137,7 @@ def _why_not(spec: JobSpec, *, version: int, rules: int) -> Rejected | None:
     if spec.nodes != 1 or spec.numbers:
         problem = problem or multi_node.problem_of(spec)
     problem = problem or replicas.problem_of(spec)
+    problem = problem or replicas.why_not_yet(spec.replicas, version=version)
     if spec.calls_per_process != 1:
         problem = problem or why_not_overlapping(spec)
     if spec.cache_ignores:

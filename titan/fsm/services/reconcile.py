@@ -30,7 +30,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import CLOSED, HEALTHY
 from titan.ids import JobId, RunId
 from titan.limits import REPLICAS_MAX
-from titan.spec.replicas import why_not_replicas
+from titan.spec.replicas import why_not_replicas, why_not_yet
 from titan.spec.service import ReplicasSpec
 
 # These are carried out also when their job has ended.
@@ -125,7 +125,7 @@ def _apply(turn: Turn, step: Step) -> None:
         case Action.ADD:
             _add(turn, run, job)
         case Action.ADMIT:
-            _admit(turn, run, job)
+            admit(turn, run, job)
         case Action.REMOVE:
             run.services[job.id].out_ms = turn.at.now_ms
         case Action.HOLD:
@@ -220,7 +220,8 @@ def _new_replica(state: State, run: Run, declared: Job) -> Job:
     return job
 
 
-def _admit(turn: Turn, run: Run, job: Job) -> None:
+def admit(turn: Turn, run: Run, job: Job) -> None:
+    """Put a replica into rotation, and start it if it was held."""
     service = run.services[job.id]
     service.out_ms = 0
     if deployments.is_held(turn.state, job):
@@ -292,7 +293,8 @@ def scale_service(state: State, cmd: ScaleService, at: Stamp) -> Outcome:
     if deploy is not None and known is not None and known.current == run.id:
         why = f"service '{job.id}' is being scaled by the deploy of run {deploy.id}; wait for that"
         return Rejected("rollout_in_progress", why)
-    if problem := why_not_replicas(decode_spec(job), cmd.replicas):
+    problem = why_not_yet(cmd.replicas, version=state.version)
+    if problem := problem or why_not_replicas(decode_spec(job), cmd.replicas):
         return Rejected("invalid", problem)
     service.scale = cmd.replicas
     turn = Turn(state, at)

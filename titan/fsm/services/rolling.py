@@ -171,6 +171,7 @@ def unserved(state: State, run: Run, rollout: Rollout) -> tuple[JobId, ...]:
     return tuple(
         name
         for name, replicas in _deployed(state, run, rollout).items()
+        if not any(one.service.sleep for one in replicas)
         if not any(one.is_serving and not is_flapping(one, now_ms=state.now_ms) for one in replicas)
     )
 
@@ -471,6 +472,8 @@ def _awaited_kept(facts: Facts, run: Run, rollout: Rollout) -> list[Step] | None
     found: list[Step] | None = None
     for name in rollout.kept:
         replicas = _replicas(state, run, name)
+        if any(one.service.sleep for one in replicas):
+            continue
         up = [one for one in replicas if one.is_serving and not why_unheard(state, one)]
         if not replicas or any(is_steady(one, now_ms=facts.now_ms) for one in up):
             continue

@@ -22,7 +22,13 @@ from titan.spec import editions, isolation
 from titan.spec.edition_rules import Rule
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import qualified
-from titan.spec.replicas import is_deployed, is_exclusive, why_not_replicas, why_not_scale
+from titan.spec.replicas import (
+    is_deployed,
+    is_exclusive,
+    why_not_replicas,
+    why_not_scale,
+    why_not_yet,
+)
 from titan.spec.version_gates import Since
 
 PREPARE_SUFFIX = ".prepare"
@@ -37,6 +43,9 @@ def why_not(state: State, cmd: DeployServices, *, namespace: str) -> Rejected | 
             return Rejected("too_large", "the fingerprint of a service is too long")
     if len(cmd.scales) > SERVICES_DEPLOYED_MAX or any(map(why_not_scale, cmd.scales.values())):
         return Rejected("invalid", "invalid number of replicas")
+    for scale in cmd.scales.values():
+        if why := why_not_yet(scale, version=state.version):
+            return Rejected("invalid", why)
     if any(spec.id in cmd.removed for spec in cmd.jobs) or cmd.removed.keys() & cmd.kept.keys():
         return Rejected("invalid", "a service cannot be both deployed and removed")
     if (refusal := _why_busy(state, cmd, namespace=namespace)) is not None:
@@ -178,6 +187,8 @@ def begin(
     for name in names:
         if (old := deployments.current_run(state, run.namespace, name)) is not None:
             run.services[name].out_ms = now_ms
+            if not deployments.is_held(state, old.jobs[name]):
+                old.services[name].sleep = 0  # it has not stopped yet, so it serves meanwhile
             _inherit_scale(run, old, name, is_declared=cmd.action == "deploy")
     if state.version < Since.WHOLE_DEPLOYS:
         return

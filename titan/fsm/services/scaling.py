@@ -114,4 +114,4 @@ def back_steps(run: Run, rollout: Rollout) -> list[Step]:
 def has_surplus(state: State, run: Run, rollout: Rollout) -> bool:
     """Whether replicas that a failed deploy has added are still there."""
     found = (_replicas(state, run, name) for name in rollout.scalings)
-    return any(len(live) > wanted(live[0].service) for live in found if live)
+    return any(len(live) > max(1, wanted(live[0].service)) for live in found if live)

@@ -112,7 +112,9 @@ def is_flapping(replica: Replica, *, now_ms: int) -> bool:
 
 
 def is_steady(replica: Replica, *, now_ms: int) -> bool:
-    """Whether a replica that a deploy has not started serves, and shows no sign of exiting again."""
+    """Whether a replica that a deploy has not started sleeps, or serves with no sign of exiting again."""
+    if replica.service.sleep:
+        return True
     health = service_policy_of(replica.job).health or DEFAULT_HEALTH
     is_due = now_ms >= replica.service.health_ms + health.min_healthy_ms
     return replica.is_serving and is_due and not is_flapping(replica, now_ms=now_ms)
@@ -195,7 +197,7 @@ def steady_steps(facts: Facts, run: Run) -> Iterator[Step]:
         elif run.services[name].ends_with_run and _only_services_live(run):
             for replica in reversed(live_replicas(run, name)):
                 yield step(Action.END, replica, "the jobs of its run have ended")
-        elif not _is_in_rollout(facts.state, run, name):
+        elif not (run.services[name].sleep or is_in_rollout(facts.state, run, name)):
             yield from _keep(facts, run, name)
 
 
@@ -205,7 +207,8 @@ def _only_services_live(run: Run) -> bool:
     return live == services and not run.open_until_ms  # an open run may get more jobs
 
 
-def _is_in_rollout(state: State, run: Run, name: JobId) -> bool:
+def is_in_rollout(state: State, run: Run, name: JobId) -> bool:
+    """Whether a deploy decides about the replicas of this version."""
     known = state.services.get(key_of(run, name))
     rollout = state.runs[known.candidate].rollout if known and known.candidate else None
     if known is None or rollout is None:
@@ -237,7 +240,9 @@ def is_vacant(facts: Facts, run: Run, name: JobId) -> bool:
 
 def may_return(facts: Facts, declared: Replica) -> bool:
     """Whether a declared job that is out of rotation, and may be held, can be admitted again."""
-    run, job, _ = declared
+    run, job, service = declared
+    if service.sleep:
+        return False
     if job.live:
         return True
     return is_vacant(facts, run, job.id) and (

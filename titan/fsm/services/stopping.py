@@ -30,12 +30,12 @@ def end_replaced(turn: Turn, run: Run, job: Job, *, by: RunId) -> None:
     end_service(turn, run, job, to=JobState.COMPLETED, reason=f"replaced by run {by}")
 
 
-def hold(turn: Turn, run: Run, job: Job, *, reason: str) -> None:
+def hold(turn: Turn, run: Run, job: Job, *, reason: str, cause: str = "replaced") -> None:
     """Stop a replica, and start no other attempt of it until it is admitted."""
     service = run.services[job.id]
     service.out_ms = service.out_ms or turn.at.now_ms
     if job.live:
-        attempts.revoke(turn, turn.state.attempts[job.live], cause="replaced")
+        attempts.revoke(turn, turn.state.attempts[job.live], cause=cause)
         jobs.give_back(turn, run, job, delay_ms=DURATION_MS_MAX)
     elif not job.waiting_for and not job.unpaid:
         jobs.hold_again(turn, run, job, delay_ms=DURATION_MS_MAX)

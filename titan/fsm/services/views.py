@@ -22,7 +22,7 @@ from titan.errors import NotFound
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.service_restarts import current_health
 from titan.fsm.replicas import unconfirmed
-from titan.fsm.replicas.counts import failed_replicas, live_replicas, name_of, wanted
+from titan.fsm.replicas.counts import failed_replicas, live_replicas, may_sleep, name_of, wanted
 from titan.fsm.replicas.deployments import key_of
 from titan.fsm.replicas.endpoints import resolve, versions
 from titan.fsm.rules.retry_policy import decode_spec
@@ -61,7 +61,7 @@ def service_view(state: State, run: Run, job: Job) -> ServiceView:
         run_name=run.name,
         state=job.state.value,
         health=current_health(state, job, service),
-        address=service.address,
+        address="" if service.sleep else service.address,
         worker=job.worker,
         reason=Reasons(state).of(run, job),
         restarts=service.restarts,
@@ -200,5 +200,6 @@ def get_service_status(state: State, query: GetServiceStatus) -> ServiceStatus:
 
 
 def _is_resuming(job: Job, service: Service) -> bool:
-    was_stopped = bool(job.history) and job.history[-1].cause == STOPPED
+    causes = (STOPPED, "stopped") if may_sleep(service) else (STOPPED,)
+    was_stopped = bool(job.history) and job.history[-1].cause in causes
     return was_stopped and service.released and service.health == STARTING

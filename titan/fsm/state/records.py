@@ -520,6 +520,7 @@ STARTING: Final = "starting"
 HEALTHY: Final = "healthy"
 UNHEALTHY: Final = "unhealthy"
 CRASH_LOOP: Final = "crash-loop"  # only shown: it follows from `quick_failures`
+SLEEPING: Final = "sleeping"  # only shown: it follows from `sleep`
 
 
 class Service(msgspec.Struct, kw_only=True, gc=False):
@@ -551,6 +552,7 @@ class Service(msgspec.Struct, kw_only=True, gc=False):
     secrets: Since10[dict[str, int]] = {}  # in the latest attempt
     healthy_secrets: Since10[dict[str, int]] = {}  # in the last attempt that stayed healthy
     publish: Since11[int] = 0  # as declared
+    sleep: Since11[int] = 0  # of a declared job: the log index at which it fell asleep; 0: awake
 
     @property
     def address(self) -> str:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from titan.config import is_loopback
-from titan.fsm.replicas.counts import Replica, live_replicas, was_replaced
+from titan.fsm.replicas.counts import Replica, live_replicas, may_sleep, was_replaced
 from titan.fsm.replicas.deployments import key_of
 from titan.fsm.replicas.endpoints import versions
 from titan.fsm.services.handlers import live_runs
@@ -16,7 +18,7 @@ from titan.ids import JobId
 from titan.spec.edition_rules import Rule
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
-from titan.spec.service import shared_variable, variable_of
+from titan.spec.service import DEFAULT_WAKE_MS, shared_variable, variable_of
 from titan.wire.messages.discovery import ServiceEndpoint, ServiceKey, ServiceRoute
 
 
@@ -42,6 +44,8 @@ def services_of(
         if (other := routes.get(variable_of(name))) and other.key.name != name:
             raise ExpressionError(f"services {shared_variable((other.key.name, name))}; rename one")
         route = routes[variable_of(name)] = route_of(state, key, machine=machine)
+        if route.wake_ms:  # an order can be used long after the service has fallen asleep
+            routes[variable_of(name)] = replace(route, endpoints=(), sleep=0)
         replicas = _routable(state, key) or []
         reachable = [one.service for one in replicas if _host_for(one.service, machine)]
         every = (*reachable, *(one.service for one in replicas))
@@ -110,7 +114,20 @@ def route_of(state: State, key: ServiceKey, *, machine: str = "") -> ServiceRout
         for _, job, service in replicas or ()
         if (host := _host_for(service, machine))
     )
-    return ServiceRoute(key=key, endpoints=found, is_stopped=replicas != [] and not found)
+    route = ServiceRoute(key=key, endpoints=found, is_stopped=replicas != [] and not found)
+    for service in deployed_versions(state, key):
+        if service.scale is not None and may_sleep(service):
+            wake_ms = service.scale.wake_ms or DEFAULT_WAKE_MS
+            return replace(route, wake_ms=wake_ms, sleep=0 if found else service.sleep)
+    return route
+
+
+def deployed_versions(state: State, key: ServiceKey) -> list[Service]:
+    """Return the current version and its candidate, if the key leads to a deployed service."""
+    known, run = state.services.get(qualified(key.namespace, key.name)), _run_of(state, key)
+    if known is None or run is None or run.id not in (known.current, known.candidate):
+        return []
+    return [state.runs[one].services[key.name] for one in (known.current, known.candidate) if one]
 
 
 def _routable(state: State, key: ServiceKey) -> list[Replica] | None:
@@ -118,7 +135,8 @@ def _routable(state: State, key: ServiceKey) -> list[Replica] | None:
     run = _run_of(state, key)
     if run is None or run.jobs[key.name].state.is_over:
         return None
-    live = [one for each in versions(state, run, key.name) for one in live_replicas(each, key.name)]
+    awake = (one for one in versions(state, run, key.name) if not one.services[key.name].sleep)
+    live = [one for each in awake for one in live_replicas(each, key.name)]
     live = [one for one in live if one.service.listens]
     return [one for one in live if one.is_serving] or [
         one

@@ -21,6 +21,7 @@ from titan.fsm.inputs.code import code_of, version_of
 from titan.fsm.inputs.scans import date_variables, parameters_for
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.namespaces.generations import generation_of
+from titan.fsm.replicas.counts import may_sleep
 from titan.fsm.replicas.routes import port_use
 from titan.fsm.results.callers import has_past
 from titan.fsm.runs.debugging import check_stored_inputs, original_of
@@ -218,6 +219,7 @@ def _order(
         else None,
         found_host=worker.found_host if worker and attempt.port else "",
         warnings=warnings,
+        may_sleep=job.id in run.services and may_sleep(run.services[job.id]),
         outdated=remark_on_outdated(state, run, job, spec),
         renews_setup=run.no_cache and spec.setup is not None,
         authority=authority_of(state, run, attempt, edition=spec.edition) if spec.call else b"",

@@ -39,7 +39,7 @@ def replicas_for(
         return None
     if abs(max(needed) / count - 1) <= _TOLERANCE:
         return count
-    return max(scale.min, min(scale.max, math.ceil(max(needed))))
+    return max(1, scale.min, min(scale.max, math.ceil(max(needed))))
 
 
 class Stabilizer:
@@ -168,7 +168,7 @@ class ReplicaController(LeaderService):
         state, load = self.term.state, self.term.service_load
         known = state.services.get(key_of(run, name))
         serving = [one.job for one in live_replicas(run, name) if one.is_serving]
-        if not serving or (known is not None and known.candidate):
+        if not (serving and count) or (known is not None and known.candidate):
             return None  # during a rollout, each version has only a part of the load
         usage = [one for job in serving if (one := load.usage(job.live)) is not None]
         full_milli = run.jobs[name].demand.of("cpu_milli") or 1000

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import TYPE_CHECKING, Final
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 from titan import limits
 from titan.api.services import NotePublishedPorts
 from titan.api.workers import AcknowledgeRoutes
+from titan.common.polling import Poll
 from titan.fsm.replicas.routes import is_recorded
 from titan.fsm.services import publishing
 from titan.fsm.state.model import State
@@ -26,6 +28,7 @@ from titan.wire.messages.discovery import ServiceKey, ServiceRoutes, WatchServic
 if TYPE_CHECKING:
     from titan.master.leader.worker_sessions import WorkerSession
 
+_AWAITED_PERIOD_S: Final = 0.02
 _UNREACHABLE: Final = "the replicas are on other machines, and do not listen on $TITAN_BIND_HOST"
 _PEERS_EVERY_TICKS: Final = 10  # finding them visits every worker
 
@@ -39,6 +42,7 @@ class RoutePublisher(LeaderService):
     _ticks: int = field(default=0, init=False)
     _peers: tuple[str, ...] = field(default=(), init=False)
     _published: dict[int, ServiceKey] = field(default_factory=dict, init=False)
+    _is_awaited: bool = field(default=False, init=False)
 
     def is_dormant(self) -> bool:
         state = self.term.state
@@ -46,12 +50,22 @@ class RoutePublisher(LeaderService):
             self._ticks or self.term.sessions.watchers or state.route_holders or state.services
         )
 
+    async def pause(self, delay_s: float) -> None:
+        """While a service wakes, its route is due with the entry that makes it healthy."""
+        if not self._is_awaited:
+            await asyncio.sleep(delay_s)
+            return
+        poll = Poll(_AWAITED_PERIOD_S, timeout_s=delay_s)
+        while await poll.again() and self.term.state.index == self._index:
+            pass
+
     async def tick(self) -> None:
         """Compare the routes if the state has changed, and now and then for the peers."""
         state, sessions = self.term.state, self.term.sessions
         stale = (sessions.get(name) for name, holder in state.route_holders.items() if holder.stale)
         watchers = sessions.watchers | dict.fromkeys(filter(None, stale))
         is_due, self._index = state.index != self._index, state.index
+        self._is_awaited = False
         if is_due:
             self._published = {
                 port: ServiceKey(namespace=namespace, name=name)
@@ -77,6 +91,7 @@ class RoutePublisher(LeaderService):
             self.term.service_load.report(session.worker, counts)
             self._acknowledge(session, watch)
             self._note_published(session)
+            self._is_awaited |= _awaits_wake(session, watch)
             if not is_due and session.routes is not None:
                 continue
             worker = state.workers.get(session.worker)
@@ -96,7 +111,7 @@ class RoutePublisher(LeaderService):
                 epoch=self.term.epoch,
                 routes=tuple(
                     route(key, machine=machine)
-                    for key in _allowed(session, watch)
+                    for key in allowed_keys(session, watch)
                     if key not in unrecorded
                 ),
                 published=published,
@@ -118,7 +133,7 @@ class RoutePublisher(LeaderService):
         holder = state.route_holders.get(session.worker)
         # Jobs from before an upgrade or a restore have routes that no assignment has recorded.
         names = dict.fromkeys(
-            qualified(key.namespace, key.name) for key in _allowed(session, watch)
+            qualified(key.namespace, key.name) for key in allowed_keys(session, watch)
         )
         services = tuple(one for one in names if not is_recorded(state, session.worker, one))
         if services or (holder and holder.stale and holder.stale[0].index <= index):
@@ -159,12 +174,18 @@ def reported_by(session: WorkerSession) -> WatchServices | None:
     return session.watch
 
 
+def _awaits_wake(session: WorkerSession, watch: WatchServices) -> bool:
+    routes = () if session.routes is None else session.routes.routes
+    down = {one.key for one in routes if one.wake_ms and not one.endpoints}
+    return bool(down) and any(one.clients and one.key in down for one in watch.uses or ())
+
+
 def _stale_index(state: State, session: WorkerSession) -> int:
     holder = state.route_holders.get(session.worker)
     return holder.stale[-1].index if holder and holder.stale else 0
 
 
-def _allowed(session: WorkerSession, watch: WatchServices) -> list[ServiceKey]:
+def allowed_keys(session: WorkerSession, watch: WatchServices) -> list[ServiceKey]:
     policy = None if session.offers is None else session.offers.policy
     keys = watch.keys[:PROXY_LISTENERS_MAX]
     return [key for key in keys if policy is None or policy.serves(key.namespace)]

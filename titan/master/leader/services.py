@@ -47,6 +47,10 @@ class LeaderService(ABC):
         """Return whether a tick would do nothing. Asking must cost far less than waking the service."""
         return False
 
+    async def pause(self, delay_s: float) -> None:
+        """Wait between two ticks."""
+        await asyncio.sleep(delay_s)
+
     def spawn(self, key: Hashable, work: Coroutine[Any, Any, None]) -> None:
         """Process one item in the background. It is in `tasks` until it ends."""
         self.tasks[key] = asyncio.create_task(work, name=f"{type(self).__name__} {key}")
@@ -85,7 +89,7 @@ class LeaderService(ABC):
                 await asyncio.sleep(RETRY_S)
             # Long ticks stay apart, so that they do not add up to one stall.
             is_short = time.monotonic() - began_s < _SHORT_TICK_S
-            await asyncio.sleep(aligned_s(self.period_s) if is_short else self.period_s)
+            await self.pause(aligned_s(self.period_s) if is_short else self.period_s)
             if self.is_dormant():
                 await self.term.rest_while(self.is_dormant)
 

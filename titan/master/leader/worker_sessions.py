@@ -205,6 +205,8 @@ class WorkerSession(Refusing):
                 if self.watch is None or self.watch.keys != message.keys:
                     self.routes = None
                 self.watch = message
+                if any(one.sleep and one.clients for one in message.uses or ()):
+                    self._sessions.sleeper_called.set()
                 self._sessions.watchers[self] = None
             case ResultsFound():
                 self._sessions.on_results_found(self, message)
@@ -286,6 +288,7 @@ class WorkerSessions:
         self._masters = masters
         self._by_worker: dict[WorkerId, WorkerSession] = {}
         # These ordered sets spare periodic services a pass over the whole fleet.
+        self.sleeper_called = asyncio.Event()  # a connection waits for a sleeping service
         self.watchers: dict[WorkerSession, None] = {}  # whose proxies have asked for routes
         self.sharers: dict[WorkerSession, None] = {}  # that serve or fetch transient results
         self._captured_ms: dict[str, int] = {}  # by name: when it last tried

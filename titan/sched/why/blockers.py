@@ -18,6 +18,7 @@ from titan.fsm.jobs.service_restarts import shown_health
 from titan.fsm.replicas.deployments import is_held, is_own_job
 from titan.fsm.rules.pauses import pause_over, view_of
 from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.records import STARTING
 from titan.fsm.tasks.loans import QUOTA, why_not_back
 from titan.fsm.volumes.placement import keys_of, obstacle, way_out
 from titan.fsm.workers import lost_after
@@ -89,6 +90,8 @@ def _binding(state: State, run: Run, job: Job, blocker: Blocker, *, now_ms: int)
         case BlockerKind.DELAY if blocker == EXIT:
             return Binding("rollout", f"it is {words()}")
         case BlockerKind.DELAY | BlockerKind.RETRY if is_held(state, job):
+            if job.id in run.services and run.services[job.id].sleep:
+                return Binding("sleeping", f"it is {job.reason}")
             return Binding("rollout", f"a deploy holds it back: {words()}")
         case BlockerKind.DELAY | BlockerKind.RETRY:
             return _timer(job, blocker, now_ms=now_ms)
@@ -157,6 +160,8 @@ def _running(state: State, planner: Planner, run: Run, job: Job) -> Binding:
         service = run.services.get(job.id)
         if service is not None and service.detail:
             text += f", {shown_health(service)}: {service.detail}"
+        elif service is not None and service.health == STARTING:
+            text += ", starting: it has yet to pass its health check"
         return Binding("running", text)
     text = f"attempt {job.live} is queued on worker {worker} behind short jobs"
     first = next(iter(load.held))

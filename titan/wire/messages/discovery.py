@@ -32,6 +32,17 @@ class ServiceRoute(msgspec.Struct, frozen=True, kw_only=True):
     key: ServiceKey
     endpoints: tuple[ServiceEndpoint, ...] = ()
     is_stopped: bool = False
+    wake_ms: int = 0  # of a service that may sleep: how long connections wait for it
+    sleep: int = 0  # identifies the sleep for which the endpoints are withdrawn
+
+
+class RouteUse(msgspec.Struct, frozen=True, kw_only=True):
+    """The clients that one proxy has for a route."""
+
+    key: ServiceKey
+    clients: int  # relayed or waiting
+    accepted: int  # a total, which reveals connections that began and ended between two reports
+    sleep: int  # of the route in effect
 
 
 class ProxyCounts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -54,6 +65,7 @@ class WatchServices(Message, frozen=True, kw_only=True, tag="services.watch"):
     connections: tuple[tuple[ServiceEndpoint, int], ...] = ()
     index: int = 0  # of the `ServiceRoutes` that the proxy follows
     published: tuple[PublishedPort, ...] = ()
+    uses: tuple[RouteUse, ...] | None = None  # None from an older worker or proxy
 
 
 class ServiceRoutes(Message, frozen=True, kw_only=True, tag="services.routes"):

@@ -202,6 +202,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     rank_checkpoints: dict[int, Manifest] = {}  # of ranks other than 0, beside `checkpoint`
     result_notes: dict[int, bytes] = {}  # the notes of `results`, by their place
     found_host: str = ""  # services: the worker's, if it has one
+    may_sleep: bool = False  # services: a client may be waiting for this very start
     warnings: tuple[str, ...] = ()  # for the top of its log
     port_use: PortUse | None = None  # for `Register.port_uses`
     generation: int = 0  # tells its namespace from deleted ones of the same name

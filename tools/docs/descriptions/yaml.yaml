@@ -83,10 +83,12 @@ Nested keys without a description in the JSON Schema:
   health.healthy_after: Consecutive successes to become healthy. Defaults to 1.
   health.unhealthy_after: Consecutive failures to become unhealthy. Defaults to 3.
   health.min_healthy: How long a new version must stay healthy. Defaults to 5 s.
-  replicas.min: Fewest replicas. Defaults to 1.
+  replicas.min: Fewest replicas. Defaults to 1. With 0, an idle service sleeps.
   replicas.max: Most replicas.
   replicas.cpu: Target CPU use per replica, in percent of its `cpus` or of one core. Defaults to 70 if there is no other target.
   replicas.connections: Target number of open connections per replica, counted at its stable addresses.
+  replicas.idle_after: With a `min` of 0, the time without a connection after which the service sleeps. The default is 5m.
+  replicas.wake_timeout: With a `min` of 0, how long a connection waits for a replica. The default is 2m.
   restart.limit: Consecutive restarts before the service fails. Unlimited by default.
   restart.backoff: Delay before a restart, doubled after each quick failure. Defaults to 0.5 s.
   restart.backoff_cap: Maximum delay. Defaults to 30 s.

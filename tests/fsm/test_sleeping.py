@@ -1,0 +1,97 @@
+"""A service that scales to zero: its routes, its capacity, and deploys while it sleeps."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from tests.fsm.driver import MachineDriver
+from tests.fsm.test_replicas import WEB, Fleet, service
+from titan.api.services import GetDeploy, GetService, SleepService, WakeService
+from titan.fsm.queries.views import read
+from titan.fsm.replicas.capacity import kept_by
+from titan.master.discovery.routes import route_of
+from titan.master.duties.sleep import Demand
+from titan.spec.model import JobSpec
+from titan.spec.replicas import read_replicas, written_replicas
+from titan.wire.messages.discovery import ServiceKey, ServiceRoute
+
+SCALE = read_replicas({"min": 0, "max": 2, "idle_after": "10m", "wake_timeout": 5})
+SLEEP, WAKE = SleepService(run="v1", job=WEB), WakeService(run="v1", job=WEB)
+
+
+def web(**fields: Any) -> JobSpec:
+    return replace(service("web", **fields), replicas=SCALE)
+
+
+def route(machine: MachineDriver) -> ServiceRoute:
+    return route_of(machine.state, ServiceKey(namespace="default", name=WEB))
+
+
+def asleep(machine: MachineDriver, **fields: Any) -> Fleet:
+    fleet = Fleet(machine)
+    fleet.deploy(web(**fields), seconds=3)
+    machine.do(SLEEP)
+    machine.do(replace(SLEEP, confirmed=route(machine).sleep))
+    fleet.run(2)
+    return fleet
+
+
+def test_the_times_are_written_as_they_are_read() -> None:
+    assert read_replicas(written_replicas(SCALE)) == SCALE
+
+
+@pytest.mark.parametrize("update", ["start_first", "stop_first"])
+def test_a_sleeping_service_keeps_no_capacity_and_wakes(
+    machine: MachineDriver, update: str
+) -> None:
+    fleet, state = asleep(machine, update=update), machine.state
+    assert (state.attempts, list(kept_by(state, state.runs["v1"], proposed={}))) == ({}, [])
+    assert read(state, GetService(name="web")).health == "sleeping"
+    assert (route(machine).is_stopped, route(machine).wake_ms) == (False, 5000)
+    machine.do(WAKE)
+    fleet.run(2)
+    assert (fleet.serving(), read(state, GetService(name="web")).restarts) == (["v1"], 0)
+
+
+def test_a_late_confirmation_stops_no_replica(machine: MachineDriver) -> None:
+    Fleet(machine).deploy(web(), seconds=3)
+    before = route(machine)
+    machine.do(SLEEP)
+    withdrawn = route(machine)
+    machine.do(WAKE)
+    machine.do(replace(SLEEP, confirmed=withdrawn.sleep))
+    assert (withdrawn.endpoints, route(machine)) == ((), before)
+
+
+def test_every_proxy_must_confirm_this_very_sleep() -> None:
+    doubts = Demand(sleeps={7, 0}), Demand(sleeps={5}), Demand(is_known=False)
+    assert Demand(sleeps={7}).confirms(7)
+    assert not any(one.confirms(7) for one in doubts)
+
+
+@pytest.mark.parametrize("update", ["start_first", "stop_first"])
+@pytest.mark.parametrize(("version", "status"), [("2", "succeeded"), ("bad", "failed")])
+def test_a_deploy_proves_the_new_version_and_lets_the_old_one_sleep(
+    machine: MachineDriver, version: str, status: str, update: str
+) -> None:
+    fleet = asleep(machine, update=update)
+    new = fleet.deploy(web(v=version, update=update), seconds=14)
+    verdict = read(machine.state, GetDeploy(run=new))
+    assert (verdict.status, verdict.down, machine.job("v1", "web").attempts) == (status, (), 1)
+    machine.do(WAKE)
+    fleet.run(2)
+    assert fleet.serving() == ["v1" if version == "bad" else new]
+
+
+@pytest.mark.parametrize(("update", "serving"), [("start_first", ["v1"]), ("stop_first", [])])
+def test_the_old_version_wakes_only_if_it_may_run_beside_the_new_one(
+    machine: MachineDriver, update: str, serving: list[str]
+) -> None:
+    fleet = asleep(machine)
+    fleet.deploy(web(v="bad", update=update), seconds=2)
+    machine.do(WAKE)
+    fleet.run(2)
+    assert fleet.serving() == serving
