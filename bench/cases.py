@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from bench.application import KINDS
 from bench.preparing import TITAN
 
 SCRIPT = "print('done')\n"
@@ -319,6 +320,23 @@ CASES = (
         ),
     ),
     Case(
+        name="A1",
+        work="detached calls of many kinds of task, whose module imports pandas",
+        target="≥ 1× Celery, on two processes",
+        figures=(
+            *(
+                Figure(key=f"per_s_{n}", title=f"kinds: {n}", unit="/s", is_rate=True, digits=0)
+                for n in KINDS
+            ),
+            Figure(key="cpu_us", title="CPU time per call, with 300 kinds", unit="µs", digits=0),
+            Figure(key="processes", title="processes, with 300 kinds", unit="", digits=0),
+        ),
+        sizes={"jobs": 1000, "handlers": 4},
+        quick={"jobs": 200, "handlers": 4},
+        sides=_sides("A1", "installed", "celery"),
+        note="Here Redis has `appendfsync always`.",
+    ),
+    Case(
         name="A2-chord",
         work="detached calls, and one that takes all their results",
         target="≥ 1× Celery",
@@ -337,6 +355,18 @@ CASES = (
         quick={"chains": 150, "handlers": 16},
         sides=_sides("A2-chains", "functions", "celery"),
         note="Here Redis has `appendfsync always`.",
+    ),
+    Case(
+        name="A3",
+        work="a warm `submit` in a project of 5,000 files, while all slots are busy and calls wait",
+        target="≤ 2× one durable write to the store",
+        figures=(
+            Figure(key="submit_ms", title="median submit", unit="ms"),
+            Figure(key="write_ms", title="median write", unit="ms"),
+        ),
+        sizes={"files": 5000, "ones": 500},
+        quick={"files": 5000, "ones": 100},
+        sides=_sides("A3", "installed"),
     ),
     Case(
         name="Q2",

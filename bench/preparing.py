@@ -57,7 +57,7 @@ PEERS = {
         Peer(
             name="celery",
             title="Celery",
-            requirements=("celery[redis]==5.*",),
+            requirements=("celery[redis]==5.*", "pandas"),
             programs=(("redis-server", "redis-server"),),
             durability="Memory of one Redis server, with periodic snapshots by default",
         ),

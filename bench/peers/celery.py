@@ -1,11 +1,12 @@
 """Celery with Redis as broker and store of results: a prefork worker of two, started like a user's.
 
 Redis runs with its built-in defaults: snapshots now and then, no append-only file, so a crash of it loses
-what was written since. For Q1 and A2 it syncs an append-only file before every reply.
+what was written since. For Q1, A1 and A2 it syncs an append-only file before every reply.
 """
 
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 import sys
@@ -14,12 +15,13 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from types import ModuleType
 from typing import Any
 
 import celery
 from celery import Celery, chain, chord, group
 
-from bench import program
+from bench import application, program
 
 SLOTS = 2
 PATIENCE_S = 60
@@ -102,6 +104,21 @@ def chains(sizes: Mapping[str, Any]) -> program.Figures:
     return program.sum_figures(compute, count=sizes["chains"], calls=3 * sizes["chains"])
 
 
+def many_kinds(sizes: Mapping[str, Any]) -> program.Figures:
+    return application.rates(_shop_tasks(), lambda task, item: task.delay(item).get, sizes)
+
+
+def _shop_tasks() -> ModuleType:
+    tasks = ModuleType(application.MODULE)
+    tasks.background = app.task(acks_late=True)
+    exec(application.source(""), vars(tasks))
+    return tasks
+
+
+if os.environ.get("BENCH_MEASURE") == many_kinds.__name__:  # in the worker
+    _shop_tasks()
+
+
 def _rate(count: int, one: Any) -> program.Figures:
     start = time.perf_counter()
     group(one for _ in range(count)).apply_async().get()
@@ -125,12 +142,13 @@ def _inside(measure: program.Measure, *redis_options: str) -> program.Measure:
                 ["redis-server", "--port", str(port), "--bind", "127.0.0.1", *redis_options], folder
             )
             argv = [sys.executable, "-P", "-m", "celery", "-A", "bench.peers.celery", "worker"]
-            env = os.environ | {"BENCH_REDIS": url}
+            env = os.environ | {"BENCH_REDIS": url, "BENCH_MEASURE": measure.__name__}
             worker = _start([*argv, "--concurrency", str(SLOTS)], folder, env=env)
             try:
                 group(nothing.si() for _ in range(20)).apply_async().get(timeout=PATIENCE_S)
                 return measure(sizes)
             finally:
+                gc.collect()  # Results need Redis when they are collected.
                 program.end(worker)
                 program.end(redis)
 
@@ -153,6 +171,7 @@ if __name__ == "__main__":
     program.main(
         {
             "Q1": _inside(queued, *DURABLE),
+            "A1": _inside(many_kinds, *DURABLE),
             "A2-chord": _inside(one_chord, *DURABLE),
             "A2-chains": _inside(chains, *DURABLE),
             "B1": _inside(processes),

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import importlib
 import os
-import shutil
 import sys
 import tempfile
 import time
@@ -16,21 +15,23 @@ from typing import Any
 
 import uvloop
 
-from bench import program
+from bench import application, program
 from bench.titan import containers
 from bench.titan.cluster import bench_cluster, has_workers, versions
 from titan.sdk import AsyncClient, TitanClient, TitanJob, task
 from titan.sdk.futures import session
 
 PATIENCE_S = 600
+_DETACHED = "from titan.sdk import task\nbackground = task(detach=True)\n"
 Sizes = Mapping[str, Any]
 
 
 @contextlib.contextmanager
-def project_with(module: str) -> Iterator[Any]:
-    """Import a module of `work/` from a project of its own, and end the run of its calls afterwards."""
+def project_with(module: str, source: str = "") -> Iterator[Any]:
+    """Import a module, by default of `work/`, from a project of its own. Then end the run of its calls."""
     with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder):
-        shutil.copy(Path(__file__).with_name("work") / f"{module}.py", folder)
+        file = Path(f"{module}.py")
+        file.write_text(source or (Path(__file__).with_name("work") / file).read_text())
         sys.path.insert(0, folder)
         try:
             yield importlib.import_module(module)
@@ -49,6 +50,32 @@ def calls(sizes: Sizes) -> program.Figures:
 
     with project_with("everyday") as work:
         return dict(work.rates(mapper, sizes))
+
+
+def many_kinds(sizes: Sizes) -> program.Figures:
+    with project_with(application.MODULE, application.source(_DETACHED)) as tasks:
+        return application.rates(tasks, lambda function, item: function.submit(item).result, sizes)
+
+
+def warm_submit(sizes: Sizes) -> program.Figures:
+    """Submissions and writes take turns, so that both meet the same load."""
+    source = f"import time\n{_DETACHED}@background\ndef nap():\n    time.sleep(0.1)\n"
+    with project_with("napping", source) as tasks, TitanClient() as client:
+        for number in range(sizes["files"]):
+            file = Path(f"templates/{number // 50}/{number}.html")
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(f"<p>{number}</p>\n" * 100)
+        backlog = [tasks.nap.submit() for _ in range(200)]
+        backlog[20].result()
+        submits, writes = [], []
+        for _ in range(sizes["ones"]):
+            submits += program.timed_ms(tasks.nap.submit, 1)
+            writes += program.timed_ms(lambda: client.store.set("key", "value"), 1)
+        assert tasks.nap.submit().state() == "PENDING"
+    return {
+        "submit_ms": program.percentile(submits, 0.5),
+        "write_ms": program.percentile(writes, 0.5),
+    }
 
 
 def shell_jobs(sizes: Sizes) -> program.Figures:
@@ -82,5 +109,11 @@ def _installed(measure: program.Measure) -> program.Measure:
 
 if __name__ == "__main__":
     program.main(
-        {"everyday": _installed(calls), "shell": _installed(shell_jobs)}, versions=versions
+        {
+            "A1": _installed(many_kinds),
+            "A3": _installed(warm_submit),
+            "everyday": _installed(calls),
+            "shell": _installed(shell_jobs),
+        },
+        versions=versions,
     )
