@@ -1,4 +1,4 @@
-"""The pytest fixture `titan_cluster`. pytest loads this module in every session, so it imports lazily."""
+"""Titan's pytest fixtures. pytest loads this module in every session, so it imports lazily."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
+    from titan.testing.calls import LocalCalls
     from titan.testing.cluster import SharedCluster, TitanCluster
 
 
@@ -25,6 +26,15 @@ def titan_cluster(_titan_processes: SharedCluster) -> Iterator[TitanCluster]:
     """A local Titan cluster with an empty namespace. Clients and `titan` commands use it by default."""
     with _titan_processes.isolated() as cluster:
         yield cluster
+
+
+@pytest.fixture
+def titan_calls() -> Iterator[LocalCalls]:
+    """The calls that the test submits. They need no cluster, and run in the test's process."""
+    from titan.testing.calls import local_calls
+
+    with local_calls() as calls:
+        yield calls
 
 
 @pytest.hookimpl(hookwrapper=True)  # the older style, since this loads into any version of pytest

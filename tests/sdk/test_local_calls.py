@@ -1,76 +1,104 @@
-"""What tasks and futures do without a cluster."""
+"""The fixture `titan_calls` records calls and runs them with real copies, without a cluster."""
 
-import inspect
-import subprocess
-import sys
+import concurrent.futures
+import os
+import threading
 
 import pytest
 
-from titan.common.shared_memory import warn_if_shared
-from titan.sdk import task
-from titan.sdk.futures.future import ListFuture, TaskFuture
+from titan.errors import Conflict
+from titan.project.edition import in_edition
+from titan.sdk import current, step, task
 
 
-@pytest.mark.parametrize(
-    ("options", "is_in_job", "warnings"),
-    [
-        ({"env": {"MODE": "prod"}}, False, 1),
-        ({"env": {"MODE": "dev"}}, True, 0),
-        ({"retries": 3}, False, 1),
-        ({"cache": "1d"}, False, 1),
-        ({"retries": 2}, True, 1),
-        ({"retries": 0}, True, 0),
-    ],
-)
-def test_a_direct_call_warns_once_of_what_it_misses(
-    options, is_in_job, warnings, monkeypatch, caplog
-):
-    monkeypatch.setenv("MODE", "dev")
-    if is_in_job:
-        monkeypatch.setenv("TITAN_ATTEMPT_NUMBER", "1")
-    direct = task(**options)(lambda: 1)
-    direct.__qualname__ = repr(options)  # the same text is logged only once
-    assert [direct(), direct()] == [1, 1]
-    assert len(caplog.records) == warnings
+class Declined(Exception):
+    pass
 
 
-def test_text_beside_another_iterable_is_not_mapped_by_character():
-    with pytest.raises(TypeError):
-        task(lambda name, suffix: name + suffix).map(["a", "b", "c"], ".gz")
+@task(detach=True)
+def extend(cart, item="milk"):
+    cart.append(item)
+    return cart
 
 
-def test_maps_add_up_to_a_list_of_their_futures():
-    items = [TaskFuture(), TaskFuture()]
-    maps = [ListFuture(task(abs), [one]) for one in items]
-    assert sum(maps, []) == maps[0] + maps[1] == items  # noqa: RUF017
+@task(detach=True, retries=3)
+def decline():
+    raise Declined(7)
 
 
-@pytest.mark.parametrize(
-    ("setup", "times"),
-    [
-        ("", 1),
-        ("logging.basicConfig()", 1),
-        ("logging.basicConfig(level=logging.ERROR)", 1),
-        ("logging.basicConfig(filename=os.devnull)", 1),
-        (
-            "logging.getLogger('titan.common.shared_memory'); logging.config.dictConfig({'version': 1})",
-            1,
-        ),
-        ("logging.getLogger('titan').setLevel(logging.ERROR)", 0),
-    ],
-)
-def test_shared_initargs_are_named_on_stderr_unless_titan_s_log_is_silenced(setup, times):
-    code = (
-        "import logging.config, multiprocessing, numpy, os\n"
-        "from titan.integrations.futures import TitanExecutor\n"
-        f"{setup}\n"
-        "shared = numpy.frombuffer(multiprocessing.RawArray('d', 4))\n"
-        "TitanExecutor(initializer=print, initargs=[shared])"
-    )
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert len(done.stderr.splitlines()) == times
+@task(detach=True, env={"SHOP": "tea"})
+async def checkout():
+    current().progress(1, step("name", os.getenv, "SHOP"))
+    extend.submit([])
 
 
-def test_a_class_that_is_named_like_a_tensor_is_no_array(caplog):
-    warn_if_shared([inspect.Parameter("x", inspect.Parameter.KEYWORD_ONLY)], name="f")
-    assert not caplog.records
+@pytest.fixture(autouse=True, params=[1, 3])
+def edition(request):
+    with in_edition(request.param):
+        yield
+
+
+@pytest.mark.parametrize("first", ["tea", "t" * 300_000], ids=["small", "large"])
+def test_a_detached_call_is_recorded_with_copies_and_runs_on_request(titan_calls, first):
+    cart = [first]
+    future = extend.options(delay="1h").submit(cart, item="jam")
+    cart.clear()
+    (call,) = titan_calls
+    assert (call.name, call.options["delay"], call.state()) == ("extend", "1h", "PENDING")
+    titan_calls.run()
+    assert (future.state(), future.result(), cart) == ("COMPLETED", [first, "jam"], [])
+    assert (call.args, call.kwargs) == (([first],), {"item": "jam"})
+
+
+def test_values_that_cannot_travel_fail_as_on_a_cluster(titan_calls):
+    for args in ([threading.Lock()], []):
+        with pytest.raises(TypeError):
+            extend.submit(*args)
+    assert not titan_calls
+    assert task(lambda: threading.RLock()).submit().state() == "FAILED"  # noqa: PLW0108
+
+
+def test_every_way_to_wait_runs_the_calls(titan_calls):
+    assert extend.submit(extend.submit([], "a"), "b").result() == ["a", "b"]
+    assert extend.submit(extend.map([[], []], ["a", "b"]))[1][0].result() == "b"
+    assert extend.map([[1], [2]])[1:].result() == [[2, "milk"]]
+    assert list(extend.submit([]).stream()) == ["milk"]
+    assert [one.result() for one in extend.submit([])] == ["milk"]
+    assert not concurrent.futures.wait([extend.submit([]), extend.submit([])], 60).not_done
+
+
+@pytest.mark.parametrize("options", [{}, {"serializer": "cloudpickle"}, {"setup": os.getpid}])
+def test_other_calls_run_immediately(titan_calls, options):
+    @task(**options)
+    def count(limit):
+        yield from range(limit)
+
+    assert count.submit(2).state() == "COMPLETED"
+    assert count.map(count.submit(3)).result() == [[], [0], [0, 1]]
+
+
+async def test_a_task_has_its_context_and_may_submit_more(titan_calls):
+    await (await checkout.submit_async())
+    titan_calls.run()
+    assert [one.state() for one in titan_calls] == ["COMPLETED", "COMPLETED"]
+    assert titan_calls[0].context.reports == [(1, "tea")]
+    assert "SHOP" not in os.environ
+
+
+def test_a_failure_is_raised_once_and_decides_what_follows(titan_calls):
+    skipped = extend.submit(decline.submit())
+    extend.options(after=[skipped], trigger_rule="any_failed").submit([])
+    assert extend.submit([]).cancel()
+    with pytest.raises(Declined) as caught:
+        titan_calls.run()
+    titan_calls.run()
+    assert caught.value.args == (7,)
+    assert [one.state() for one in titan_calls] == ["FAILED", "SKIPPED", "COMPLETED", "CANCELLED"]
+
+
+def test_an_idempotency_key_names_one_call(titan_calls):
+    once = extend.options(idempotency_key="cart-1")
+    assert once.submit([]) is once.submit([])
+    with pytest.raises(Conflict):
+        once.submit(["other"])
+    assert len(titan_calls) == 1

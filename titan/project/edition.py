@@ -5,9 +5,12 @@ Importing the SDK asks for the program's edition, so this module loads nothing h
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import sys
+from collections.abc import Iterator
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Final
 
@@ -17,11 +20,12 @@ EDITION_VARIABLE: Final = "TITAN_EDITION"  # workers set it for the jobs of edit
 _FIRST: Final = 1
 _CONTRACT: Final = 3
 _chosen: Final[list[int]] = []  # holds the argument of the last `use_edition`
+_of_block: Final[ContextVar[int]] = ContextVar("titan_edition", default=0)
 
 
 def current_edition() -> int:
     """Return the edition of this program. Inside a job, it is the job's edition."""
-    return _given_edition() or _edition_of_main()
+    return _of_block.get() or _given_edition() or _edition_of_main()
 
 
 def follows_contract() -> bool:
@@ -32,6 +36,16 @@ def follows_contract() -> bool:
 def choose_edition(edition: int) -> None:
     """Set the edition of this program. Raises `UserError` for an unknown edition."""
     _chosen[:] = [_checked(str(edition), "the edition")]
+
+
+@contextlib.contextmanager
+def in_edition(edition: int) -> Iterator[None]:
+    """Give an adapter's calls this edition, and leave that of the program's own calls alone."""
+    token = _of_block.set(edition)
+    try:
+        yield
+    finally:
+        _of_block.reset(token)
 
 
 def edition_for(folder: Path) -> int:

@@ -224,13 +224,13 @@ def _start(
 
 def _submit_all(
     task: Task[..., Any], rows: Iterable[Sequence[Any]], kwargs: Mapping[str, Any]
-) -> list[JobFuture[Any]]:
+) -> ListFuture[Any]:
     """Submit the calls of a map. Detached ones share their durable writes."""
     started = [_start(task, row, kwargs) for row in rows]
     for _, sending in started:
         if sending is not None:
             sending.result()
-    return [future for future, _ in started]
+    return ListFuture(task, [future for future, _ in started])
 
 
 def _new_call(
@@ -373,6 +373,7 @@ def map_over(
     kwargs: Mapping[str, Any],
     *,
     first: Sequence[Any] = (),
+    submit_all: Callable[..., ListFuture[Any]] = _submit_all,
 ) -> TaskFuture[list[Any]]:
     """See `Task.map`. `first`: arguments that precede the items."""
     if task.task_options.get("detach") and "idempotency_key" in task.task_options:
@@ -437,7 +438,7 @@ def map_over(
     ):
         shared.append(maps.CALLER_STATE)
     with maps.sharing(shared, iterables=iterables):
-        made = ListFuture(task, _submit_all(task, ((*first, *row) for row in rows), kwargs))
+        made = submit_all(task, ((*first, *row) for row in rows), kwargs)
     if len(iterables) > 1 and sizes and len(made) < sizes[0]:  # an iterator was too short
         made.cancel()
         _check_lengths(task, (len(made), sizes[0]))
