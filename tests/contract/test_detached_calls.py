@@ -169,6 +169,40 @@ print(json.dumps([os.waitpid(child, 0)[1], calls.result(), len({call.run_id for 
     assert await run(shared, tmp_path, main) == [0, [0, 1, 2], 3]
 
 
+async def test_a_late_submission_makes_no_call_and_its_upload_continues(
+    shared: Cluster, tmp_path: Path
+) -> None:
+    main = """
+import asyncio, os, socket, threading
+from titan.errors import Unavailable
+from titan.sdk.futures import detached
+
+def gives_up():
+    try:
+        same.options(submit_timeout=0.2).submit("late")
+    except Unavailable:
+        return True
+
+async def upload_slowly(*args):
+    await asyncio.to_thread(may_upload.wait, 60)
+    found = await upload(*args)
+    has_uploaded.set()
+    return found
+
+same.submit("connects").result()
+may_upload, has_uploaded = threading.Event(), threading.Event()
+upload, detached.upload_project = detached.upload_project, upload_slowly
+seen = [gives_up()]
+may_upload.set()
+seen += [has_uploaded.wait(60), same.options(submit_timeout="30s").submit("next").result()]
+with socket.socket() as closed:
+    closed.bind(("127.0.0.1", 0))
+    os.environ["TITAN_MASTERS"] = f"127.0.0.1:{closed.getsockname()[1]}"
+    print(json.dumps([*seen, gives_up(), len(client.runs.list(origin="detached"))]))
+"""
+    assert await run(shared, tmp_path, main) == [True, True, "next", True, 2]
+
+
 async def test_the_author_is_checked_when_a_failed_calls_items_are_read(
     shared: Cluster, tmp_path: Path
 ) -> None:

@@ -22,6 +22,10 @@ from titan.cli.local import quiet_ports
 @pytest.mark.timeout(240)
 @pytest.mark.parametrize("page", ["recipes/fastapi.md", "recipes/django.md"])
 async def test_a_web_guide_works_as_written(page: str, shared: Cluster, tmp_path: Path) -> None:
+    await follow_web_guide(page, shared, tmp_path)
+
+
+async def follow_web_guide(page: str, shared: Cluster, tmp_path: Path) -> None:
     env = {
         **os.environ,
         "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
@@ -52,7 +56,7 @@ async def test_a_web_guide_works_as_written(page: str, shared: Cluster, tmp_path
                     reader.run, command.replace("TICKET", ticket)
                 )
                 assert (code, shows(shown, printed)) == (0, True), printed
-                ticket = "".join(re.findall(r'"ticket":"(.+?)"', printed))
+                ticket = "".join(re.findall(r'"ticket": ?"(.+?)"', printed)) or ticket
         finally:
             end(server)
             log.seek(0)

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import contextvars
 import functools
+import sys
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Coroutine, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec.structs import replace
 
 from titan.api.runs import SubmitRun
+from titan.common.deadlines import requests_within
 from titan.common.singletons import fork_safe_lock
 from titan.common.user_log import warn
-from titan.errors import UserError
+from titan.errors import TimedOut, UnknownOutcome, UserError
 from titan.ids import new_run_id
 from titan.sdk import idempotency
 from titan.sdk.caller import budget_of, labels_of, owner
@@ -29,6 +34,7 @@ from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of, wi
 from titan.sdk.open_runs.run import CallerProject
 from titan.sdk.sending import prepare, start_run, upload_project
 from titan.spec.call_marks import DETACHED_PREFIX
+from titan.spec.durations import seconds_of
 from titan.spec.isolation import needs_provisioning
 from titan.spec.version_gates import Since
 
@@ -54,7 +60,10 @@ class DetachedCall(FutureById[R]):
         revise: Revise | None,
     ) -> None:
         super().__init__(link, new_run_id())
-        project = _project_of((args[0] if sent._carries_globals else sent).__module__)
+        chosen = sent.task_options.get("project_module")
+        if chosen is not None and chosen not in sys.modules:
+            raise UserError(f"project_module must name an imported module, not {chosen!r}")
+        project = _project_of(chosen or (args[0] if sent._carries_globals else sent).__module__)
         self._budget = budget_of(sent.task_options.get("budget"))
         self._labels = labels_of(sent.task_options.get("labels"))
         edges = Edges(self)
@@ -72,7 +81,8 @@ class DetachedCall(FutureById[R]):
         )
         is_needed = any(map(needs_provisioning, self._graph.specs()))
         with _choosing_project:
-            self._layout = project.layout((*self._graph.roots(), *homes), is_needed=is_needed)
+            roots = () if chosen else (*self._graph.roots(), *homes)
+            self._layout = project.layout(roots, is_needed=is_needed)
         settle_in(self._layout, self._graph, is_given=False)
         for source in edges.sources.values():
             if isinstance(source, CallFuture) and not source._run:
@@ -87,7 +97,34 @@ class DetachedCall(FutureById[R]):
         key = task.task_options.get("idempotency_key")
         work = "" if key is None else _digest_of(task, args, kwargs)
         sending = self._send(self._link.cluster, key=key, work=work)
+        if (timeout := task.task_options.get("submit_timeout")) is not None:
+            sending = self._within(seconds_of(timeout), sending)
         return self._link.start(sending)
+
+    async def _within(self, timeout_s: float, sending: Coroutine[Any, Any, None]) -> None:
+        """The project's upload outlasts the time limit, or a large one might never arrive."""
+        cluster, unlimited = self._link.cluster, contextvars.copy_context()
+
+        async def upload() -> None:
+            with contextlib.suppress(Exception):  # `sending` tries again, and raises the error.
+                await upload_project(cluster, self._layout)
+
+        has_project = False
+        try:
+            async with requests_within(timeout_s):
+                await cluster.need_version(Since.DETACHED_CALLS, what="a detached call")
+                await asyncio.shield(unlimited.run(cluster.beside, upload(), name="project"))
+                has_project = True
+                await sending
+        except TimeoutError:
+            late = f"{self.job_id} has exceeded its submit_timeout of {timeout_s:g} s"
+            if has_project:
+                hint = "repeat it with an idempotency key"
+                raise UnknownOutcome(f"{late}, and may have been submitted", hint=hint) from None
+            hint = "the upload continues; submit the call again"
+            raise TimedOut(f"{late} before the cluster had its project", hint=hint) from None
+        finally:
+            sending.close()
 
     async def _send(self, cluster: Cluster, *, key: str | None, work: str) -> None:
         graph = self._graph

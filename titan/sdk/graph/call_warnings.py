@@ -29,7 +29,7 @@ _NOT_OF_THE_PROGRAM: Final = (
     "_", "TITAN_", "XDG_", "LC_CTYPE", "PYTEST_", "COV_CORE_", "PYDEVD_", "JPY_", "TERM", "CLICOLOR",
     "FORCE_COLOR", "PAGER", "GIT_PAGER", "MPLBACKEND", "KMP_", "TORCHINDUCTOR_", "CUDA_MODULE_LOADING",
     "TF2_BEHAVIOR", "TF_CPP_", "TPU_ML_", "ENABLE_RUNTIME_UPTIME", "QT_QPA_", "LD_LIBRARY_PATH",
-    "SERVER_SOFTWARE",
+    "SERVER_SOFTWARE", "UWSGI_",
 )  # fmt: skip
 _OF_THE_MACHINE: Final = ("HOME", "PATH", "PWD", "TMPDIR", "PYTHONPATH")
 _PATHS_MAX: Final = 100  # of one call that are looked up on disk

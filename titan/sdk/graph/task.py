@@ -144,6 +144,8 @@ class TaskOptions(_OlderOptions, total=False):
     budget: Mapping[str, Any]
     labels: Mapping[str, str] | None
     idempotency_key: str
+    submit_timeout: Duration
+    project_module: str
     retries: int
     retry_backoff: Duration
     retry_backoff_cap: Duration
@@ -201,6 +203,8 @@ _OWN: Final = (
     "calls_per_process",
     "retry_on",
     "idempotency_key",
+    "submit_timeout",
+    "project_module",
 )
 
 
@@ -754,6 +758,10 @@ def task(function: Any = None, /, **options: Unpack[TaskOptions]) -> Any:
       cancelled or times out.
     - `idempotency_key` (str): makes a repeated submission return the first one. It applies to a call
       with `detach`, and to the run that `client.submit` or `client.map` starts.
+    - `submit_timeout` (duration): how long `submit` waits for the cluster to accept a call with
+      `detach`. Without it, each of its requests is retried for 30 seconds.
+    - `project_module` (str, default the task's module): an imported module whose project a call with
+      `detach` gets. It lets the task of an installed library run with an application's files.
 
     `submit` and `map` also work for a partial, a built-in function or a callable object.
     The function may be `async`. The result of a generator is the list of its items, which a call's
@@ -816,6 +824,7 @@ def _template(name: str, options: TaskOptions) -> JobSpec:
             f"{name}: artifacts are files of the project's directory, not of a workspace",
             hint="remove workspace=True",
         )
+    _check_submit_timeout(name, options)
     serializer = options.get("serializer", "")
     if serializer not in ("", "pickle", "cloudpickle"):
         raise UserError(
@@ -827,6 +836,15 @@ def _template(name: str, options: TaskOptions) -> JobSpec:
     from msgspec.structs import replace
 
     return replace(spec, calls_per_process=count)
+
+
+def _check_submit_timeout(name: str, options: TaskOptions) -> None:
+    if (given := options.get("submit_timeout")) is not None:
+        from titan.spec.durations import seconds_of
+
+        seconds = seconds_of(given, "submit_timeout")
+        if type(seconds) not in (int, float) or not seconds > 0:
+            raise UserError(f"{name}: submit_timeout must be a positive duration, not {given!r}")
 
 
 def _instead_of(option: str) -> str:

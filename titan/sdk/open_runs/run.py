@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary, WeakSet
 
 import titan
 from titan.calls import maps
+from titan.common.background_loop import BackgroundLoop, run_in_new_loop
 from titan.common.singletons import for_thread
 from titan.common.user_log import warn
 from titan.errors import TitanError, UserError
@@ -218,7 +219,7 @@ class OpenRun:
                 )
 
         with ThreadPoolExecutor(1, "titan-download") as thread:  # a notebook already runs a loop
-            return thread.submit(for_thread(asyncio.run), download()).result()
+            return thread.submit(for_thread(run_in_new_loop), download()).result()
 
     def close(self, *, wait: bool = True, cancel_queued: bool = False) -> None:
         """Accepts no more calls. `cancel_queued` cancels those that have not been sent."""
@@ -319,7 +320,7 @@ class _SenderThread:
             runner.run(self._sender.serve())
 
 
-class _SenderLoop(asyncio.SelectorEventLoop):
+class _SenderLoop(BackgroundLoop):
     """Works while the interpreter exits, when Python 3.12.0 to 3.12.2 start no thread."""
 
     def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
@@ -461,7 +462,7 @@ class CallProjects:
             # Not in the sender's loop, where a callback may wait for a lock that the caller holds.
             thread = ThreadPoolExecutor(1, "titan-upload")
             try:
-                upload = thread.submit(for_thread(asyncio.run), self._upload(layout))
+                upload = thread.submit(for_thread(run_in_new_loop), self._upload(layout))
                 self._uploaded[bundle] = upload.result()
             except TitanError as error:
                 if not error.retryable:

@@ -24,6 +24,7 @@ import msgspec
 
 from titan.api.commands import VERSION
 from titan.common.backoff import Backoff
+from titan.common.deadlines import time_left_s
 from titan.common.polling import Poll
 from titan.common.singletons import attempt_variables
 from titan.common.user_log import warn
@@ -98,11 +99,11 @@ class _Patience:
 
     @property
     def left_s(self) -> float:
-        return self._until - time.monotonic()
+        return min(self._until - time.monotonic(), time_left_s())
 
     @property
     def spent_s(self) -> float:
-        return self._timeout_s - self.left_s
+        return self._timeout_s - (self._until - time.monotonic())
 
     def renew(self) -> None:
         """There was progress: the deadline starts anew."""

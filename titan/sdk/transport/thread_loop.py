@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
+from titan.common.background_loop import new_background_loop
 from titan.common.singletons import is_main_thread
 from titan.errors import ProtocolError
 
@@ -37,7 +38,7 @@ class ThreadLoop:
     """Runs coroutines in a daemon thread. Calls may come from any thread but that one."""
 
     def __init__(self) -> None:
-        self._loop = asyncio.new_event_loop()
+        self._loop = new_background_loop()
         self._helpers = ThreadPoolExecutor(
             thread_name_prefix="titan-sdk"
         )  # for `asyncio.to_thread`
