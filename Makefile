@@ -129,12 +129,13 @@ $(CONDA)/bin/python:
 
 test-conda: $(LIGHT) $(CONDA)/bin/python
 	$(UV) venv --clear --python $(CONDA)/bin/python $(CONDA)-venv
-	$(UV) pip install --python $(CONDA)-venv -c constraints.txt -e '.[test]' mypy pandas polars pyarrow pydantic
+	$(UV) pip install --python $(CONDA)-venv -c constraints.txt -e '.[test]' mypy pandas polars pyarrow pydantic gevent gunicorn
+	$(UV) pip install --python $(CONDA)-venv 'django==6.1.4'
 	TITAN_TEST_CLIENTS=$(abspath $(CONDA))-venv/bin/python $(PYTEST) -n 0 tests/cluster/test_python_versions.py
 	$(call pytest_in,$(CONDA)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
 		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \
-		tests/golden/test_golden.py $(PYTEST_ARGS)
+		tests/golden/test_golden.py tests/conda $(PYTEST_ARGS)
 
 LATEST := build/latest
 test-latest: $(TITAN)
@@ -157,6 +158,7 @@ test-integrations: $(STAMP) compiled
 	@echo "  Slurm pools: Debian's slurmctld, slurmd, slurm-client, munge and iproute2; root or user namespaces"
 	@echo "  SSH pools: ssh, sshd and libnss_wrapper.so (Debian: openssh-server, libnss-wrapper), and a package index"
 	@echo "  Releases and installation: root on Debian, debootstrap, iproute2, a package index; conda-forge: kubernetes-helm and actionlint"
+	@echo "  Request handlers: Debian's uwsgi-plugin-python3, and its Python for the tests"
 	@echo "  Provider plug-ins: tmux"
 	@echo "  Guides: pg_ctl and duckdb (conda-forge: postgresql, duckdb-cli), npm, bwrap and a package index"
 	@echo "  Volumes: root, podman, runc, busybox and bwrap"

@@ -123,6 +123,7 @@ nav:
   - Recipes:
       - recipes/fastapi.md
       - recipes/django.md
+      - recipes/django-tasks.md
       - recipes/dbt.md
       - recipes/database-load.md
       - recipes/training.md

@@ -23,6 +23,7 @@ FOLDERS: Final = {
     "portable": ("portable",),
     "installed": ("installed",),
     "released": ("released",),
+    "conda": ("conda",),
     "load": ("load",),
     "integrations": ("integrations",),
 }

@@ -47,7 +47,7 @@ class _ProcessRun(OpenRun):
 
     def __init__(self) -> None:
         super().__init__(_name(), keep_files=True)
-        self.reader = _reader(_key())
+        self.reader = reader()
         if behavior().tolerates_caught_errors and not attempt_id(os.environ):
             self._sender.has_program_succeeded = _has_handled_errors
 
@@ -74,7 +74,7 @@ def submit(
         graph._submitted = graph._submitted or task.job_name
     if task.task_options.get("detach"):
         main_guard.refuse_while_importing()
-        link = _reader(_key())
+        link = reader()
         temporary_cluster.require_lasting(is_connected=link.cluster.is_connected)
         return DetachedCall(link, task, args, kwargs, revise=revise)
     for _ in range(CALL_RUNS_TRIED_MAX):
@@ -98,9 +98,13 @@ def _key() -> tuple[object, ...]:
     return (os.getpid(), runtime(), *map(os.environ.get, variables))
 
 
+def reader() -> Link:
+    """Return the link for large results and detached calls, in the current cluster and namespace."""
+    return _reader(_key())
+
+
 @singleton
 def _reader(_key: tuple[object, ...]) -> Link:
-    """Return the link for large results and detached calls, in the current cluster and namespace."""
     return runtime().link(runtime().client())
 
 

@@ -11,6 +11,7 @@ import os
 import sys
 import traceback
 from pathlib import Path
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 
 def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     """The pipeline of a task or function, and its parameters. Raises `InvalidSpec`, `UserError`."""
+    given = _own_form(given)
     if isinstance(given, Pipeline):
         raise UserError(
             f"{given!r} is a graph, not a task",
@@ -63,6 +65,11 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     assert spec.call is not None
     graph._specs = [replace(spec, call=replace(spec.call, takes_parameters=True))]
     return graph, inputs
+
+
+def _own_form(given: Any) -> Any:
+    """An adapter gives the tasks of its framework the property `titan_task`."""
+    return given.titan_task if hasattr(type(given), "titan_task") else given
 
 
 def _is_importable(task: Task[..., Any]) -> bool:
@@ -101,7 +108,7 @@ def _describe(asked: Question) -> Described:
         raise UserError(f"{file.name} is imported from {root}, which is outside the project")
     sys.path[:0] = map(str, (root, start) if is_inside else (root,))
     use_edition(edition_for(file.parent))
-    given = _find(file, asked.name, root=root)
+    given = _own_form(_find(file, asked.name, root=root))
     graph, inputs = entry_graph(given)
     options = given.task_options if isinstance(given, Task) else {}
     (job,) = graph.specs()
@@ -137,11 +144,23 @@ def _describe(asked: Question) -> Described:
     )
 
 
+def _import(name: str) -> ModuleType:
+    """A module with Django's models needs `django.setup()` first, so its tasks cannot ask for that."""
+    try:
+        return importlib.import_module(name)
+    except Exception as error:
+        errors = sys.modules.get("django.core.exceptions")
+        if errors is None or not isinstance(error, errors.AppRegistryNotReady):
+            raise
+    sys.modules["django"].setup()
+    return importlib.import_module(name)
+
+
 def _find(file: Path, name: str, *, root: Path) -> Any:
     module_name = ".".join(file.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
     os.environ[IMPORTING] = file.name
     try:
-        module = importlib.import_module(module_name)
+        module = _import(module_name)
     except (Exception, SystemExit) as error:
         lines = [
             one for one in traceback.extract_tb(error.__traceback__) if one.filename == str(file)

@@ -1,0 +1,1 @@
+"""A Django project for `test_django_tasks.py`."""

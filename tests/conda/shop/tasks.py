@@ -1,0 +1,63 @@
+import os
+from pathlib import Path
+
+from django.db import connection
+from django.dispatch import receiver
+from django.tasks import signals, task
+
+from shop.models import Note
+
+
+class OutOfStock(Exception):
+    pass
+
+
+@receiver([signals.task_enqueued, signals.task_started, signals.task_finished])
+def note_signal(task_result, **_):
+    if task_result.task.name == "reserve":
+        Note.objects.create(text=task_result.status)
+
+
+@task
+def echo(*args, **kwargs):
+    return args, kwargs
+
+
+@task
+def reserve():
+    if not Path("stock.txt").exists():
+        raise OutOfStock("no tea")
+
+
+@task
+def unserializable():
+    return {1}
+
+
+@task
+def crash():
+    os._exit(3)
+
+
+@task
+async def write(text):
+    return (await Note.objects.acreate(text=text)).pk
+
+
+@task(queue_name="mail")
+def hand_on():
+    return echo.enqueue(os.environ["SENDER"]).id
+
+
+@task(takes_context=True)
+def second_try(context):
+    if context.attempt == 1:
+        raise OutOfStock
+    return context.attempt, context.task_result.id, context.task_result.status
+
+
+@task
+def lose_connection():
+    Note.objects.count()
+    connection.connection.close()
+    return os.getpid()

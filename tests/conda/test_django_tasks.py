@@ -1,0 +1,76 @@
+"""The back end for `django.tasks`, which needs a newer Python than the other tiers have."""
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.contract.programs import PYPROJECT, write_files
+from tests.frameworks.servers import check_server
+from tests.frameworks.test_servers import SERVERS
+from tests.frameworks.test_web_guides import follow_web_guide
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+
+@pytest.fixture
+def python(secure, tmp_path):
+    """Run Python in a copy of the project `shop`, which declares no edition."""
+    shutil.copytree(Path(__file__).with_name("shop"), tmp_path / "project" / "shop")
+    env = {
+        **os.environ,
+        **secure.env("ann"),
+        "DJANGO_SETTINGS_MODULE": "shop.settings",
+        "SHOP_DATABASE": str(tmp_path / "shop.sqlite3"),
+    }
+
+    def run(*words, code=0, **variables):
+        ended = subprocess.run(
+            [sys.executable, *words], cwd=tmp_path / "project", env=env | variables,
+            capture_output=True, text=True, check=False,
+        )  # fmt: skip
+        assert ended.returncode == code, ended.stdout + ended.stderr
+        return ended
+
+    return run
+
+
+def test_the_task_api_works_as_django_describes_it(python):
+    assert "titan:" not in python("-m", "django", "test", "shop.cases").stderr
+
+
+def test_reading_a_result_imports_nothing_that_another_user_names(python, secure):
+    begin = "import django, sys; django.setup(); from django.tasks import default_task_backend\n"
+    enqueue = "from shop.tasks import echo; print(echo.enqueue().id)"
+    result_id = python("-c", begin + enqueue).stdout.strip()
+    read = f"default_task_backend.get_result({result_id!r})"
+    python("-c", begin + read)
+    python("-c", f"{begin}import shop.tasks; {read}", **secure.env("bob"))
+    refused = python("-c", begin + read, code=1, **secure.env("bob"))
+    assert "TaskResultDoesNotExist" in refused.stderr
+
+
+@pytest.mark.parametrize("name", ["count", "count_on_titan"])
+async def test_a_task_with_models_can_be_scheduled(name, python, secure, tmp_path):
+    write_files(tmp_path / "project", PYPROJECT)
+    await asyncio.to_thread(python, "-m", "django", "migrate", "--run-syncdb")
+    await asyncio.to_thread(
+        python, "-m", "titan", "deploy", f"shop/nightly.py:{name}", "--cron", "@yearly"
+    )
+    async with secure.client("ann") as client:
+        (saved,) = (it.pipeline for it in await client.schedules.list() if it.name.endswith(name))
+        run = await client.submit_saved_dag(saved, parameters={"extra": 5})
+        assert await client.get_result(run, saved, 120) == 5
+
+
+async def test_the_guide_works_as_written(shared, tmp_path):
+    await follow_web_guide("recipes/django-tasks.md", shared, tmp_path)
+
+
+async def test_a_view_submits_under_gevent(secure, tmp_path):
+    """From Python 3.14, the running task is a part of the thread's state too."""
+    await check_server([sys.executable, "-m", *SERVERS["gevent"].split()], secure, tmp_path)

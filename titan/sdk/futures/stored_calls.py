@@ -1,0 +1,83 @@
+"""Reads all that the cluster knows of a detached call whose only argument is a text.
+
+The back end of a framework's task API keeps its request in that text, and so needs no store of its own.
+Nothing here unpickles more than plain data, so the call may be anybody's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from concurrent.futures import Future
+from typing import Any, NamedTuple
+
+from titan.api.calls import GetCall
+from titan.api.jobs import GetJobSpec, JobView
+from titan.calls.exceptions import Raised, read_error
+from titan.calls.pickles import load_plain
+from titan.common.deadlines import requests_within
+from titan.errors import NotFound, TimedOut
+from titan.ids import RunId, is_run_id
+from titan.sdk.cluster import Cluster
+from titan.sdk.futures import session
+from titan.sdk.results import Results, without_task
+from titan.spec.call_marks import PICKLED
+from titan.spec.durations import Duration, seconds_of
+from titan.spec.model import Call, JobSpec
+
+__all__ = ["JobView", "StoredCall", "read_call"]
+
+
+class StoredCall(NamedTuple):
+    argument: str
+    job: JobView
+    result: Any  # None unless it has completed
+    raised: Raised | None  # by its last attempt
+    is_own: bool  # Only this client's user has chosen its argument.
+
+
+def read_call(run: str, *, module: str, timeout: Duration) -> Future[StoredCall]:
+    """Start to read a call of a function in `module`. The future raises `UserError` for any other run."""
+    link = session.reader()
+    return link.start(_read_within(link.cluster, RunId(run), module, seconds_of(timeout)))
+
+
+async def _read_within(cluster: Cluster, run: RunId, module: str, timeout_s: float) -> StoredCall:
+    if not is_run_id(run):
+        raise NotFound(f"{run[:100]!r} is not the ID of a call")
+    try:
+        async with requests_within(timeout_s):
+            return await _read(cluster, run, module)
+    except TimeoutError:
+        raise TimedOut(f"call {run} could not be read within {timeout_s:g} s") from None
+
+
+async def _read(cluster: Cluster, run: RunId, module: str) -> StoredCall:
+    results = Results(cluster)
+    while True:
+        call = await results.call(GetCall(run=run))
+        view = call.result
+        job, spec = await asyncio.gather(
+            cluster.job(view.id, run), cluster.read(GetJobSpec(run=run, job=view.id), JobSpec)
+        )
+        if job.state == view.state:  # Otherwise it has changed between the reads.
+            break
+    if spec.call is None or spec.call.module != module:
+        raise NotFound(f"run {run} is not a call of {module}")
+    result = None
+    if view.state == "COMPLETED":
+        data = await results.content(view)
+        result = without_task(data, view.notes, where=f"the result of {run}", unpickles=False)
+    raised = read_error(view.raised) if view.raised else None
+    argument = await _argument(cluster, spec.call)
+    return StoredCall(argument, job, result, raised, await results.is_own(call))
+
+
+async def _argument(cluster: Cluster, call: Call) -> str:
+    """A long text has a blob of its own."""
+    data = await cluster.fetch(call.blobs[0].digest) if call.blobs else call.args
+    with contextlib.suppress(ValueError):
+        match load_plain(PICKLED + data):
+            case str(text) | [[str(text)], _]:
+                return text
+    raise NotFound(f"the argument of {call.name} is not a text")
