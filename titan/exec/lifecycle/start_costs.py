@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from titan.exec.functions.orders import is_shared
-from titan.ids import RunId
 from titan.limits import SLOW_STARTS_CALLS_MIN, SLOW_STARTS_MS_MIN, SLOW_STARTS_RUNS_MAX
 from titan.spec import editions
 from titan.spec.model import JobSpec
@@ -30,9 +29,9 @@ class StartCosts:
     """Holds the totals of the runs that have made such calls most recently."""
 
     def __init__(self) -> None:
-        self._by_run: dict[RunId, _Totals] = {}
+        self._by_run: dict[str, _Totals] = {}
 
-    def add(self, run: RunId, *, process_us: int, function_us: int) -> bool:
+    def add(self, run: str, *, process_us: int, function_us: int) -> bool:
         """Count a call, and tell whether its caller should hear of the cost."""
         totals = self._by_run[run] = self._by_run.pop(run, None) or _Totals()
         if len(self._by_run) > SLOW_STARTS_RUNS_MAX:
