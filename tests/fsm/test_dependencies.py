@@ -61,18 +61,6 @@ def finish_large(machine: MachineDriver, run: RunId) -> None:
     machine.run_job(run, "a", artifacts=LARGE)
 
 
-def edited_chain(machine: MachineDriver, editor: str, *, takes: bool = True) -> tuple[RunId, RunId]:
-    """Return two calls of ann on a secure cluster. The editor has changed the first."""
-    machine.do(security.TrustRoot(digest="ca", certificate=b"PEM", issues=True))
-    for name, role in {"root": "admin", "ann": "submitter", "dan": "submitter"}.items():
-        machine.do(security.SetUser(name=name, role=role))
-    source = detached(machine)
-    reader = detached(machine, source, takes=takes)
-    edit = ChangeEdit(job="a", set=Fields(env={"PYTHONPATH": editor}))
-    machine.do(MutateRun(run=source, edits=(edit,), by=editor))
-    return source, reader
-
-
 def repair(machine: MachineDriver, run: RunId) -> None:
     machine.do(RepairRun(run=run, action="rerun"))
     follow(machine)
@@ -195,21 +183,17 @@ def test_a_later_call_with_the_same_key_is_no_input(machine: MachineDriver) -> N
     assert machine.run(reader).state == "FAILED"
 
 
-@pytest.mark.parametrize(
-    ("editor", "output", "takes", "expected"),
-    [
-        ("dan", PICKLED, True, ("FAILED", b"")),
-        ("dan", PICKLED, False, ("COMPLETED", b"")),
-        ("dan", b"1", True, ("COMPLETED", b"1")),
-        ("ann", PICKLED, True, ("COMPLETED", PICKLED)),
-        ("root", PICKLED, True, ("COMPLETED", PICKLED)),
-    ],
-)
-def test_nobody_gains_rights_by_a_pickle(machine, editor, output, takes, expected) -> None:
-    source, reader = edited_chain(machine, editor, takes=takes)
-    finish(machine, source, output=output)
+def test_a_chain_continues_after_another_user_has_changed_its_input(machine) -> None:
+    machine.do(security.TrustRoot(digest="ca", certificate=b"PEM", issues=True))
+    for name, role in {"root": "admin", "ann": "submitter", "dan": "submitter"}.items():
+        machine.do(security.SetUser(name=name, role=role))
+    source = detached(machine)
+    reader = detached(machine, source, takes=True)
+    edit = ChangeEdit(job="a", set=Fields(env={"MODE": "fixed"}))
+    machine.do(MutateRun(run=source, edits=(edit,), by="dan"))
+    finish(machine, source, output=PICKLED)
     found = machine.job(reader, "in0")
-    assert (found.state, found.output) == expected
+    assert (found.state, found.output) == ("COMPLETED", PICKLED)
 
 
 def test_a_deadlock_is_found_across_a_dependency(machine: MachineDriver) -> None:
@@ -218,12 +202,3 @@ def test_a_deadlock_is_found_across_a_dependency(machine: MachineDriver) -> None
     machine.do(LendSlot(waits=(Wait(run=reader),)), attempt=machine.assign(holder, "a"))
     (found,) = read(machine.state, ListDeadlocks())
     assert {member.run for member in found.cycle} == {holder, source, reader}
-
-
-def test_a_program_may_pass_the_handle_of_another_users_client(machine: MachineDriver) -> None:
-    edited_chain(machine, "ann")
-    handle, keyed = machine.submit(call_jobs(), owner="dan"), detached(machine, owner="dan")
-    for run in (handle, keyed):
-        finish(machine, run, output=PICKLED)
-    states = machine.states(detached(machine, handle, keyed))
-    assert (states["in0"], states["in1"]) == ("COMPLETED", "FAILED")

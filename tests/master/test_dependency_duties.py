@@ -3,15 +3,7 @@
 import pytest
 
 from tests.fsm.driver import MachineDriver
-from tests.fsm.test_dependencies import (
-    LARGE,
-    call_jobs,
-    detached,
-    edited_chain,
-    finish,
-    finish_large,
-    follow,
-)
+from tests.fsm.test_dependencies import LARGE, call_jobs, detached, finish, finish_large, follow
 from tests.master.archives import Archive, _Term
 from tests.master.test_history import archive, finished  # noqa: F401
 from titan.api.cluster import RaiseVersion
@@ -20,7 +12,6 @@ from titan.api.waits import LendSlot, Wait
 from titan.errors import Unavailable
 from titan.fsm.state.model import is_ready
 from titan.master.duties.dependencies import ArchivedInputs, DependencyAdoption
-from titan.spec.call_marks import PICKLED
 from titan.spec.version_gates import Since
 
 
@@ -62,13 +53,3 @@ async def test_the_helper_jobs_of_version_10_leave_their_workers() -> None:
     assert not machine.state.attempts
     finish(machine, source)
     assert is_ready(machine.job(reader, "a"))
-
-
-@pytest.mark.parametrize(("start", "expected"), [(PICKLED, "FAILED"), (b"[1", "COMPLETED")])
-async def test_another_users_large_result_must_be_plain(archive, start, expected):  # noqa: F811
-    source, reader = edited_chain(archive, "dan")
-    archive.files[LARGE.output] = start + bytes(100)
-    finish_large(archive, source)
-    follow(archive)
-    await ArchivedInputs(_Term(archive), archive.store).tick()
-    assert archive.job(reader, "in0").state == expected

@@ -24,7 +24,6 @@ class SourceOutcome(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     notes: bytes = b""
     blob: BlobRef | None = None  # of a large output
     is_transient: bool = False
-    authors: tuple[tuple[str, str, int], ...] = ()  # name, token and generation
 
 
 class ArchivedInput(msgspec.Struct, frozen=True):
@@ -35,11 +34,10 @@ class ArchivedInput(msgspec.Struct, frozen=True):
     job: JobId
     outcome: SourceOutcome | None = None
     is_outdated: bool = False  # The archive was not read, so the dependency must look again.
-    is_pickle: dict[str, bool] = {}  # by the digest of the source's large result
 
 
 class SupplyInputs(Command, frozen=True, kw_only=True, tag="dependencies.supply"):
-    """Resolve dependencies with what the leader has read from the archive and the blobs."""
+    """Resolve dependencies with what the leader has found in the archive."""
 
     growth = Growth.ONGOING
     rules = LEADER_ONLY

@@ -2,16 +2,13 @@
 
 A dependency (`titan/spec/dependencies.py`) is held until its source has ended, and then takes a copy of
 the result. The copy belongs to the dependent run, so the source may be archived or deleted afterwards.
-A dependency that is rerun looks at its source again. Apply cannot read blobs, so the leader supplies the
-outcomes of archived sources, and says whether a large result is a pickle
-(`titan/master/duties/dependencies.py`).
+A dependency that is rerun looks at its source again. Apply cannot read the archive, so the leader
+supplies the outcomes of archived sources (`titan/master/duties/dependencies.py`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from itertools import islice
-from types import MappingProxyType
 from typing import Final
 
 from titan import limits
@@ -24,24 +21,20 @@ from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.results.tolerance import FAILURES
-from titan.fsm.rules import authors
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.dependencies import AWAITING_MS, Dependents
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
-from titan.fsm.state.records import Author
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
-from titan.spec.call_marks import PICKLED
 from titan.spec.dependencies import Source, is_dependency, source_of
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
 
 _PARENTS_READ_MAX: Final = 64
-_UNREAD: Final[Mapping[str, bool]] = MappingProxyType({})
 
 
-def look(turn: Turn, run: Run, job: Job, *, is_pickle: Mapping[str, bool] = _UNREAD) -> None:
+def look(turn: Turn, run: Run, job: Job) -> None:
     """End a dependency in a settled run, or hold it until its source has ended."""
     state, source = turn.state, source_of(decode_spec(job))
     other = run_of_source(state, run, source)
@@ -53,8 +46,7 @@ def look(turn: Turn, run: Run, job: Job, *, is_pickle: Mapping[str, bool] = _UNR
         _resolve(turn, run, job, source=source, outcome=None)
     elif found.state.is_over:
         manifest = state.artifacts.get(other.id, {}).get(found.id)
-        outcome = outcome_of(other, found, manifest=manifest)
-        _resolve(turn, run, job, source=source, outcome=outcome, is_pickle=is_pickle)
+        _resolve(turn, run, job, source=source, outcome=outcome_of(other, found, manifest=manifest))
     else:
         awaited = state.dependents.setdefault(other.id, {})
         awaited.setdefault(found.id, Dependents()).waiting[run.id, job.id] = None
@@ -71,8 +63,6 @@ def outcome_of(run: Run, job: Job, *, manifest: Manifest | None) -> SourceOutcom
     if job.state is not JobState.COMPLETED:
         return SourceOutcome(state=job.state, created_ms=run.created_ms, reason=_cause(run, job))
     large = manifest if job.output and job.output == artifacts.output_of(manifest) else None
-    # A program chooses the submitter of another call, but an idempotency key may name anybody's.
-    unchosen = authors.of_job(run, job)[0 if run.is_detached else 1 :]
     return SourceOutcome(
         state=job.state,
         created_ms=run.created_ms,
@@ -80,7 +70,6 @@ def outcome_of(run: Run, job: Job, *, manifest: Manifest | None) -> SourceOutcom
         notes=job.output_notes,
         blob=None if large is None else BlobRef(large.output, large.output_size),
         is_transient=large is not None and large.transient,
-        authors=tuple([(one.name, one.token, one.generation) for one in unchosen]),
     )
 
 
@@ -135,11 +124,9 @@ def supply_inputs(state: State, cmd: SupplyInputs, at: Stamp) -> Outcome:
             continue
         run, source = state.runs[given.run], source_of(decode_spec(job))
         if given.is_outdated or run_of_source(state, run, source) is not None:
-            look(turn, run, job, is_pickle=given.is_pickle)
+            look(turn, run, job)
         else:
-            _resolve(
-                turn, run, job, source=source, outcome=given.outcome, is_pickle=given.is_pickle
-            )
+            _resolve(turn, run, job, source=source, outcome=given.outcome)
         lifecycle.refresh_run(turn, run)
     return turn.done()
 
@@ -177,18 +164,8 @@ def can_be_adopted(job: Job) -> bool:
 
 
 def _resolve(
-    turn: Turn,
-    run: Run,
-    job: Job,
-    *,
-    source: Source,
-    outcome: SourceOutcome | None,
-    is_pickle: Mapping[str, bool] = _UNREAD,
+    turn: Turn, run: Run, job: Job, *, source: Source, outcome: SourceOutcome | None
 ) -> None:
-    blob = None if outcome is None else blob_to_read(turn.state, run, job, outcome)
-    if blob is not None and blob.digest not in is_pickle:
-        turn.state.archived_inputs[run.id, job.id] = None
-        return
     job.not_before_ms = 0
     call = dependents.detached_call_of(run, job)
     is_argument = call is None or call.features & Feature.TAKES_RESULTS
@@ -199,7 +176,7 @@ def _resolve(
         job.upstream_failed = call is not None and _can_do_without(call)
         to = JobState.SKIPPED if job.upstream_failed else JobState.FAILED
         what = f"is {outcome.state.value}: {outcome.reason}".removesuffix(": ")
-    elif (problem := _why_unusable(turn.state, run, job, outcome, is_pickle)) and is_argument:
+    elif (problem := _why_unusable(turn.state, run, outcome)) and is_argument:
         to, what = JobState.FAILED, problem
     else:
         to, what = JobState.COMPLETED, "has completed"
@@ -222,51 +199,15 @@ def _can_do_without(call: Job) -> bool:
     return call.trigger in dependents.RUNS_AFTER_FAILURE
 
 
-def blob_to_read(state: State, run: Run, job: Job, outcome: SourceOutcome) -> BlobRef | None:
-    """Return the source's large result if the dependency may take it only as plain data."""
-    is_stored = outcome.blob is not None and outcome.blob.digest in state.blobs
-    return outcome.blob if is_stored and _foreign_author(state, run, job, outcome) else None
-
-
-def _why_unusable(
-    state: State, run: Run, job: Job, outcome: SourceOutcome, is_pickle: Mapping[str, bool]
-) -> str:
+def _why_unusable(state: State, run: Run, outcome: SourceOutcome) -> str:
     if outcome.is_transient:
         return "has a transient result, which cannot leave its run"
     if outcome.blob is not None and outcome.blob.digest not in state.blobs:
         return "had a large result, which has expired"
-    blob = outcome.blob
-    runs_code = outcome.output.startswith(PICKLED) if blob is None else is_pickle.get(blob.digest)
-    if runs_code and (author := _foreign_author(state, run, job, outcome)) is not None:
-        return (
-            f"ran code of {author.name}, so this call does not unpickle its result; "
-            f"{author.name} can continue with `titan rerun {run.id} --code .`"
-        )
     # Small results pass at a full budget, so that the queue drains.
     size = len(outcome.output) + len(outcome.notes)
     refusal = allowances.why_not_expand(state, run.namespace, size=size)
     return f"cannot be copied: {refusal.why}" if refusal and size > limits.JOB_MEMORY_BYTES else ""
-
-
-def _foreign_author(state: State, run: Run, job: Job, outcome: SourceOutcome) -> Author | None:
-    """Return an author of the source who would gain the dependent's rights by a pickle, if any."""
-    if not state.trust.issuer:
-        return None
-    reader = dependents.detached_call_of(run, job) or job
-    known = [(author.name, author.generation) for author in authors.of_job(run, reader)]
-    for author in (Author(*fields) for fields in outcome.authors):
-        if (author.name, author.generation) not in known and not _has_all_rights(state, author):
-            return author
-    return None
-
-
-def _has_all_rights(state: State, author: Author) -> bool:
-    user, token = authors.user_of(state, author), state.trust.access.get(author.token)
-    if user is None or user.role != "admin" or user.may:
-        return False
-    if token is None:
-        return not author.token
-    return token.role in ("", "admin") and not (token.may or token.namespaces)
 
 
 def _copy_result(turn: Turn, run: Run, job: Job, outcome: SourceOutcome) -> None:

@@ -519,7 +519,7 @@ class State(msgspec.Struct, kw_only=True):
     kin: Annotated[dict[RunId, SubrunLink], Table(ROWS, BY_RUN)] = {}
     # by the run and job that they wait for (`jobs/dependencies.py`)
     dependents: Annotated[dict[RunId, dict[JobId, Dependents]], Table(ROWS, HIDDEN)] = {}
-    # dependencies whose sources the leader has to read from the archive or a blob, oldest first
+    # dependencies whose sources the leader has to read from the archive, oldest first
     archived_inputs: Annotated[dict[tuple[RunId, JobId], None], Table(ROWS, HIDDEN)] = {}
     pools: Annotated[dict[str, Pool], Table(ROWS, SHARED)] = {}
     launches: Annotated[dict[str, Launch], Table(ROWS, SHARED)] = {}  # oldest first

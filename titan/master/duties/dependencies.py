@@ -11,7 +11,7 @@ import msgspec
 from titan import limits
 from titan.api.dependencies import AdoptDependencies, ArchivedInput, SupplyInputs
 from titan.errors import Unavailable
-from titan.fsm.jobs.dependencies import blob_to_read, can_be_adopted, outcome_of, run_of_source
+from titan.fsm.jobs.dependencies import can_be_adopted, outcome_of, run_of_source
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.dependencies import AWAITING_MS
 from titan.fsm.state.model import Run
@@ -20,7 +20,6 @@ from titan.master.history.reading import Reading
 from titan.master.history.store import SegmentStore
 from titan.master.leader.services import LeaderService
 from titan.master.process.slices import in_slices
-from titan.spec.call_marks import PICKLED
 from titan.spec.dependencies import source_of
 from titan.spec.version_gates import Since
 
@@ -29,7 +28,7 @@ _BATCH_BYTES: Final = limits.ENTRY_BYTES_MAX // 2
 
 @dataclass
 class ArchivedInputs(LeaderService):
-    """Reads the outcomes of archived sources, which stay archived, and the start of large results."""
+    """Reads the outcomes of archived sources. Their runs stay in the archive."""
 
     store: SegmentStore
 
@@ -64,21 +63,13 @@ class ArchivedInputs(LeaderService):
         run, source = self.term.state.runs[run_id], source_of(decode_spec(job))
         archived = await Reading(self.store, run.namespace).find(source.run)
         if archived is None:
-            other = run_of_source(self.term.state, run, source)
-            manifests = self.term.state.artifacts.get(source.run, {})
-        else:
-            rows = await self.store.load(archived.found)
-            other, manifests = rows.run, rows.artifacts
-        if other is None or source.job not in other.jobs:
+            is_restored = run_of_source(self.term.state, run, source) is not None
+            return ArchivedInput(run_id, name, is_outdated=is_restored)
+        rows = await self.store.load(archived.found)
+        if (ended := rows.run.jobs.get(source.job)) is None:
             return ArchivedInput(run_id, name)
-        outcome = outcome_of(other, other.jobs[source.job], manifest=manifests.get(source.job))
-        is_pickle: dict[str, bool] = {}
-        if (blob := blob_to_read(self.term.state, run, job, outcome)) is not None:
-            start = await self.store.read(blob.digest, bytes, length=len(PICKLED))
-            is_pickle[blob.digest] = start == PICKLED
-        return ArchivedInput(
-            run_id, name, outcome, is_outdated=archived is None, is_pickle=is_pickle
-        )
+        manifest = rows.artifacts.get(source.job)
+        return ArchivedInput(run_id, name, outcome_of(rows.run, ended, manifest=manifest))
 
 
 @dataclass
