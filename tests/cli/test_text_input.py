@@ -9,9 +9,10 @@ import pytest
 
 from titan.cli import ask
 from titan.cli import main as cli_main
-from titan.cli.servers.up import read_env_file
+from titan.cli.servers.up import _warn
 from titan.cli.submit.many import items_of
 from titan.errors import UserError
+from titan.pipeline_file.env_files import read_env_file
 from titan.pipeline_file.loader import load_pipeline
 
 FORMS = [("utf-8", "\r"), ("utf-8-sig", "\n"), ("utf-16", "\r\n"), ("utf-32", "\n")]
@@ -39,7 +40,7 @@ def test_a_pipeline(saved):
 def test_an_env_file(saved):
     path = saved('A=ä1 # key\nB="x \\"y\\"\\n" # note\nC="1\n2"\nD=${A}/${N:-n}\nE=\'${A}\'\n')
     expected = {"A": "ä1", "B": 'x "y"\n', "C": "1\n2", "D": "ä1/n", "E": "${A}"}
-    assert read_env_file(path, around={}) == expected
+    assert read_env_file(path, around={}, warn=_warn) == expected
 
 
 @pytest.mark.parametrize(

@@ -147,7 +147,8 @@ def test_no_canonical_name_has_a_unit():
 
 def test_every_job_key_is_an_argument_of_the_same_name():
     missing = {field.name for field in JOB_FIELDS} - set(inspect.signature(TitanJob).parameters)
-    assert missing == {"with", "function"}  # a keyword of Python, and what is a task there
+    # The first is a keyword of Python, and a program calls tasks and reads files itself.
+    assert missing == {"with", "function", "kwargs", "env_file"}
 
 
 def test_a_subclass_keeps_its_own_attributes():

@@ -16,6 +16,7 @@ from titan.spec.model import JobSpec
 from tools.docs.pipeline_yaml import job_defaults
 
 UNDECLARED = {
+    "has_addresses",
     "calls_per_process",
     "edition",
     "bundle",
@@ -82,7 +83,7 @@ DEFAULTS = JobSpec(id=JobId("x"))
 def test_the_sdk_says_the_models_defaults() -> None:
     """`TitanJob` leaves out what is as its signature says, so both must mean the same."""
     for field in JOB_FIELDS[1:]:  # all but the id
-        if field.name == "function":
+        if field.name in ("function", "kwargs", "env_file"):
             continue  # in Python, that is a task
         default = _DEFAULTS[name := SDK_NAMES.get(field.name, field.name)]
         if default in (None, inspect.Parameter.empty) or not field.attr:

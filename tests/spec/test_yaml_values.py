@@ -281,7 +281,7 @@ def test_a_command_that_is_empty_is_told_where_it_stands() -> None:
         ("matrix", "did you mean 'foreach'?"),
         ("Depends-On", "did you mean 'depends_on'?"),
         ("steps", "write the steps as the lines of one command"),
-        ("env_file", "put the values into env"),
+        ("dotenv", "did you mean 'env_file'?"),
         ("working_dir", "a job starts in its project folder; prefix the command with"),
         ("memory", "set it under resources: {cpus: 2"),
     ],

@@ -15,6 +15,7 @@ from titan.spec.spellings import also_set
 _WRITTEN: Final[Mapping[str, Callable[[Node], Any]]] = {  # fields that want more than plain values
     "foreach": node_values.as_json,
     "form": node_values.as_inputs,
+    "kwargs": node_values.as_arguments,
 }
 _DATA: Final = ("foreach", "with")  # fields whose words are people's own
 _EXTENSION: Final = "x-"  # keys of the pipeline that hold anchors for the rest of the file

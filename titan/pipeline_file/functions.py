@@ -28,6 +28,7 @@ from titan.spec import inputs, values
 from titan.spec.fields import JOB_FIELD
 from titan.spec.model import Input, JobSpec
 from titan.spec.problems import Problems, did_you_mean
+from titan.spec.templates import is_template
 
 _CHILD: Final = (
     "import sys; sys.path.append(sys.argv[2]); from titan.sdk.graph.entry import main;"
@@ -131,6 +132,7 @@ class FunctionsReader:
         self, problems: Problems, folder: Path | None, *, only: Described | None = None
     ) -> None:
         self.found: dict[str, Described] = {}  # by `function`, as it is written
+        self._unbound: set[tuple[str, str]] = set()  # functions' parameters without `kwargs`
         self._problems, self._folder, self._only = problems, folder, only
 
     def options(self, read: JobRead) -> dict[str, Any]:
@@ -150,7 +152,15 @@ class FunctionsReader:
                 self._blame(read, why)
                 break
         self.found[written] = found
+        self._bind(read, written, found.inputs)
         return {**self._attributes(found, label=read.label), "call": found.job.call}
+
+    def _bind(self, read: JobRead, written: str, wanted: Mapping[str, Input]) -> None:
+        given = read.attrs.get("kwargs", {})
+        self._unbound.update((written, name) for name in wanted if name not in given)
+        known = {name: None if is_template(text) else text for name, text in given.items()}
+        for why in inputs.fill(wanted, known, complete=False)[1]:
+            self._problems.add(why, field=f"{read.label}.kwargs", place=read.places["kwargs"])
 
     def _describe(self, written: str) -> Described:
         if self._folder is None:
@@ -178,6 +188,8 @@ class FunctionsReader:
         found: dict[str, Input] = {}
         for written, function in self.found.items():
             for name, wanted in function.inputs.items():
+                if (written, name) not in self._unbound:
+                    continue
                 one = wanted
                 if name in own and node is not None:
                     one = self._overridden(name, wanted, own[name], node.entries[name])
@@ -202,11 +214,16 @@ class FunctionsReader:
         for read in reads:
             attrs = read.attrs
             if "call" not in attrs:
+                if attrs.get("kwargs"):
+                    field, place = f"{read.label}.kwargs", read.places["kwargs"]
+                    self._problems.add(
+                        "needs a `function`; a command takes `args`", field=field, place=place
+                    )
                 continue
             if attrs.get("type", "run") != "run":
                 self._blame(read, "needs a job of type run")
             if attrs.get("args"):
-                self._blame(read, "takes the pipeline's parameters, not `args`")
+                self._blame(read, "takes `kwargs` and the pipeline's parameters, not `args`")
 
     def files(self, *, is_project: bool) -> dict[str, Path | bytes]:
         """What the functions need in the bundle, besides the project if that travels."""

@@ -5,10 +5,12 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from titan.errors import InvalidSpec
+from titan.errors import InvalidSpec, UserError
+from titan.limits import JOB_SPEC_BYTES_MAX
 from titan.pipeline_file.entries import JobRead
 from titan.pipeline_file.jobs import WORK
 from titan.pipeline_file.notes import note_script
@@ -16,7 +18,7 @@ from titan.project import requirements
 from titan.project.defaults import read_defaults
 from titan.project.edition import declared_edition
 from titan.project.layout import lay_out
-from titan.spec import conditions, environments, globs
+from titan.spec import conditions, environments, globs, values
 from titan.spec.model import UNATTENDED
 from titan.spec.problems import Problems, did_you_mean
 from titan.spec.templates import is_template
@@ -92,6 +94,31 @@ class FilesReader:
             self.paths[read.attrs["file"]] = placed[source]
             read.attrs["file"] = placed[source]
         return {placed[source]: source for source in sources}
+
+    def add_env_files(self, reads: list[JobRead]) -> None:
+        """Put the variables of each job's `env_file` below its `env`. A later file wins."""
+        known: dict[str, dict[str, str]] = {}
+        for read in reads:
+            for name in reversed(read.attrs.pop("env_file", ())):
+                if name not in known:
+                    known[name] = self._variables(read, name)
+                read.attrs["env"] = known[name] | read.attrs.get("env", {})
+
+    def _variables(self, read: JobRead, name: str) -> dict[str, str]:
+        """The reader's own variables are not expanded, because it may be a master."""
+        field, place = f"{read.label}.env_file", read.places.get("env_file", read.place)
+        note = partial(self._problems.note, field=field, place=place)
+        try:
+            if (source := self._locate(name)) is None or not source.is_file():
+                raise UserError(f"no such file: {name}")
+            if source.stat().st_size > JOB_SPEC_BYTES_MAX:
+                raise UserError(f"{name} is larger than {JOB_SPEC_BYTES_MAX} bytes")
+            from titan.pipeline_file.env_files import read_env_file  # dotenv is slow to import
+
+            return values.environment(read_env_file(source, around={}, warn=note))
+        except (UserError, OSError, ValueError) as why:
+            self._problems.add(str(why), field=field, place=place)
+            return {}
 
     def _check_patterns(self, reads: list[JobRead], *, is_project: bool) -> None:
         for read in reads:

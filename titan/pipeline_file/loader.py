@@ -32,6 +32,7 @@ from titan.project.bundle import Bundle, bundle_files, bundle_project
 from titan.project.ignore import how_to_include
 from titan.project.layout import is_no_project
 from titan.spec import (
+    address_env,
     ancestry,
     conditions,
     editions,
@@ -260,7 +261,7 @@ class _Reader:
             flag = self._fields.value(ROOT_FIELD["transient"], root["transient"], label="transient")
             defaults.setdefault("transient", bool(flag))
         reads = list(self._jobs.jobs(root.get("jobs"), defaults, tree.place))
-        self._functions.check(reads)
+        self._complete(reads)
         parameters = self._functions.parameters(parameters, root.get("parameters"))
         usable = {SCHEDULED_TIME: Input("int"), **parameters} if "schedule" in root else parameters
         tags = self._labels(root.get("labels"), usable)
@@ -326,6 +327,12 @@ class _Reader:
         return LoadedPipeline(
             spec, self._path, folder, beside, self._problems.notes, source, edition, modules
         )
+
+    def _complete(self, reads: list[JobRead]) -> None:
+        self._functions.check(reads)
+        self._files.add_env_files(reads)
+        for read in reads:
+            address_env.declare(read.attrs)
 
     def _check_scheduled(
         self, given: Mapping[str, Any], parameters: Mapping[str, Input], schedule: Node

@@ -34,6 +34,16 @@ def as_json(node: Node) -> Any:
     return number if isinstance(number, float) else node.value  # `.5`; but `007` is text in JSON
 
 
+def as_arguments(node: Node) -> Any:
+    """Values by name. A scalar stays as it was typed, because the function's signature has its type."""
+    if node.kind != "mapping":
+        return node.plain()
+    return {
+        name: one.plain(verbatim=True) if one.kind == "scalar" else as_json(one)
+        for name, one in node.entries.items()
+    }
+
+
 def as_inputs(node: Node) -> Any:
     """Declarations of inputs by name. What is declared as text is what was typed."""
     if node.kind != "mapping":

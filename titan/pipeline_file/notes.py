@@ -59,6 +59,8 @@ def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     env = attrs.get("env", {})
     for name, variable in _variables_in(env):
         about = "it is not expanded; export it in the command, or use a parameter or a secret"
+        if variable.startswith("TITAN_SERVICE_"):
+            about = "it is not expanded; write ${{ services.NAME }}"
         yield "env", f"{name} contains the literal text ${variable}: {about}"
     words = b" ".join((*attrs.get("argv", ()), *attrs.get("args", ())))
     if (found := _BRACED.search(_text(words))) and not _HAS_SHELL.search(words):
@@ -66,7 +68,10 @@ def _doubts(attrs: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "args" if attrs.get("args") else "command", f"{found[0]} is literal text: {about}"
     given = [*map(_text, env), *attrs.get("secrets", ())]
     if names := missing_in(_text(attrs.get("shell", b"")), given=given, with_file=True):
-        yield "command", f"the job does not get your {named(names)}; add `env` or `secrets`"
+        yield (
+            "command",
+            f"the job does not get your {named(names)}; add `env`, `env_file` or `secrets`",
+        )
     if _ITEM_IN_A_NAME.search(attrs.get("shell", b"")) and _has_texts(attrs):
         yield "command", _ITEM_HAS_QUOTES
     for name in attrs.get("artifacts_out", ()):

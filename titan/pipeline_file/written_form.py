@@ -15,6 +15,7 @@ import yaml
 from titan.errors import UserError
 from titan.ids import Digest, JobId
 from titan.spec import (
+    address_env,
     environments,
     job_texts,
     more_memory,
@@ -183,6 +184,7 @@ def _command(spec: JobSpec) -> dict[str, Any]:
 
 def _env(spec: JobSpec) -> dict[str, Any]:
     env = {**spec.env, **secrets.written(spec.secrets)[1]}
+    env = address_env.written(env) if spec.has_addresses else env
     return {"env": env} if env else {}
 
 

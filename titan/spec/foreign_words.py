@@ -32,7 +32,7 @@ JOB_WORDS: Final[Mapping[str, str]] = {
     **_all("args", "arguments", "argv"),
     **_all("when", "if", "condition", "conditions", "onlyif", "precondition", "preconditions"),
     **_all("env", "envvars", "variables", "vars"),
-    **_all("put the values into env, or let the command read the file", "envfile", "dotenv"),
+    **_all("env_file", "envfile", "dotenv"),
     **_all("timeout", "timeoutseconds", "timeoutsec", "timeouts", "timeoutminutes"),
     **_all("timeout", "activedeadlineseconds", "executiontimeout", "maxruntime", "timelimit"),
     **_all("retry_backoff", "retrydelay", "retrydelayseconds", "retryinterval", "backoff"),

@@ -34,6 +34,7 @@ FIELDS: Final[Mapping[str, str]] = {  # attribute of the model → field that pe
     "shell": "command",
     "argv": "command",
     "args": "args",
+    "kwargs": "kwargs",
     "env": "env",
     "secrets": "env",
     "image": "image",

@@ -444,6 +444,10 @@ class JobSpec(
     calls_per_process: Annotated[Since10[int], NoInput(ALL & ~(Fast.LOOKAHEAD | Fast.PREFILL))] = 1
     # services: the port that workers open for it while it is deployed
     publish: Annotated[Since11[int], IsInput(ALL, old_workers=True)] = 0
+    # of a call that `takes_parameters`: texts in place of some of those
+    kwargs: Annotated[Since11[dict[str, str]], IsInput(ALL, old_workers=True)] = {}
+    # `env` or `secrets` have places for the addresses of services: see `address_env.py`
+    has_addresses: Annotated[Since11[bool], IsInput(_PREPARED)] = False
 
     @property
     def may_mark_stderr(self) -> bool:

@@ -13,6 +13,7 @@ from fnmatch import fnmatchcase
 from typing import Any, Final
 
 from titan.limits import SECRET_BYTES_MAX, SECRET_NAME_CHARS_MAX, SECRETS_PER_JOB_MAX
+from titan.spec.address_env import pattern_of
 from titan.spec.messages import msg
 from titan.spec.model import UNATTENDED, JobSpec
 from titan.spec.portable import quoted
@@ -75,7 +76,7 @@ def filled_in(variables: Mapping[str, str], value_of: Callable[[str], str]) -> d
 def values_in(text: str, *, template: str) -> tuple[str, ...]:
     """The reverse of `filled_in` for one variable: its whole text, and the secret values within it."""
     literals = _IN_TEXT.split(template)[::2]
-    found = re.fullmatch("(.*?)".join(map(re.escape, literals)), text, re.DOTALL)
+    found = re.fullmatch("(.*?)".join(map(pattern_of, literals)), text, re.DOTALL)
     return (text, *(found.groups() if found else ()))
 
 

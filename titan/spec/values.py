@@ -15,6 +15,8 @@ from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Final
 
+import msgspec
+
 from titan.ids import is_job_id, strip_v1_prefix
 from titan.limits import (
     DESCRIPTION_CHARS_MAX,
@@ -143,6 +145,24 @@ def environment(value: object) -> dict[str, str]:
         if "\0" in text:
             raise ValueError(f"{name} must not contain a NUL byte")
         found[name] = text
+    return found
+
+
+def paths(value: object) -> tuple[str, ...]:
+    """One path, or a list of them."""
+    return tuple(map(text_of, value if isinstance(value, list | tuple) else [value]))
+
+
+def named_arguments(value: object) -> dict[str, str]:
+    """Arguments as text, which the function's signature converts. A list or mapping becomes JSON."""
+    found = {}
+    for name, given in _mapping(value).items():
+        if given is None:
+            raise ValueError(f"{name} has no value; leave it out for its default")
+        is_json = isinstance(given, list | Mapping)
+        found[name] = msgspec.json.encode(given).decode() if is_json else text_of(given)
+        if is_json and "${{" in found[name]:  # a value could change the structure around it
+            raise ValueError(f"{name}: write the whole list or mapping as one expression")
     return found
 
 

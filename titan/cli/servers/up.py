@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import io
 import itertools
 import json
 import os
 import time
-from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
 import click
-from dotenv.parser import Binding, parse_stream
-from dotenv.variables import Variable, parse_variables
 
 from titan.cli import ask, output
 from titan.cli.local import (
@@ -37,8 +33,7 @@ from titan.common.polling import Poll
 from titan.config import PORT_MAX, split_address
 from titan.errors import Fatal, UserError
 from titan.files import data_folders
-from titan.files.text_files import read_text
-from titan.spec.secrets import why_not_name
+from titan.pipeline_file.env_files import read_env_file
 
 READY_TIMEOUT_S: Final = 120.0  # for a busy machine; a member that dies ends the wait at once
 LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
@@ -96,7 +91,7 @@ def up(
             f"{masters} masters tolerate no more failures than {masters - 1}",
             hint=f"use --masters {masters - 1} or --masters {masters + 1}",
         )
-    env = {} if env_file is None else read_env_file(env_file, around=os.environ)
+    env = {} if env_file is None else read_env_file(env_file, around=os.environ, warn=_warn)
     home = data.resolve()
     ports = remembered_ports(home, masters, port=port, http_port=http_port)
     masters = len(ports)
@@ -263,58 +258,8 @@ async def pause(stop: asyncio.Event, *, timeout_s: float) -> None:
         return
 
 
-# `.env` files for `titan up --env-file`, parsed by python-dotenv. Messages never show a value.
-
-
-def read_env_file(path: Path, *, around: Mapping[str, str]) -> dict[str, str]:
-    """The variables of a file. Raises `UserError` for a line that `dotenv_values` would skip.
-
-    `around` is the environment: it has the value of a bare NAME, and of a `${NAME}` not set above.
-    """
-    found: dict[str, str] = {}
-    for binding in parse_stream(io.StringIO(read_text(path))):
-        where = f"{path}, line {_line_of(binding)}"
-        if binding.error:
-            raise UserError(
-                f"{where} cannot be parsed", hint="write NAME=value, and close all quotes"
-            )
-        if binding.key is not None:
-            _check_name(binding.key, where=where)
-            found[binding.key] = _value(binding, {**around, **found}, where=where)
-    return found
-
-
-def _line_of(binding: Binding) -> int:
-    """A binding includes the blank lines before it."""
-    text = binding.original.string
-    return binding.original.line + text.removesuffix(text.lstrip()).count("\n")
-
-
-def _check_name(name: str, *, where: str) -> None:
-    if name.startswith("TITAN_"):
-        raise UserError(
-            f"{where}: {name} cannot be passed to jobs, because Titan sets their TITAN_* variables",
-            hint="remove the line, and export the variable in your shell if the CLI needs it",
-        )
-    if why_not_name(name):
-        raise UserError(
-            f"{where}: invalid environment variable name", hint="use letters, digits and _"
-        )
-
-
-def _value(binding: Binding, known: Mapping[str, str], *, where: str) -> str:
-    if binding.value is None:
-        if binding.key is None or binding.key not in known:
-            raise UserError(f"{where}: {binding.key} is not set here")
-        return known[binding.key]
-    if binding.original.string.partition("=")[2].lstrip().startswith("'"):
-        return binding.value  # no expansion in single quotes, as in a shell
-    parts = list(parse_variables(binding.value))
-    if any(
-        isinstance(one, Variable) and one.default is None and one.name not in known for one in parts
-    ):
-        output.say(f"warning: {where} refers to an unset variable, which is left empty", err=True)
-    return "".join(one.resolve(known) for one in parts)
+def _warn(text: str) -> None:
+    output.say(f"warning: {text}", err=True)
 
 
 # Which members of a local cluster are started again, and when: those that ended by a fault.

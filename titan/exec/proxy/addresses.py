@@ -27,6 +27,7 @@ from titan.exec.proxy.client import ProxyClient
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
 from titan.ids import AttemptId
 from titan.limits import PROXY_LISTENERS_MAX, PROXY_START_TIMEOUT_S
+from titan.spec import address_env
 from titan.spec.service import PublishedPort
 from titan.wire.messages import RunAttempt
 from titan.wire.messages.discovery import (
@@ -96,13 +97,17 @@ class StableAddresses:
                     f"service '{route.key.name}' may sleep, and its direct address cannot wake it",
                     hint="give it `min: 1`, or run this job on a worker with stable addresses",
                 )
-        return self.applied(order)
+        order = self.applied(order)
+        if missing := address_env.services_in(order.spec):
+            raise NotPrepared(f"env: service '{missing[0]}' has no direct address before it starts")
+        return order
 
     def applied(self, order: RunAttempt) -> RunAttempt:
         """The order with the stable addresses that are open; others stay direct."""
         found = {variable: self._listeners.get(one) for variable, one in self._needs(order).items()}
         env = {name: join_address(one.host, one.port) for name, one in found.items() if one}
-        return replace(order, env=order.env | env, services={})
+        env = order.env | env
+        return replace(order, env=env, spec=address_env.filled(order.spec, env), services={})
 
     def _route_in(self, order: RunAttempt, variable: str) -> ServiceRoute:
         route = order.services[variable]

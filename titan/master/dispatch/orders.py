@@ -40,7 +40,7 @@ from titan.master.discovery.routes import services_of
 from titan.master.dispatch.authority import authority_of
 from titan.master.dispatch.ranks import order_for_rank
 from titan.master.dispatch.volumes import folders_for
-from titan.spec import namespaces
+from titan.spec import address_env, namespaces
 from titan.spec.call_marks import NOT_NOTED
 from titan.spec.conditions import ITEM, ITEM_TEXT, item_text
 from titan.spec.file_names import named
@@ -49,7 +49,7 @@ from titan.spec.manifest import Manifest, listed_bytes
 from titan.spec.model import BlobRef, Call, JobSpec
 from titan.spec.operations import ExpressionError
 from titan.spec.param_names import variables
-from titan.spec.service import DEFAULT_DRAIN_MS
+from titan.spec.service import DEFAULT_DRAIN_MS, variable_of
 from titan.spec.version_gates import Since
 from titan.spec.versions import known_to, newest_part
 from titan.wire.attempt_details import CALL_FILES_UNKNOWN, OUTDATED, Finding
@@ -168,8 +168,9 @@ def _order(
         )
         declared = msgspec.structs.replace(declared, call=call)
     if declared.call is not None and declared.call.takes_parameters:
-        call = msgspec.structs.replace(declared.call, args=msgspec.msgpack.encode(parameters))
-        declared = msgspec.structs.replace(declared, call=call)
+        args = msgspec.msgpack.encode({**parameters, **declared.kwargs})
+        call = msgspec.structs.replace(declared.call, args=args)
+        declared = msgspec.structs.replace(declared, call=call, kwargs={})
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
         part = newest_part(declared).part
@@ -195,6 +196,9 @@ def _order(
         if run.services or uses
         else ({}, {}, ())
     )
+    for name in address_env.services_in(spec) if spec.has_addresses else ():
+        if variable_of(name) not in services:
+            raise ExpressionError(f"env: service '{name}' has no port, and so no address")
     if whole.publish:
         env["PORT"] = str(attempt.port)
         if run.rollout is None:

@@ -471,7 +471,7 @@ class TitanJob:
         return spec
 
     def _attrs(self, problems: Any) -> dict[str, Any]:
-        from titan.spec import unavailable
+        from titan.spec import address_env, unavailable
         from titan.spec.service_values import service_faults
         from titan.spec.values import number
 
@@ -496,6 +496,7 @@ class TitanJob:
                 continue
             self._refuse(problems, name, unavailable.value_refusal(field.name, read))
             attrs.update({field.attr: read} if field.attr else read)
+        address_env.declare(attrs)
         for fault in service_faults(attrs, needs_port=False):
             problems.add(fault.message, field=fault.field)
         return attrs

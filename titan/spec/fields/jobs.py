@@ -98,6 +98,14 @@ WORK: Final[tuple[Field, ...]] = (
         per_job=False,
     ),
     Field(
+        "kwargs",
+        "kwargs",
+        values.named_arguments,
+        {"type": "object"},
+        "Arguments of the function by name. Its other parameters are those of the pipeline.",
+        per_job=False,
+    ),
+    Field(
         "shell",
         "strict",
         values.strictness,
@@ -121,6 +129,14 @@ WORK: Final[tuple[Field, ...]] = (
             "additionalProperties": {"type": ["string", "number", "boolean", "null"]},
         },
         "Environment variables: a mapping, or a list of NAME=value.",
+        verbatim=True,
+    ),
+    Field(
+        "env_file",
+        "",
+        lambda value: {"env_file": values.paths(value)},
+        LIST_OR_ONE,
+        "Files of NAME=value lines, which are read at submission and added to env. Not for secrets.",
         verbatim=True,
     ),
 )
@@ -548,8 +564,8 @@ SERVICES: Final[tuple[Field, ...]] = (
     Field(
         "publish",
         "publish",
-        *whole(1, PORT_MAX),
-        "Stable port that workers open for a deployed service. Anyone who reaches it can connect.",
+        *whole(0, PORT_MAX),
+        "Stable port that workers open for a deployed service, to anyone who reaches it. 0 opens none.",
         per_job=False,
     ),
     Field(

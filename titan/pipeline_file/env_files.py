@@ -1,0 +1,69 @@
+"""`.env` files, for `env_file` and `titan up --env-file`. Messages never show a value."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from dotenv.parser import Binding, parse_stream
+from dotenv.variables import Variable, parse_variables
+
+from titan.errors import UserError
+from titan.files.text_files import read_text
+from titan.spec.secrets import why_not_name
+
+
+def read_env_file(
+    path: Path, *, around: Mapping[str, str], warn: Callable[[str], None]
+) -> dict[str, str]:
+    """The variables of a file. Raises `UserError` for a line that `dotenv_values` would skip.
+
+    `around` is the environment: it has the value of a bare NAME, and of a `${NAME}` not set above.
+    """
+    found: dict[str, str] = {}
+    for binding in parse_stream(io.StringIO(read_text(path))):
+        where = f"{path}, line {_line_of(binding)}"
+        if binding.error:
+            raise UserError(
+                f"{where} cannot be parsed", hint="write NAME=value, and close all quotes"
+            )
+        if binding.key is not None:
+            _check_name(binding.key, where=where)
+            found[binding.key] = _value(binding, {**around, **found}, where=where, warn=warn)
+    return found
+
+
+def _line_of(binding: Binding) -> int:
+    """A binding includes the blank lines before it."""
+    text = binding.original.string
+    return binding.original.line + text.removesuffix(text.lstrip()).count("\n")
+
+
+def _check_name(name: str, *, where: str) -> None:
+    if name.startswith("TITAN_"):
+        raise UserError(
+            f"{where}: {name} cannot be passed to jobs, because Titan sets their TITAN_* variables",
+            hint="remove the line, and export the variable in your shell if the CLI needs it",
+        )
+    if why_not_name(name):
+        raise UserError(
+            f"{where}: invalid environment variable name", hint="use letters, digits and _"
+        )
+
+
+def _value(
+    binding: Binding, known: Mapping[str, str], *, where: str, warn: Callable[[str], None]
+) -> str:
+    if binding.value is None:
+        if binding.key is None or binding.key not in known:
+            raise UserError(f"{where}: {binding.key} is not set here")
+        return known[binding.key]
+    if binding.original.string.partition("=")[2].lstrip().startswith("'"):
+        return binding.value  # no expansion in single quotes, as in a shell
+    parts = list(parse_variables(binding.value))
+    if any(
+        isinstance(one, Variable) and one.default is None and one.name not in known for one in parts
+    ):
+        warn(f"{where} refers to an unset variable, which is left empty")
+    return "".join(one.resolve(known) for one in parts)
