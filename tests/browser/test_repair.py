@@ -11,6 +11,7 @@ from tests.browser.dashboard import change, shown, visit
 from tests.fsm.driver import job
 from titan.api.runs import SubmitRun
 from titan.ids import new_run_id
+from titan.sdk import TitanJob
 
 pytestmark = [pytest.mark.cluster, pytest.mark.asyncio(loop_scope="session")]
 
@@ -69,3 +70,29 @@ async def test_failed_runs_take_the_fix_and_bad_items_are_skipped(cluster, page)
     assert await findings(page) == []
     await page.get_by_role("link", name="3 pending: mail").click()
     await shown(page, ".run-count", "3 runs")
+
+
+CHARGE = """
+import os
+from titan.sdk import step
+step("charge", print, "charged")
+assert os.environ["CARRIER_KEY"] == "dummy-new"
+"""
+
+
+async def test_a_rerun_that_would_repeat_steps_offers_to_keep_them(cluster, page):
+    client = cluster.client
+    await client.secrets.set("CARRIER_KEY", "dummy-old")
+    order = TitanJob("order", script_content=CHARGE, secrets=["CARRIER_KEY"], retries=0)
+    run = await client.runs.submit("order", [order])
+    assert await run.wait(60) == "FAILED"
+    await client.secrets.set("CARRIER_KEY", "dummy-new")
+    await visit(page, cluster, f"/runs/{run.id}?job=order")
+    await page.get_by_role("button", name="Rerun from here").click()
+    await shown(page, ".repair-runs li", "1 recorded step will run again")
+    await page.get_by_label("Keep recorded steps").check()
+    await shown(page, ".repair-runs li", "Keep recorded steps: 1")
+    await page.get_by_role("dialog").get_by_role("button", name="Rerun", exact=True).click()
+    await page.get_by_role("dialog").wait_for(state="detached")
+    assert await run.wait(60) == "COMPLETED"
+    assert "charged" not in await client.jobs.logs(run, "order")

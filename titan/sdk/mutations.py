@@ -313,12 +313,23 @@ class MutationsApi(CodeApi):
         return Repaired(*await self._write(command))
 
     async def _rerun_job(
-        self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
+        self,
+        run: object,
+        job: str,
+        *,
+        code: str | os.PathLike[str] | None = None,
+        keep_steps: bool = False,
+        old_code: bool = False,
+        reason: str = "",
     ) -> list[str]:
         """Reruns a finished job and the descendants that ended because of it. Returns their IDs.
 
-        See `runs.rerun` for `code`.
+        See `runs.rerun` for `code`, `keep_steps` and `old_code`.
         """
+        if job and (keep_steps or old_code):
+            return await self._rerun_jobs(
+                run, from_=job, code=code, keep_steps=keep_steps, old_code=old_code, reason=reason
+            )
         before = await self.list_jobs(run)
         await self.rerun_from(run, job, code=code, reason=reason)
         return started_again(before, await self.list_jobs(run))

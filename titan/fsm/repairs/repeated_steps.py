@@ -137,6 +137,7 @@ class _Forecast:
         made = draft.made.get(job.id, job)
         parameters = () if draft.code is None else draft.code.parameters
         turn = Turn(state, Stamp(state.index, state.now_ms, state.epoch, Budget()))
+        ancestors = sources.ancestors(run, job) if self._again else ()
         return Changes(
             is_rerun=is_rerun,
             declared=(is_rerun and gets_other_code(draft, job, before))
@@ -144,6 +145,6 @@ class _Forecast:
             or any(name not in run.parameters for name in parameters)
             or (made is not job and not has_same_inputs(decode_spec(job), decode_spec(made))),
             context=is_rerun and before.identity.context != context_of(turn, run, made),
-            upstream=any(map(self._is_rerun, sources.ancestors(run, job)))
+            upstream=any(map(self._is_rerun, ancestors))
             or (is_rerun and has_other_upstream(run, job, before)),
         )

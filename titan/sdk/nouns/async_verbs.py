@@ -811,15 +811,24 @@ class AsyncJobs:
         await self._client.retry(job_id=job, run=run, reason=reason)
 
     async def rerun(
-        self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
+        self,
+        run: object,
+        job: str,
+        *,
+        code: str | os.PathLike[str] | None = None,
+        keep_steps: bool = False,
+        old_code: bool = False,
+        reason: str = "",
     ) -> builtins.list[str]:
         """Reruns a finished job and the descendants that ended because of it. Returns their IDs.
 
-        See `runs.rerun` for `code`.
+        See `runs.rerun` for `code`, `keep_steps` and `old_code`.
         """
         job, run = job_and_run(run, job, None)
         run = await self._client._run_named(run, Pick.ONLY)
-        return await self._client._rerun_job(run=run, job=job, code=code, reason=reason)
+        return await self._client._rerun_job(
+            run=run, job=job, code=code, keep_steps=keep_steps, old_code=old_code, reason=reason
+        )
 
     async def skip(self, run: object, job: str, *, if_revision: int = 0, reason: str = "") -> int:
         """Skips a job that has not started or has failed. Returns the run's new revision.

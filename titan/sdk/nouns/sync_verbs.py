@@ -841,16 +841,25 @@ class Jobs:
         TitanClient.retry(self._client, job_id=job, run=run, reason=reason)
 
     def rerun(
-        self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
+        self,
+        run: object,
+        job: str,
+        *,
+        code: str | os.PathLike[str] | None = None,
+        keep_steps: bool = False,
+        old_code: bool = False,
+        reason: str = "",
     ) -> builtins.list[str]:
         """Reruns a finished job and the descendants that ended because of it. Returns their IDs.
 
-        See `runs.rerun` for `code`.
+        See `runs.rerun` for `code`, `keep_steps` and `old_code`.
         """
         job, run = job_and_run(run, job, None)
         run = self._client._call(self._client._there()._run_named(run, Pick.ONLY))
         return self._client._call(
-            self._client._there()._rerun_job(run=run, job=job, code=code, reason=reason)
+            self._client._there()._rerun_job(
+                run=run, job=job, code=code, keep_steps=keep_steps, old_code=old_code, reason=reason
+            )
         )
 
     def skip(self, run: object, job: str, *, if_revision: int = 0, reason: str = "") -> int:
