@@ -240,7 +240,9 @@ REVISION_BYTES_PER_RUN_MAX: Final = (
     256 * KIB
 )  # a run whose large arguments change often keeps fewer
 REVISION_BYTES_MAX: Final = 64 * MIB  # of all runs: those changed longest ago lose theirs first
-REPAIR_RUNS_MAX: Final = 1000  # of one repair: its preview looks at all of them in one turn
+REPAIR_RUNS_MAX: Final = 1000  # of one plan, which looks at all of them in one turn
+REPAIR_BATCH_RUNS: Final = 500  # as in a segment, which then returns without being rewritten
+REPAIR_WRITES_AT_ONCE: Final = 100  # they share an entry, which delays other work by about 20 ms
 REPAIR_NAMES_MAX: Final = 500  # jobs that each list in the result of a run's repair names
 FAILURE_GROUPS_MAX: Final = 100  # shown for one task; the smaller ones are only counted
 REVISION_NAMES_MAX: Final = 20  # jobs that ran again and are named in a revision

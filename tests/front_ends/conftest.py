@@ -18,8 +18,9 @@ import pytest
 
 from tests.front_ends.examples import FILES, RUNS, SERVICES, pipeline
 from tests.front_ends.recorder import Enough, Recorder
-from tests.fsm.driver import START_MS
+from tests.fsm.driver import START_MS, chain
 from titan.api.jobs import FinishAttempt
+from titan.api.runs import SubmitRun
 from titan.api.schedules import SetSchedule, TriggerSchedule
 from titan.api.secrets import KeepSecret
 from titan.api.security import TrustRoot
@@ -155,5 +156,7 @@ def recorder(tmp_path_factory):
             patch.delenv(name)
         patch.chdir(home / "project")
         furnish(found)
+        for task in ("mail", "sms"):
+            found.machine.do(SubmitRun(run=task, name=task, jobs=chain("call"), is_detached=True))
         found.is_furnishing = False
         yield found

@@ -105,6 +105,7 @@ COMMANDS = {
     "gates get": ["ask"],
     "schedules set": ["x --cron @daily", "x --every 1h"],
     "rerun": [RUNS[0]],
+    **{f"tasks {verb}": ["mail", "sms"] for verb in ("get", "pause", "resume")},
     "repair": ["--pipeline x"],
     "skip": [_EDIT, "later"],
     "budgets set": ["agent:x --jobs 7"],

@@ -87,7 +87,9 @@ async def test_followed_counts_equal_those_counted_anew(archive: Archive, seed: 
     for _ in range(150):
         call, draw = rng.choice(calls), rng.random()
         if draw < 0.1:
-            keys = rng.choice([(), (Concurrency(key="k"),)])
+            keys = rng.choice(
+                [(), (Concurrency(key="k"),), (Concurrency(key="k", counts="running"),)]
+            )
             options = {"delay_ms": rng.choice([0, 3000]), "retries": 1, "concurrency": keys}
             calls += queued(archive, options=options)
         elif draw < 0.35:
@@ -162,3 +164,14 @@ async def test_each_channel_is_alerted_at_its_own_age_of_the_oldest_call(archive
     await monitor.tick()
     assert words(archive, "chat") == [("backlog", False), ("backlog", True)]
     assert words(archive, "pager") == []
+
+
+async def test_durations_omit_the_wait_on_a_worker(archive: Archive) -> None:
+    calls = queued(archive, 2)
+    for call, duration_us in zip(calls, (100, 40_000), strict=True):
+        attempt = archive.assign(call, "call")
+        archive.wait(900)
+        archive.do(FinishAttempt(attempt=attempt, exit_code=0, duration_us=duration_us))
+    await archive.writer.archive(calls[1:])
+    task = await archive.ask(MAIL)
+    assert (task.mean_ms, task.longest_ms) == (20, 40)

@@ -28,6 +28,7 @@ ACTIONS: Final[tuple[Action, ...]] = get_args(Action)
 _NAMES_SHOWN: Final = 5
 _VERBS: Final = {
     "rerun": ("would rerun", "rerunning"),
+    "move": ("would change the code of", "changed the code of"),
     "skip": ("would skip", "skipped"),
     "succeed": ("would mark as succeeded", "marked as succeeded"),
     "cancel": ("would cancel", "cancelled"),
@@ -78,6 +79,8 @@ class RepairRun(ClientCommand, frozen=True, kw_only=True, tag="run.repair"):
     code: Since11[UseCode | None] = None  # to rerun with, in place of `version`
     keep_steps: Since11[bool] = False  # see `Repair` for these two
     old_code: Since11[bool] = False
+    if_active: Since11[bool] = False  # so that new code revives no run that was just cancelled
+    restore_with: Since11[tuple[RunId, ...]] = ()  # archived runs that are repaired next
 
     @property
     def keeps(self) -> bool:
@@ -101,6 +104,10 @@ class Repair(
     `keep_completed` keeps those with an unchanged definition, and the calls and steps of failed and
     suspended tasks. `keep_steps` also keeps their checkpoints, and stops a task whose code does not replay.
     `old_code` then takes it back to the code that recorded its steps.
+
+    `task`, `calls` (a count of `TaskView`) and `failure` (a group's ID) select only detached calls. `code`
+    is the ID of a call whose project goes to the failed and queued calls of its task. `batch`
+    limits the filters to one of the `batches` of a preview.
     """
 
     action: Action = "rerun"
@@ -118,14 +125,26 @@ class Repair(
     keep_completed: bool = False
     keep_steps: bool = False
     old_code: bool = False
+    task: str = ""
+    calls: str = ""
+    failure: str = ""
+    code: str = ""  # a path in the SDK; `Repairer.code_for` resolves it
+    batch: tuple[RunId, ...] | None = None
+
+    @property
+    def is_for_calls(self) -> bool:
+        """Whether it selects only detached calls."""
+        return bool(self.task or self.calls or self.failure)
 
 
 class PlanRepair(Query, frozen=True, kw_only=True, tag="repair.plan"):
-    """What a repair would do → RepairView."""
+    """What a repair would do → RepairPlan."""
 
     permission = Can.VIEW
     since: ClassVar[int] = 8
     repair: Repair
+    in_batches: bool = False  # the caller handles `batches` and `archived`
+    codes: dict[str, UseCode] | None = None  # `repair.code` for each of `RepairPlan.projects`
 
 
 class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
@@ -166,6 +185,7 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     repeated_steps: int = 0
     keepable_steps: int = 0
     kept_steps: int = 0
+    only_moves: bool = False  # its waiting `jobs` take other code, and nothing is rerun
 
     @property
     def steps(self) -> StepCounts:
@@ -193,7 +213,8 @@ class RepairView(msgspec.Struct, frozen=True, kw_only=True):
     """A repair or its preview, oldest run first. Every selected run is in `runs` or in `refused`.
 
     `left_out` has the runs that match the filters, but do not stand for their date; `why` explains.
-    `backfills` are stopped by a repair that cancels.
+    `backfills` are stopped by a repair that cancels. `batches` has the selected runs that are not planned
+    yet. After batches, each of the three lists is cut, and `unlisted` counts the rest under its name.
     """
 
     action: Action
@@ -203,6 +224,23 @@ class RepairView(msgspec.Struct, frozen=True, kw_only=True):
     left_out: list[RunRepair] = []
     backfills: list[BackfillStop] = []
     incomplete: str = ""  # which archived or deleted runs it may lack
+    batches: list[list[RunId]] = []
+    unlisted: dict[str, int] = {}
+
+    def count(self, name: Literal["runs", "refused", "left_out"]) -> int:
+        """Return the length that a list would have if it were not cut."""
+        return len(getattr(self, name)) + self.unlisted.get(name, 0)
+
+
+class RepairPlan(RepairView, frozen=True, kw_only=True):
+    """A preview with what `Repairer` needs to carry it out."""
+
+    archived: list[list[RunId]] = []  # those of `runs` that share a segment
+    projects: dict[RunId, str] = {}  # equal for runs that take the same new code
+
+    def view(self) -> RepairView:
+        """Return the part that users see."""
+        return RepairView(**{name: getattr(self, name) for name in RepairView.__struct_fields__})
 
 
 async def carry_out(
@@ -303,7 +341,7 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         verb = "would be" if dry_run else "is"
         text = f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}"
         return text + repeats + newer
-    text = f"{_VERBS[action][not dry_run]} {_some(one.jobs, one.job_count)}"
+    text = f"{_VERBS['move' if one.only_moves else action][not dry_run]} {_some(one.jobs, one.job_count)}"
     if one.following_count:
         then = "then" if action == "rerun" else "then reopening"
         text += f", {then} {_some(one.following, one.following_count)}"

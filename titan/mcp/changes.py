@@ -15,7 +15,16 @@ from typing import Any, Final, NamedTuple
 
 from titan.api.jobs import GetJobSpec, JobView
 from titan.api.mutations import Rerun
-from titan.api.repairs import Action, Repair, RepairView, repair_words, run_title, stop_words
+from titan.api.repair_batches import Repairer, count_words
+from titan.api.repairs import (
+    Action,
+    Repair,
+    RepairPlan,
+    RepairView,
+    repair_words,
+    run_title,
+    stop_words,
+)
 from titan.api.runs import RunView
 from titan.common.moments import timestamp_ms_of
 from titan.errors import Conflict, InvalidSpec, NotFound
@@ -45,9 +54,8 @@ class Plan(NamedTuple):
 class PlannedRepair(NamedTuple):
     """A repair that was shown."""
 
-    repair: Repair
-    view: RepairView
-    reason: str
+    repairer: Repairer
+    plan: RepairPlan
 
 
 class Plans:
@@ -119,6 +127,9 @@ class ChangeTools(Tools):
         action: Action = "rerun",
         runs: list[str] | None = None,
         pipeline: str = "",
+        task: str = "",
+        calls: str = "",
+        failure: str = "",
         state: str = "",
         dates: str = "",
         since: str = "",
@@ -139,6 +150,8 @@ class ChangeTools(Tools):
         pipeline's latest version, and also reruns completed jobs whose code has changed unless you
         set keep_completed. That also keeps the completed calls of a failed task. keep_steps keeps its
         recorded steps, and gives suspended tasks the latest version; old_code takes them back.
+
+        task selects detached calls, which calls (such as waiting) and failure (a group's ID) narrow.
         """
         if runs == []:  # A list that came out empty must not widen the selection.
             return "no matching runs; nothing to repair"
@@ -148,6 +161,9 @@ class ChangeTools(Tools):
             action=action,
             runs=tuple([RunId(await self.client._run_named(one, Pick.ONLY)) for one in runs or ()]),
             pipeline=pipeline,
+            task=task,
+            calls=calls,
+            failure=failure,
             state=state,
             dates=dates,
             since_ms=timestamp_ms_of(since, "since"),
@@ -159,15 +175,16 @@ class ChangeTools(Tools):
             keep_steps=keep_steps,
             old_code=old_code,
         )
-        view = await self.client._plan_repair(repair)
+        repairer = await self.client._repairer(repair, reason=reason or "by an assistant")
+        view = await repairer.plan(in_batches=not latest)  # A new version may start new runs.
         if self.service.limits.budget is not None and any(one.new_run for one in view.runs):
             raise InvalidSpec(
                 "this repair starts new runs, which would be outside of this server's budget",
                 hint="ask your user to make this change",
             )
-        if not view.runs and all(one.refused for one in view.backfills):
+        if not (view.runs or view.batches) and all(one.refused for one in view.backfills):
             return _repair_lines(view) or "no matching runs; nothing to repair"
-        name = self._plans.keep(PlannedRepair(repair, view, reason or "by an assistant"))
+        name = self._plans.keep(PlannedRepair(repairer, view))
         return (
             f"{_repair_lines(view)}\nNo changes have been applied yet."
             f" To apply them: apply_change(plan={name!r})"
@@ -178,7 +195,9 @@ class ChangeTools(Tools):
         """Apply a plan from plan_change or plan_repair. Refuses a run that has changed since."""
         found = self._plans.take(plan)
         if isinstance(found, PlannedRepair):
-            done = await self.client._carry_out(found.repair, found.view, reason=found.reason)
+            done = await found.repairer.finish(found.plan)
+            if found.plan.batches:
+                return answers.shortened([count_words(done), *_refusals(done)], more="")
             return _repair_lines(done)
         run, revision, edits, cancels = found
         if (now := (await self.client.get_run(run)).revision) != revision:
@@ -230,6 +249,10 @@ class ChangeTools(Tools):
         return f"- new jobs: {names}\n{textwrap.indent(text.strip(), '    ')}"
 
 
+def _refusals(view: RepairView) -> list[str]:
+    return [f"- {run_title(one)}: refused: {one.why}" for one in view.refused]
+
+
 def _repair_lines(view: RepairView) -> str:
     stops = [f"- {stop_words(one, dry_run=view.dry_run)}" for one in view.backfills]
     runs = [
@@ -237,6 +260,10 @@ def _repair_lines(view: RepairView) -> str:
         for one in (*view.runs, *view.refused)
     ]
     left_out = [f"- {run_title(one)}: left out, {one.why}" for one in view.left_out]
+    if count := sum(map(len, view.batches)):
+        runs.append(
+            f"- {view.action} of {count} matching runs, each of which is checked in its turn"
+        )
     return "\n".join((*stops, *runs, *left_out, *filter(None, [view.incomplete])))
 
 

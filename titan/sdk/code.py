@@ -149,7 +149,12 @@ class CodeApi(RunsApi):
         return changed
 
     async def _use_code(
-        self, run: object, path: str | os.PathLike[str], *, moves_tasks: bool = False
+        self,
+        run: object,
+        path: str | os.PathLike[str],
+        *,
+        moves_tasks: bool = False,
+        is_one_of_many: bool = False,
     ) -> UseCode:
         """Upload the folder or file, and return the edit that makes it the run's code."""
         await self._need_version(Since.NEW_CODE, what="a rerun with new code")
@@ -162,7 +167,10 @@ class CodeApi(RunsApi):
                 edit = await self._from_folder(code, stored, place)
         else:
             raise UserError(f"run {run} has no uploaded code to replace")
-        if (edit.bundle, edit.source_file) == (code.bundle, code.source_file):
+        if (edit.bundle, edit.source_file) == (
+            code.bundle,
+            code.source_file,
+        ) and not is_one_of_many:
             warn("old_code", f"the code in {place} is what the run already has", once=False)
         for job, where in code.unaffected.items():
             warn("old_code", f"job '{job}' does not get the new code: {where}", once=False)
@@ -171,7 +179,7 @@ class CodeApi(RunsApi):
             for job in code.in_progress
             if not moves_tasks or (await self.get_job(job, run)).live
         ]
-        if staying:
+        if staying and not is_one_of_many:
             warn(
                 "old_code",
                 f"jobs in progress keep their code: {', '.join(staying)}",

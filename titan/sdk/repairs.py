@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 from collections.abc import Callable, Iterable, Mapping
 
-from titan.api.repairs import ACTIONS, PlanRepair, Repair, RepairView, carry_out
+from titan.api.repair_batches import Repairer, RepairProgress
+from titan.api.repairs import ACTIONS, Repair, RepairPlan, RepairView
 from titan.common.moments import Moment, timestamp_ms_of
 from titan.errors import UserError
 from titan.ids import RunId
 from titan.sdk.caller import dates_of, owner, several
+from titan.sdk.code import CodeApi
 from titan.sdk.names import Pick
 from titan.sdk.repeated_steps import announce
-from titan.sdk.views import ViewsApi, label_filters
+from titan.sdk.views import label_filters
 from titan.spec.dates import Day
 from titan.spec.model import Scalar
 from titan.spec.version_gates import Since
 
 
-class RepairsApi(ViewsApi):
+class RepairsApi(CodeApi):
     """Repairs."""
 
     async def _repair(
@@ -26,6 +30,9 @@ class RepairsApi(ViewsApi):
         *,
         action: str = "rerun",
         pipeline: str = "",
+        task: str = "",
+        calls: str = "",
+        failure: str = "",
         state: str = "",
         dates: Day | Iterable[Day] | None = None,
         since: Moment | None = None,
@@ -34,6 +41,7 @@ class RepairsApi(ViewsApi):
         parameters: Mapping[str, Scalar] | Iterable[str] = (),
         jobs: Iterable[str] = (),
         items: Iterable[str] = (),
+        code: str | os.PathLike[str] | None = None,
         latest: bool = False,
         keep_completed: bool = False,
         keep_steps: bool = False,
@@ -41,12 +49,17 @@ class RepairsApi(ViewsApi):
         dry_run: bool = False,
         reason: str = "",
         before_change: Callable[[RepairView], None] | None = None,
+        on_progress: Callable[[RepairProgress], None] | None = None,
     ) -> RepairView:
         """Reruns, skips, marks as succeeded or cancels jobs in one run or many.
 
         `runs` is a run or a list of runs. Without it, the filters select failed runs, or active ones
         for `action="cancel"`, unless you give a `state`. `action` is "rerun", "skip", "succeed" or
         "cancel", and applies to `jobs` and `items`, by default to the failed jobs.
+
+        `task` selects a task's detached calls, `calls` those that are "waiting", "delayed", "retrying"
+        and so on, and `failure` a group from `tasks.get`. `code` is a project folder, which failed runs
+        and queued calls take.
 
         `latest` reruns with the saved pipeline's latest version. That includes the completed jobs whose
         definition or code has changed; `keep_completed` keeps those whose definition has not.
@@ -62,6 +75,8 @@ class RepairsApi(ViewsApi):
         `pipeline`, `dates` or `since` alone also stops the `backfills` of those dates.
 
         `before_change` is called with the plan before anything changes, and may raise to stop the repair.
+        More than 1,000 runs are repaired in batches, and it is then called for each. `on_progress` gets
+        each batch's result. The final result lists 1,000 runs, and its `count` includes the others.
         """
         if action not in ACTIONS:
             raise UserError(f"unknown action {action!r}", hint=f"use one of {', '.join(ACTIONS)}")
@@ -76,6 +91,10 @@ class RepairsApi(ViewsApi):
             action=action,
             runs=tuple(RunId(str(one)) for one in named),
             pipeline=pipeline,
+            task=task,
+            calls=calls,
+            failure=failure,
+            code="" if code is None else os.fspath(code) or ".",
             state=state,
             dates=days,
             since_ms=timestamp_ms_of(since, "since"),
@@ -89,17 +108,32 @@ class RepairsApi(ViewsApi):
             keep_steps=keep_steps,
             old_code=old_code,
         )
-        plan = await self._plan_repair(repair)
-        if before_change is not None and not dry_run:
-            before_change(plan)
-        return plan if dry_run else await self._carry_out(repair, plan, reason=reason)
 
-    async def _plan_repair(self, repair: Repair) -> RepairView:
+        def before_writing(plan: RepairView) -> None:
+            if before_change is not None:
+                before_change(plan)
+            announce(*(one.steps for one in plan.runs), command="repair")
+
+        repairer = await self._repairer(repair, reason=reason)
+        return await repairer.finish(
+            await repairer.plan(),
+            dry_run=dry_run,
+            before_change=before_writing,
+            on_progress=on_progress,
+        )
+
+    async def _repairer(self, repair: Repair, *, reason: str) -> Repairer:
         await self._need_version(Since.MARKS, what="a repair")
         if repair.keep_steps or repair.old_code:
             await self._need_version(Since.INHERITANCE, what="keeping steps")
-        return await self._read(PlanRepair(repair=repair), RepairView)
-
-    async def _carry_out(self, repair: Repair, plan: RepairView, *, reason: str) -> RepairView:
-        announce(*(one.steps for one in plan.runs), command="repair")
-        return await carry_out(repair, plan, self._write, by=owner(), note=reason)
+        if repair.is_for_calls or repair.code:
+            await self._need_version(Since.CALL_REPAIRS, what="a repair by task or with new code")
+        return Repairer(
+            repair,
+            read=lambda query: self._read(query, RepairPlan),
+            write=self._write,
+            code_for=lambda run: self._use_code(run, repair.code, is_one_of_many=True),
+            gather=asyncio.gather,
+            by=owner(),
+            note=reason,
+        )

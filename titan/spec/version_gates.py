@@ -200,6 +200,7 @@ class Since:
     UNRELATED_JOBS: Final = 10  # in edition 1, only a job before or after a service fails a deploy
     JOINED_INTERVALS: Final = 10  # a changed schedule continues where its last interval ended
     RESTORED_RUNS: Final = 10  # large archived runs, and those with their own budget, can return
+    CALL_REPAIRS: Final = 11  # a repair selects calls by task, and gives new code to queued ones
     TASKS: Final = 11  # detached calls are counted by task, and a held one says so in an event
     DEPENDENCIES: Final = 11  # the masters hold dependencies between runs, instead of a worker
     NOTICE_SUMMARIES: Final = 11  # a channel that falls behind gets counts of failures

@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import time
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from titan.api.printed import as_answered
+from titan.api.repair_batches import RepairProgress, count_words
 from titan.api.repairs import ACTIONS, RepairView, RunRepair, repair_words, run_title, stop_words
+from titan.api.steps import StepCounts
+from titan.api.tasks import PHASES
 from titan.cli import ask, output
 from titan.cli.confirmation import confirm, yes_option
 from titan.cli.display.pauses import say_if_paused
@@ -19,6 +26,8 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 _EXIT_REFUSED: Final = 2
+_EXAMPLES: Final = 5  # of each list, when a repair has many calls
+_PROGRESS_S: Final = 2.0
 keep_steps_option = click.option(
     "--keep-steps",
     is_flag=True,
@@ -35,6 +44,12 @@ old_code_option = click.option(
 @click.option("--action", type=click.Choice(ACTIONS), default="rerun", show_default=True,
               help="What to do with the jobs; succeed marks them as succeeded.")  # fmt: skip
 @click.option("--pipeline", metavar="NAME", default="", help="Only runs of this pipeline.")
+@click.option("--task", metavar="NAME", default="", help="Only detached calls of this task.")
+@click.option(
+    "--calls", type=click.Choice(PHASES), help="Only the calls that `titan tasks` counts as such."
+)
+@click.option("--failure", metavar="GROUP", default="",
+              help="Only calls in this group of failures; see `titan tasks get`.")  # fmt: skip
 @click.option("--state", default="", metavar="STATE",
               help="Only runs in this state, not those with failures (to cancel: active).")  # fmt: skip
 @click.option("--dates", default=None, metavar="DATES",
@@ -50,6 +65,8 @@ old_code_option = click.option(
               help="This job instead of the failed ones; may be repeated.")  # fmt: skip
 @click.option("--item", "items", multiple=True, metavar="ITEM",
               help="This item of a fan-out; may be repeated.")  # fmt: skip
+@click.option("--code", type=click.Path(exists=True, path_type=Path), metavar="PATH",
+              help="Upload this project as the code of failed runs and queued calls.")  # fmt: skip
 @click.option("--latest", is_flag=True, help="Rerun with the saved pipeline's latest version.")
 @click.option("--keep-completed", is_flag=True,
               help="Keep the calls and steps of tasks, and with --latest all completed jobs "
@@ -80,17 +97,34 @@ def repair(
       titan repair --pipeline etl --latest --wait
       titan repair --pipeline etl --dates 2026-12-01..2026-12-07 --dry-run
       titan repair --pipeline etl --action cancel
+      titan repair --task send_mail --code .
       titan repair RUN --action skip --item broken.png
       titan repair RUN --action succeed --job load --reason 'loaded by hand'
     """
     times = {"since": moment(since, option="since"), "until": moment(until, option="until")}
 
     async def work(client: AsyncClient) -> int:
-        asked: dict[str, Any] = given | times
+        asked: dict[str, Any] = given | times | {"calls": given["calls"] or ""}
+        tally = _Tally(keeps_runs=wait)
         found = await client._repair(
-            runs or None, before_change=lambda plan: confirm_old_events(plan.runs, yes=yes), **asked
+            runs or None,
+            before_change=lambda plan: confirm_old_events(plan.runs, yes=yes),
+            on_progress=tally.add,
+            **asked,
         )
-        code = await report(client, found, wait=wait, is_latest=given["latest"])
+        is_brief = tally.has_batches or bool(given["task"] or given["calls"] or given["failure"])
+        code = await report(
+            client,
+            found,
+            wait=wait,
+            is_latest=given["latest"],
+            is_brief=is_brief,
+            unlisted=tally.runs[len(found.runs) :],
+        )
+        if is_brief and found.dry_run and tally.steps.repeated_steps:
+            output.say(f"warning: in all, {tally.steps.warning()}", err=True)
+        if is_brief or given["code"]:
+            return code
         is_default = found.action == "rerun" and not (runs or given["state"])
         if found.left_out and not output.wants_json():
             allowed = (left.run for left in found.left_out if left.run and not left.superseded_by)
@@ -105,6 +139,27 @@ def repair(
     return ask.run(work)
 
 
+class _Tally:
+    """Shows the progress of a repair, and keeps what its result leaves out."""
+
+    def __init__(self, *, keeps_runs: bool) -> None:
+        self._keeps_runs, self._shown_s = keeps_runs, time.monotonic()
+        self.has_batches = False
+        self.runs: list[str] = []
+        self.steps = StepCounts()
+
+    def add(self, progress: RepairProgress) -> None:
+        part, done, total = progress
+        self.has_batches |= bool(part.batches)
+        self.runs += [run.new_run or run.run for run in part.runs if self._keeps_runs]
+        self.steps = StepCounts(
+            *map(sum, zip(self.steps, *(run.steps for run in part.runs), strict=True))
+        )
+        if part.batches or (done < total and time.monotonic() >= self._shown_s + _PROGRESS_S):
+            self._shown_s = time.monotonic()
+            output.say(f"{done} of {total} runs {'checked' if part.dry_run else 'done'}", err=True)
+
+
 def confirm_old_events(planned: list[RunRepair], *, yes: bool) -> None:
     """Name the newer successes that a repair may overwrite, and ask if the edition requires it."""
     for run in planned:
@@ -117,17 +172,29 @@ def confirm_old_events(planned: list[RunRepair], *, yes: bool) -> None:
         confirm("may overwrite the results of a newer event", yes=yes)
 
 
-async def report(client: AsyncClient, found: RepairView, *, wait: bool, is_latest: bool) -> int:
+async def report(
+    client: AsyncClient,
+    found: RepairView,
+    *,
+    wait: bool,
+    is_latest: bool,
+    is_brief: bool = False,
+    unlisted: Sequence[str] = (),
+) -> int:
     """Print a repair, and with `wait` how its runs end. Returns the exit code."""
     if not output.wants_json():
-        _say(found, is_latest=is_latest)
+        _say(found, is_latest=is_latest, most=_EXAMPLES if is_brief else None)
     states: dict[str, str] = {}
     if found.runs and not found.dry_run and found.action != "cancel":
         await say_if_paused(client, found.runs[0].new_run or found.runs[0].run)
     for one in found.runs if wait and not found.dry_run else ():
         states[one.run] = await client.wait(one.new_run or one.run)
-        if not output.wants_json():
+        if not (output.wants_json() or is_brief):
             output.say(f"{run_title(one, one.new_run)}: ", output.styled(states[one.run]))
+    for run in unlisted if states else ():
+        states[run] = await client.wait(run)
+    if states and is_brief and not output.wants_json():
+        output.say(*output.count_words(Counter(states.values())))
     if output.wants_json():
         printed = as_answered(found)
         for row in printed["runs"] if states else ():
@@ -138,21 +205,22 @@ async def report(client: AsyncClient, found: RepairView, *, wait: bool, is_lates
     return int(found.action != "cancel" and any(one != "COMPLETED" for one in states.values()))
 
 
-def _say(found: RepairView, *, is_latest: bool) -> None:
+def _say(found: RepairView, *, is_latest: bool, most: int | None) -> None:
     for stop in found.backfills:
         output.say(stop_words(stop, dry_run=found.dry_run), err=bool(stop.refused))
-    for one in (*found.runs, *found.refused):
+    for one in (*found.runs[:most], *found.refused[:most]):
         words = repair_words(one, found.action, dry_run=found.dry_run)
         output.say(f"{run_title(one)}: {words}", err=bool(one.refused))
-    for one in found.left_out:
+    for one in found.left_out[:most]:
         output.say(f"{run_title(one)}: left out, {one.why}", err=True)
+    if most and found.count("left_out") > most:
+        output.say(f"{found.count('left_out')} runs are left out in all", err=True)
     if not (found.runs or found.refused or found.backfills):
         among = " among those that are kept and readable" * bool(found.incomplete)
         why = "" if found.left_out else f"no matching runs{among}; "
         output.say(f"{why}nothing to repair", err=True)
     elif len(found.runs) + len(found.refused) > 1:
-        done = f"{output.counted(len(found.runs), 'run')} {'to change' if found.dry_run else 'changed'}"
-        output.say(f"{done}, {len(found.refused)} refused" if found.refused else done)
+        output.say(count_words(found))
     if found.dry_run and any(one.repeated_calls for one in found.runs):
         output.say("hint: --keep-completed reuses completed calls", err=True)
     newer = [one for one in found.runs if one.version < one.latest_version]

@@ -87,7 +87,9 @@ def ending_of(run: Run) -> Ending:
     """Describe a call that has ended."""
     history, took_ms = job_of(run).history, None
     if history and run.state is not RunState.CANCELLED:
-        took_ms = history[-1].duration_ms or history[-1].ended_ms - history[-1].assigned_ms
+        last = history[-1]  # A short call waits on its worker far longer than it runs.
+        is_measured = last.duration_ms or last.cause in ("", "call_failed")
+        took_ms = last.duration_ms if is_measured else last.ended_ms - last.assigned_ms
     state, minute = run.state.value, run.ended_ms // MINUTE_MS
     return Ending(run.namespace, run.name, state, run.created_ms, minute, took_ms, failure_of(run))
 

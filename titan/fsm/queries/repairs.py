@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import islice
 from typing import Final
@@ -15,10 +15,13 @@ from titan.api.activity import SearchRuns
 from titan.api.backfills import query_by_day
 from titan.api.fanouts import CALLS
 from titan.api.filters import RUN_STATES, state_named
-from titan.api.repairs import PlanRepair, Repair, RepairRun, RepairView, RunRepair
+from titan.api.mutations import UseCode
+from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairRun, RunRepair
 from titan.api.schedules import GetScheduledRuns, ScheduledRun
 from titan.api.states import RunState
+from titan.api.tasks import PHASES
 from titan.errors import LimitExceeded, NotFound, UserError
+from titan.fsm.activity.calls import failure_of, phase_of
 from titan.fsm.activity.search import narrowed
 from titan.fsm.dates import needs
 from titan.fsm.dates.passed_over import passed_over
@@ -35,11 +38,12 @@ from titan.fsm.repairs.repeated_steps import steps_of_repair
 from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.results.callers import tasks_above
 from titan.fsm.rules import fan_outs
-from titan.fsm.rules.origin import wanted_parameters
+from titan.fsm.rules.origin import origin_of, wanted_parameters
 from titan.fsm.state import lookups
 from titan.fsm.state.model import Job, Run, State
 from titan.ids import JobId, RunId
 from titan.limits import BACKFILL_TIMES_MAX, REPAIR_RUNS_MAX
+from titan.spec import partial
 from titan.spec.cron import Calendar
 from titan.spec.dates import ranges_of
 from titan.spec.edition_rules import Rule
@@ -57,24 +61,58 @@ def latest_version(state: State, run: Run) -> int:
     return 0 if saved is None else saved.latest.number
 
 
-def plan_repair(
-    state: State, query: PlanRepair, *, gone: list[RunRepair] | None = None
-) -> RepairView:
-    """Preview a repair. A caller that has collected the `forgotten` dates passes them as `gone`."""
-    repair = query.repair
+def check_options(repair: Repair) -> None:
+    """Raise `UserError` if the repair is invalid whatever the state."""
     if repair.latest and repair.action != "rerun":
         raise UserError(f"only a rerun can take the latest version, not {repair.action}")
     if repair.keep_completed and repair.action != "rerun":
         raise UserError(f"only a rerun can keep completed jobs, not {repair.action}")
-    _check_pipeline(state, repair.pipeline)
-    matching = _matching(state, repair)
+    if repair.code and (repair.action != "rerun" or repair.latest or repair.old_code):
+        raise UserError("new code is for a rerun, without the latest version or the old code")
+    if repair.code and not (repair.runs or repair.task or repair.pipeline):
+        raise UserError("new code belongs to one project", hint="name a task, a pipeline or runs")
+    if repair.task and repair.pipeline:
+        raise UserError("select by a task or by a pipeline, not both")
+    if repair.calls not in ("", *PHASES):
+        raise UserError(
+            f"no calls are '{repair.calls[:200]}'", hint=f"use one of {', '.join(PHASES)}"
+        )
+    if repair.batch is not None and (repair.runs or len(repair.batch) > limits.REPAIR_RUNS_MAX):
+        raise UserError(f"a batch has at most {limits.REPAIR_RUNS_MAX} IDs, and excludes `runs`")
+    if not repair.runs and search_of(repair) == SearchRuns():
+        raise UserError("specify what to repair", hint="runs, or a filter such as a pipeline")
+
+
+def is_independent(run: Run) -> bool:
+    """Return whether no other run decides about the run's repair, so that it can be in a batch."""
+    return not (run.date or run.parent_run) and origin_of(run)[0] != "trigger"
+
+
+def plan_repair(
+    state: State,
+    query: PlanRepair,
+    *,
+    gone: list[RunRepair] | None = None,
+    has_batches: bool = False,
+) -> RepairPlan:
+    """Preview a repair. A caller that has collected the `forgotten` dates passes them as `gone`.
+
+    With `has_batches`, the independent runs are planned later.
+    """
+    repair = query.repair
+    check_options(repair)
+    if repair.batch is None:
+        _check_name(state, repair)
+    matching = [
+        run for run in _matching(state, repair) if not (has_batches and is_independent(run))
+    ]
     is_filtered = not repair.runs and repair.action != "cancel"
     newer = covered(state, matching) | successors(state, matching) if is_filtered else {}
     rest = [run for run in matching if run.id not in newer]
     asked = dict(wanted_parameters(repair.parameters))
     passed = passed_over(state, rest, asked=asked) if is_filtered else {}
     runs = {run.id: run for run in rest if run.id not in passed}
-    if len(runs) > REPAIR_RUNS_MAX:
+    if len(runs) > limits.REPAIR_RUNS_MAX:
         raise LimitExceeded(
             f"{len(runs)} runs match; one repair takes at most {REPAIR_RUNS_MAX}",
             hint="narrow the selection by dates or time",
@@ -88,9 +126,16 @@ def plan_repair(
     if repair.action == "rerun" and not (repair.runs or repair.state):
         behind = (run for run in _behind(state, repair) if run.id not in passed)
         left_out += [_left_behind(state, run) for run in behind if run.id not in runs]
-    if is_filtered and repair.pipeline:
+    if is_filtered and repair.pipeline and repair.batch is None:
         left_out += _failed_sub_runs(state, repair)
-    found = [_plan(state, run, repair) for run in runs.values()]
+    projects = {name: _project_of(run) for name, run in runs.items() if repair.code}
+    found = [
+        _plan(state, run, repair, code=(query.codes or {}).get(projects.get(name, "")))
+        for name, run in runs.items()
+    ]
+    if repair.code and is_filtered:
+        left_out += [replace(one, refused="") for one in found if one.refused == "already_started"]
+        found = [one for one in found if one.refused not in ("already_started", "same_code")]
     if repair.action != "cancel":
         later = newer_successes(list(runs.values()), among=state.runs.values())
         found = [_with_newer_success(state, plan, later.get(plan.run)) for plan in found]
@@ -105,14 +150,19 @@ def plan_repair(
             gone += forgotten(state, repair, names=names)
     found += [one for one in gone if one.refused][:REPAIR_RUNS_MAX]
     left_out += [one for one in gone if not one.refused]
-    return RepairView(
+    return RepairPlan(
         action=repair.action,
         dry_run=True,
         runs=[one for one in found if not one.refused],
         refused=[one for one in found if one.refused],
         left_out=left_out[-REPAIR_RUNS_MAX:],
-        backfills=list(stops(state, repair)),
+        backfills=list(stops(state, repair)) if repair.batch is None else [],
+        projects=projects,
     )
+
+
+def _project_of(run: Run) -> str:
+    return " ".join((run.name, run.bundle, run.source_file, run.labels.get(partial.LABEL, "")))
 
 
 def runs_for_plan(state: State, runs: list[Run], repair: Repair) -> list[Run]:
@@ -124,6 +174,8 @@ def runs_for_plan(state: State, runs: list[Run], repair: Repair) -> list[Run]:
         or _is_behind(state, run)
         or _is_candidate(state, run, repair)
     ]
+    if repair.is_for_calls:
+        candidates = selected(state, candidates, repair)
     wanted = {*repair.runs, *(run.id for run in narrowed(state, candidates, search_of(repair)))}
     return [
         run for run in runs if run.id in wanted or (run.trigger and run.state is RunState.COMPLETED)
@@ -152,17 +204,19 @@ def _failed_sub_runs(state: State, repair: Repair) -> list[RunRepair]:
     ]
 
 
-def _check_pipeline(state: State, name: str) -> None:
+def _check_name(state: State, repair: Repair) -> None:
     """Raise `NotFound` for an unknown name, which must not look like a pipeline without failures."""
+    kind, name = ("task", repair.task) if repair.task else ("pipeline", repair.pipeline)
     if name and name not in state.pipelines and (state.namespace, name, "") not in state.named_runs:
         known = {*map(plain, state.pipelines), *(named for _, named, _ in state.named_runs)}
-        raise NotFound(f"pipeline '{name[:200]}' not found{did_you_mean(name, sorted(known))}")
+        raise NotFound(f"{kind} '{name[:200]}' not found{did_you_mean(name, sorted(known))}")
 
 
 def search_of(repair: Repair) -> SearchRuns:
     """Convert the repair's filters to a run search."""
     return SearchRuns(
-        name=repair.pipeline,
+        name=repair.task or repair.pipeline,
+        origin="detached" if repair.is_for_calls else "",
         state=state_named(repair.state, RUN_STATES),
         date=repair.dates,
         since_ms=repair.since_ms,
@@ -197,21 +251,31 @@ def _left_behind(state: State, run: Run) -> RunRepair:
 
 def _matching(state: State, repair: Repair) -> list[Run]:
     """Return the selected runs by date and then age, which is also their order at a concurrency limit."""
-    search = search_of(repair)
-    if repair.runs:
-        runs = [state.runs[name] for name in dict.fromkeys(repair.runs) if name in state.runs]
-    elif search == SearchRuns():
-        raise UserError("specify what to repair", hint="runs, or a filter such as a pipeline")
-    else:
-        runs = [run for run in state.runs.values() if _is_candidate(state, run, repair)]
-    return sorted(narrowed(state, runs, search), key=lambda run: (run.date, run.created_ms))
+    runs: Iterable[Run] = state.runs.values()
+    if repair.runs or repair.batch is not None:
+        names = dict.fromkeys(repair.batch or repair.runs)
+        runs = [state.runs[name] for name in names if name in state.runs]
+    if repair.batch:
+        runs = filter(is_independent, runs)
+    return sorted(selected(state, runs, repair), key=lambda run: (run.date, run.created_ms))
+
+
+def selected(state: State, runs: Iterable[Run], repair: Repair) -> list[Run]:
+    """Return those of the runs that pass the repair's filters."""
+    found = [run for run in runs if repair.runs or _is_candidate(state, run, repair)]
+    found = narrowed(state, found, search_of(repair))
+    if repair.calls:
+        found = [run for run in found if phase_of(run, now_ms=state.now_ms) == repair.calls]
+    if repair.failure:
+        found = [run for run in found if (group := failure_of(run)) and group.id == repair.failure]
+    return found
 
 
 def may_match(run: Run, repair: Repair) -> bool:
     """Return whether `_is_candidate` can hold, judging by the run without its jobs."""
     is_unfinished = not run.ended_ms or run.state is RunState.FAILED
     return not run.parent_run and bool(
-        repair.state or is_unfinished or run.tolerated or run.partial
+        repair.state or repair.calls or is_unfinished or run.tolerated or run.partial
     )
 
 
@@ -219,10 +283,12 @@ def _is_candidate(state: State, run: Run, repair: Repair) -> bool:
     """Return whether filters may select the run. Parents repair sub-runs; new deploys repair deploys."""
     if run.parent_run or run.rollout is not None:
         return False
-    if repair.state:
+    if repair.state or repair.calls:
         return True
     if repair.action == "cancel":
         return not run.ended_ms
+    if repair.code and not run.ended_ms and (run.is_detached or run.suspended):
+        return True
     has_suspended = bool(run.suspended) and not run.ended_ms
     if has_suspended and repair.keep_steps and repair.latest and not _has_latest(state, run):
         return True
@@ -248,7 +314,7 @@ def _has_tolerated(run: Run, repair: Repair) -> bool:
     return not isinstance(named, Rejected) and not failed.isdisjoint(named)
 
 
-def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
+def _plan(state: State, run: Run, repair: Repair, *, code: UseCode | None) -> RunRepair:
     latest = latest_version(state, run)
     view = RunRepair(
         run=run.id,
@@ -271,12 +337,18 @@ def _plan(state: State, run: Run, repair: Repair) -> RunRepair:
         keep_completed=repair.keep_completed,
         keep_steps=repair.keep_steps,
         old_code=repair.old_code,
+        code=code,
     )
     found = check(state, run, command, budget=Budget())
     if isinstance(found, Rejected):
         return replace(view, refused=found.code, why=found.why)
+    only_moves = bool(found.moved or found.calls) and not found.again
     return replace(
-        view, selected=jobs, **found.result._asdict(), **steps_of_repair(found)._asdict()
+        view,
+        selected=jobs,
+        only_moves=only_moves,
+        **found.result._asdict(),
+        **steps_of_repair(found)._asdict(),
     )
 
 
@@ -330,7 +402,8 @@ def _jobs(run: Run, repair: Repair) -> tuple[JobId, ...] | Rejected:
 def names_with_dates(state: State, repair: Repair) -> deque[str]:
     """Return the schedules and pipelines that may have `forgotten` dates which the repair selects."""
     is_narrowed = repair.runs or repair.labels or repair.parameters
-    if not repair.dates or repair.action == "cancel" or is_narrowed:
+    is_partial = repair.is_for_calls or repair.batch is not None
+    if not repair.dates or repair.action == "cancel" or is_narrowed or is_partial:
         return deque()
     if repair.since_ms or repair.until_ms or repair.state.upper() not in ("", "FAILED"):
         return deque()

@@ -26,7 +26,7 @@ from titan.fsm.mutations import apply, gate_bypasses, marking, new_code
 from titan.fsm.mutations.edits import Draft
 from titan.fsm.pipelines import handlers as pipelines
 from titan.fsm.pipelines.starting import start_saved
-from titan.fsm.repairs import kept_steps, versions
+from titan.fsm.repairs import kept_steps, queued, versions
 from titan.fsm.repairs.versions import InPlace, Replacement
 from titan.fsm.results.callers import (
     has_futures,
@@ -55,6 +55,7 @@ class Checked(NamedTuple):
     again: Container[JobId] = ()  # the jobs that it reopens
     moved: Sequence[JobId] = ()  # waiting tasks that take the new code
     kept: Mapping[JobId, Progress] = {}  # see `kept_steps.kept_progress`
+    calls: Sequence[JobId] = ()  # queued calls that take the new code
 
 
 @handles(RepairRun)
@@ -89,6 +90,7 @@ def repair_run(state: State, cmd: RepairRun, at: Stamp) -> Outcome:
         kept_steps.keep(run, found.kept)
         apply.commit(turn, found.draft, by=cmd.by, note=cmd.note)
         kept_steps.move(turn, run, found.moved)
+        queued.move(turn, run, found.calls)
     return turn.done(list(found.result._replace(revision=run.revision)))
 
 
@@ -140,14 +142,18 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
             return Rejected("unknown_job", f"run {run.id} has no job '{unknown[0][:200]}'")
         result = _result(run, cmd, names)._replace(new_run=_replacement_id(run), why=upgrade.why)
         return Checked(draft, upgrade, result)
-    named = tuple([name for name in cmd.jobs if name not in moved])
+    waiting = [] if moved else queued.movable(state, run, cmd)
+    is_healthy = not (run.ended_ms or run.state is RunState.FAILED)
+    if cmd.code is not None and is_healthy and not (moved or waiting or cmd.jobs):
+        return queued.why_unmoved(run, bundle=cmd.code.bundle)
+    named = tuple([name for name in cmd.jobs if name not in moved and name not in waiting])
     futures = (name for name in named if name in run.jobs and is_future(run.jobs[name]))
     if upgrade is not None and keep and (name := next(futures, "")):
         return Rejected("not_ready", f"'{name}' gets new code only from its task; omit --job")
     done = (one for one in map(run.jobs.get, cmd.jobs) if one and one.state is JobState.COMPLETED)
     if keep and (call := next(filter(is_future, done), None)):
         return Rejected("invalid", f"'{call.id}' has completed, and cannot be both rerun and kept")
-    only_moves = moved and not named and (cmd.jobs or run.state is not RunState.FAILED)
+    only_moves = (moved or waiting) and not named and (cmd.jobs or run.state is not RunState.FAILED)
     refusal = None if only_moves else _select(draft, cmd, named)
     is_only_outdated = upgrade is not None and upgrade.outdated and not cmd.jobs
     if refusal := (None if is_only_outdated else refusal) or draft.finish(budget):
@@ -178,10 +184,12 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     if keep:
         repeated = {*draft.left_to_tasks, *_repeated(state, run, calls, again, keeps_calls=True)}
         spared = [name for name in calls if name not in repeated]
-    result = _result(run, cmd, [*names, *moved], following, list(dict.fromkeys((*kept, *spared))))
+    result = _result(
+        run, cmd, [*names, *moved, *waiting], following, list(dict.fromkeys((*kept, *spared)))
+    )
     result = result._replace(kept_calls=len(spared), repeated_calls=len(calls) - len(spared))
     records = kept_steps.kept_progress(draft, cmd, again=again, moved=dict.fromkeys(moved))
-    return Checked(draft, upgrade, result, tasks if keep else (), again, moved, records)
+    return Checked(draft, upgrade, result, tasks if keep else (), again, moved, records, waiting)
 
 
 def _use_code(draft: Draft, code: UseCode) -> Rejected | None:
@@ -239,6 +247,8 @@ def _repeated(
 
 
 def _why_not(run: Run, cmd: RepairRun) -> Rejected | None:
+    if cmd.if_active and run.ended_ms:
+        return Rejected("already_over", f"it has ended meanwhile, as {run.state.value}")
     if cmd.action != "rerun" and cmd.version:
         return Rejected("invalid", f"only a rerun can change the version, not {cmd.action}")
     if cmd.action != "rerun" and (cmd.code or cmd.keep_steps or cmd.old_code):

@@ -289,6 +289,8 @@ def _changed(state: State, command: Command) -> Iterator[Thing]:
         yield from _called(state, command.jobs)
     elif isinstance(command, RepairRun) and command.version and command.run in state.runs:
         yield _saved(state, state.runs[command.run].pipeline, command.version)
+    elif isinstance(command, RepairRun) and command.code is not None:
+        yield from _called(state, command.code.jobs)
     elif isinstance(command, MutateRun):
         for edit in command.edits:
             if isinstance(edit, Add | UseCode):

@@ -347,6 +347,12 @@ class Index:
         rows = self._select(columns, where, "GROUP BY segment, 2 ORDER BY 6 DESC, 2 DESC")
         return [Family(*row) for row in rows]
 
+    def ids_by_segment(self, where: Where) -> list[list[RunId]]:
+        """Return the IDs of the runs that match, oldest first."""
+        columns = "json_group_array(json_array(created_ms, seq, id))"
+        rows = self._select(columns, where, "GROUP BY +segment ORDER BY min(ended_ms)")
+        return [[run for _, _, run in sorted(json.loads(runs))] for (runs,) in rows]
+
     def oldest_successes(self, namespace: str, name: str, *, until_ms: int) -> list[Digest]:
         """Return the segments with the first top-level runs of a name that had completed by then."""
         rows = (
@@ -448,10 +454,11 @@ def of_agent(namespace: str, agent: str) -> Where:
     )
 
 
-def of_family(namespace: str, root: str) -> Where:
-    """A top-level run and its sub-runs."""
-    rows = "SELECT n FROM runs WHERE id = ? UNION SELECT n FROM runs WHERE root = ? AND root != id"
-    return Where(f"n IN ({rows}) AND +namespace = ?", (root, root, namespace))
+def of_families(namespace: str, roots: Iterable[str]) -> Where:
+    """Top-level runs and their sub-runs."""
+    among, ids = "IN (SELECT value FROM json_each(?))", json.dumps(list(roots))
+    rows = f"SELECT n FROM runs WHERE id {among} UNION SELECT n FROM runs WHERE root {among} AND root != id"
+    return Where(f"n IN ({rows}) AND +namespace = ?", (ids, ids, namespace))
 
 
 def rivals_of(run: Run) -> Where:

@@ -6,10 +6,9 @@ are read in slices, during which they may progress.
 
 from __future__ import annotations
 
-import contextlib
 import heapq
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import groupby, islice
@@ -40,7 +39,7 @@ from titan.api.history import Segment
 from titan.api.jobs import GetJob, GetOutput
 from titan.api.mutations import CountDead, ListDead
 from titan.api.names import MatchName
-from titan.api.repairs import PlanRepair, Repair, RepairView, RunRepair
+from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairView, RunRepair
 from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetScheduledRuns
 from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions
@@ -69,7 +68,7 @@ from titan.fsm.queries.views import NEEDED_RUNS, SCANS, listed_runs, read, run_v
 from titan.fsm.rules.durations import is_good
 from titan.fsm.state.model import Run, State
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId, strip_v1_prefix
-from titan.master.history import audit, deleted, index
+from titan.master.history import audit, deleted, index, repair_batches
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
@@ -77,6 +76,7 @@ from titan.master.history.tasks import Failures, task_totals
 from titan.master.process.gc_tuning import copy_of
 from titan.master.process.slices import deadlocks_of, in_slices, next_turn
 from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
 
 T = TypeVar("T")
 _Select = Callable[[State, list[Run]], Iterable[Run]]  # picks runs from a slice
@@ -701,36 +701,91 @@ class Reading:
         older = [named] if named is not None and newest.get(named.name) is not named else []
         return read(among(self.state, older + runs[::-1]), query)
 
-    async def _repair_in_memory(self, query: PlanRepair) -> RepairView:
-        runs = (await self._search_memory(partial(runs_for_plan, repair=query.repair)))[::-1]
-        return await _plan_repair(query, current=lambda: among(self.state, runs))
-
-    async def _repair(self, query: PlanRepair) -> RepairView:
+    async def _repair(self, query: PlanRepair) -> RepairPlan:
         repair = query.repair
-        search = search_of(repair)
-        if not repair.runs and (repair.action == "cancel" or search == SearchRuns()):
-            with contextlib.suppress(NotFound):
-                return await self._repair_in_memory(query)
-        selection = await self._selection(partial(runs_for_plan, repair=repair))
-        expired = await self._select(selection, repair)
+        repairs.check_options(repair)
+        if repair.batch is not None:
+            selection = await self._batch(repair.batch)
+            state = self._seen(selection) if selection.found else among(self.state, selection.live)
+            return self._with_archive(query, selection, repairs.plan_repair(state, query))
+        batches = await self._batches(repair) if query.in_batches and not repair.runs else []
+
+        def needed(state: State, runs: list[Run]) -> list[Run]:
+            rest = [run for run in runs if not repairs.is_independent(run)] if batches else runs
+            return runs_for_plan(state, rest, repair)
+
+        if not self.has_archive or not (repair.runs or repair_batches.may_be_archived(repair)):
+            runs = (await self._search_memory(needed))[::-1]
+            try:
+                return await _plan_repair(query, batches, current=lambda: among(self.state, runs))
+            except NotFound:
+                if not self.has_archive:
+                    raise
+        selection = await self._selection(needed)
+        expired = await self._select(selection, repair, has_batches=bool(batches))
         unknown = (one for one in repair.runs if not (self._is_live(one) or one in selection.found))
         if selection.gap and (repair.dates or any(unknown)):
             raise Unavailable(f"cannot tell which runs to repair: {selection.gap}")
-        plan = await _plan_repair(query, current=lambda: self._seen(selection))
+        plan = await _plan_repair(query, batches, current=lambda: self._seen(selection))
         if expired and not self.gap:
             self.gap = (
                 f"{expired} more runs match, but cannot be repaired: their files have expired"
             )
+        return self._with_archive(query, selection, plan)
+
+    def _with_archive(
+        self, query: PlanRepair, selection: Selection, plan: RepairPlan
+    ) -> RepairPlan:
+        """Refuse the runs that cannot return from the archive, and say which return together."""
+        state, families = self._store.replica.state, defaultdict[RunId, list[Run]](list)
+        archived = {name: one for name, one in selection.found.items() if not self._is_live(name)}
+        for member in archived.values():
+            families[member.head.root].append(member.head.outline)
         runs, refused = [], list(plan.refused)
         for one in plan.runs:
-            found = None if self._is_live(one.run) else selection.found.get(one.run)
-            if why := found and _why_closed(self._store.replica.state, selection, found):
+            found = archived.get(one.run)
+            if why := found and _why_closed(state, selection, found, families[found.head.root]):
                 refused.append(replace(one, refused="archived", why=why))
             else:
                 runs.append(one)
+        if query.in_batches and state.version >= Since.BATCH_RESTORES:
+            plan = replace(
+                plan, archived=repair_batches.by_segment((it.run for it in runs), archived)
+            )
         return replace(plan, runs=runs, refused=refused)
 
-    async def _select(self, selection: Selection, repair: Repair) -> int:
+    async def _batches(self, repair: Repair) -> list[list[RunId]]:
+        """List the independent runs that match, if they are too many for one plan."""
+        runs = await self._live(
+            lambda state, runs: filter(
+                repairs.is_independent, repairs.selected(state, runs, repair)
+            )
+        )
+        live, segments = list(map(attrgetter("id"), reversed(runs))), list[list[RunId]]()
+        if self.has_archive and repair_batches.may_be_archived(repair):
+            where = repair_batches.archived_candidates(self.namespace, repair)
+            where &= Where(repair_batches.INDEPENDENT)
+            if not (repair.since_ms or repair.until_ms):
+                where &= index.with_files(self._store.replica.state.segments.values())
+            segments = (
+                await self._ask(lambda one: one.ids_by_segment(where), empty=segments)
+            ).value
+        return repair_batches.batches_of(*segments, live)
+
+    async def _batch(self, names: Sequence[RunId]) -> Selection:
+        """Take these runs from wherever they are now."""
+        if not all(map(self._is_live, names)):
+            await self._store.catch_up(self.namespace)
+        live = [self._store.replica.state.runs[name] for name in names if self._is_live(name)]
+        selection = Selection(self._store, self.namespace, live=live)
+        if self.has_archive and (others := [name for name in names if not self._is_live(name)]):
+            found = await selection.add_all([index.of_families(self.namespace, others)])
+            if selection.gap and not selection.found.keys() >= set(others):
+                raise Unavailable(f"cannot tell which runs to repair: {selection.gap}")
+            await selection.load(one.head.outline.id for one in found)
+        return selection
+
+    async def _select(self, selection: Selection, repair: Repair, *, has_batches: bool) -> int:
         """Take the runs that a repair may act on, and those that decide whether it does.
 
         Filters without a period pass over the runs whose files have expired: answers how many.
@@ -741,16 +796,16 @@ class Reading:
             found = await selection.add_all([index.with_id(self.namespace, one) for one in named])
             live = [run for run in selection.live if run.id in named]
         else:
-            where = index.matching(self.namespace, search) & Where("root = id")
-            if not repair.state:
-                tolerant = index.marked(self.namespace, index.TOLERANT)
-                where &= Where(f"state = 'FAILED' OR {tolerant.sql}", tolerant.values)
+            where = repair_batches.archived_candidates(self.namespace, repair)
             if not (repair.dates or repair.since_ms or repair.until_ms):
                 has_files = selection.with_files
                 closed = where & Where(f"NOT {has_files.sql}", has_files.values)
                 expired = (await self._ask(lambda one: one.count(closed), empty=0)).value
                 where &= has_files
-            found = await selection.add_all([where], most=2 * limits.REPAIR_RUNS_MAX)
+            if has_batches:
+                where &= Where(f"NOT {repair_batches.INDEPENDENT}")
+            conditions = [where] if repair_batches.may_be_archived(repair) or repair.state else []
+            found = await selection.add_all(conditions, most=2 * limits.REPAIR_RUNS_MAX)
             live = [run for run in selection.live if may_match(run, repair)]
             live = narrowed(self.state, live, search)
         if repair.pipeline and not repair.runs:  # the plan names the failed sub-runs
@@ -762,8 +817,8 @@ class Reading:
             self._need_ledgers()
             dated = SearchRuns(name=repair.pipeline, date=repair.dates)
             await selection.add_all([index.matching(self.namespace, dated)])
-        elif repair.pipeline and not found:  # so that its name is known
-            named_so = index.matching(self.namespace, SearchRuns(name=repair.pipeline))
+        elif search.name and not found:  # so that its name is known
+            named_so = index.matching(self.namespace, SearchRuns(name=search.name))
             await selection.add(lambda one: one.newest(named_so, limit=1))
         await selection.add_rivals(together(live, found))
         for name in dict.fromkeys(run.name for run in together(live, found) if is_for_event(run)):
@@ -775,7 +830,7 @@ class Reading:
         matching = [run for run in outlines if not repair.runs and may_match(run, repair)]
         roots = {one.head.root for one in found}
         roots.update(run.id for run in narrowed(self.state, matching, search))
-        families = await selection.add_all([index.of_family(self.namespace, one) for one in roots])
+        families = await selection.add_all([index.of_families(self.namespace, roots)])
         await selection.load(one.head.outline.id for one in families)
         return expired
 
@@ -788,7 +843,7 @@ _SLICED: Final[_Methods] = {
     GetJob: Reading._job,
     GetOutput: Reading._job,
     SearchJobs: Reading._jobs,
-    PlanRepair: Reading._repair_in_memory,
+    PlanRepair: Reading._repair,
     ListDeadlocks: Reading._deadlocks,
     ListWorkers: Reading._workers,
     **dict.fromkeys((ListTasks, GetTask, ListDetachedTasks), Reading._tasks),
@@ -815,7 +870,9 @@ _ACROSS_RUNS: Final[_Methods] = {
 }
 
 
-async def _plan_repair(query: PlanRepair, *, current: Callable[[], State]) -> RepairView:
+async def _plan_repair(
+    query: PlanRepair, batches: list[list[RunId]], *, current: Callable[[], State]
+) -> RepairPlan:
     state, gone = current(), list[RunRepair]()
     names = repairs.names_with_dates(state, query.repair)
     while names:
@@ -823,7 +880,8 @@ async def _plan_repair(query: PlanRepair, *, current: Callable[[], State]) -> Re
         if names:
             await next_turn()
             state = current()
-    return repairs.plan_repair(state, query, gone=gone)
+    plan = repairs.plan_repair(state, query, gone=gone, has_batches=bool(batches))
+    return replace(plan, batches=batches)
 
 
 def _where(is_wanted: Callable[[Run], object]) -> _Select:
@@ -834,10 +892,8 @@ def _of_agents(state: State, runs: list[Run]) -> Iterable[Run]:
     return (run for run in runs if run.agent_run_id or run.id in state.steps)
 
 
-def _why_closed(state: State, selection: Selection, found: Found) -> str:
+def _why_closed(state: State, selection: Selection, found: Found, family: list[Run]) -> str:
     """Say why a run cannot return from the archive, by the check that its return would make."""
-    heads = (other.head for other in selection.found.values())
-    family = [head.outline for head in heads if head.root == found.head.root]
     why = (
         why_not_restored(state, family) if selection.has_files(found) else "its files have expired"
     )

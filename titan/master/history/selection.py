@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain
 from operator import itemgetter
@@ -109,9 +109,11 @@ class Selection:
         jobs = sum(sum(self.found[name].head.outline.counts.values()) for name in names)
         if len(names) > 1:
             _few(jobs, limits.HISTORY_LOADED_JOBS_MAX, "jobs of archived runs")
-        for name in names:
-            if name not in self._rows:
-                self._rows[name] = await self._store.load(self.found[name])
+        blocks = defaultdict[tuple[str, int, int], list[Found]](list)
+        for found in (self.found[name] for name in names if name not in self._rows):
+            blocks[found.segment, found.start, found.end].append(found)
+        for neighbors in blocks.values():
+            self._rows |= await self._store.load_together(neighbors)
 
     def state(self, *, letters: Sequence[Found] = ()) -> State:
         """Return the state `among` these runs. Of their dead jobs, the queue has those of `letters`."""

@@ -61,7 +61,7 @@ class Seen(NamedTuple, Generic[T]):
 class _Survey(NamedTuple):
     """What one pass over a table of segments has found. The state replaces that table to change it."""
 
-    segments: Mapping[Digest, Segment]
+    segments: dict[Digest, Segment]
     namespaces: set[str]
     unindexed: set[Digest]
 
@@ -220,6 +220,17 @@ class SegmentStore:
         while jobs > limits.HISTORY_CACHED_JOBS_MAX and len(self._cached) > 1:
             jobs -= len(self._cached.pop(next(iter(self._cached))).run.jobs)
         return rows
+
+    async def load_together(self, found: Sequence[Found]) -> dict[RunId, Rows]:
+        """Load runs that lie in the same blocks of a segment, and decompress those once."""
+        first, names = found[0], {one.head.outline.id for one in found}
+        if len(found) == 1:
+            return {first.head.outline.id: await self.load(first)}
+        async with self._loads:
+            parse = partial(segments.read_rows, runs=names)
+            return await self.read(
+                first.segment, parse, offset=first.start, length=first.end - first.start
+            )
 
     async def read(
         self, digest: Digest, parse: Callable[[bytes], T], *, offset: int = 0, length: int = 0

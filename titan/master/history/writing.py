@@ -28,6 +28,7 @@ from titan.api.history import (
     StageRestore,
 )
 from titan.api.pipelines import SubmitSaved
+from titan.api.repairs import RepairRun
 from titan.api.retention import HistoryCut
 from titan.api.runs import StageJobs, SubmitRun
 from titan.api.services import DeployServices, RedeployService
@@ -287,6 +288,9 @@ class SegmentWriter:
             source = await archived_source(self.store, command, namespace=namespace)
             if why := source and await self.restore(source, namespace=namespace, is_revision=True):
                 raise Conflict(f"run {source} cannot leave the archive: {why}", reason="archived")
+        if isinstance(command, RepairRun) and command.restore_with:
+            # If they cannot return together, the run is tried alone below.
+            await self.restore(command.run, namespace=namespace, beside=command.restore_with)
         for run in source_runs(command):
             await self.need(run, namespace=namespace)
         for run in needed_runs(command):

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from titan.api.objects import StorageLocation
     from titan.api.pauses import PauseView
     from titan.api.pipelines import PipelineView
+    from titan.api.repair_batches import RepairProgress
     from titan.api.repairs import RepairView
     from titan.api.retention import PipelineRetention
     from titan.api.runs import RunView
@@ -406,6 +407,9 @@ class Runs:
         *,
         action: str = "rerun",
         pipeline: str = "",
+        task: str = "",
+        calls: str = "",
+        failure: str = "",
         state: str = "",
         dates: Day | Iterable[Day] | None = None,
         since: Moment | None = None,
@@ -414,6 +418,7 @@ class Runs:
         parameters: Mapping[str, Scalar] | Iterable[str] = (),
         jobs: Iterable[str] = (),
         items: Iterable[str] = (),
+        code: str | os.PathLike[str] | None = None,
         latest: bool = False,
         keep_completed: bool = False,
         keep_steps: bool = False,
@@ -421,12 +426,17 @@ class Runs:
         dry_run: bool = False,
         reason: str = "",
         before_change: Callable[[RepairView], None] | None = None,
+        on_progress: Callable[[RepairProgress], None] | None = None,
     ) -> RepairView:
         """Reruns, skips, marks as succeeded or cancels jobs in one run or many.
 
         `runs` is a run or a list of runs. Without it, the filters select failed runs, or active ones
         for `action="cancel"`, unless you give a `state`. `action` is "rerun", "skip", "succeed" or
         "cancel", and applies to `jobs` and `items`, by default to the failed jobs.
+
+        `task` selects a task's detached calls, `calls` those that are "waiting", "delayed", "retrying"
+        and so on, and `failure` a group from `tasks.get`. `code` is a project folder, which failed runs
+        and queued calls take.
 
         `latest` reruns with the saved pipeline's latest version. That includes the completed jobs whose
         definition or code has changed; `keep_completed` keeps those whose definition has not.
@@ -442,6 +452,8 @@ class Runs:
         `pipeline`, `dates` or `since` alone also stops the `backfills` of those dates.
 
         `before_change` is called with the plan before anything changes, and may raise to stop the repair.
+        More than 1,000 runs are repaired in batches, and it is then called for each. `on_progress` gets
+        each batch's result. The final result lists 1,000 runs, and its `count` includes the others.
         """
         check_moments(since=since, until=until)
         return self._client._call(
@@ -449,6 +461,9 @@ class Runs:
                 runs=runs,
                 action=action,
                 pipeline=pipeline,
+                task=task,
+                calls=calls,
+                failure=failure,
                 state=state,
                 dates=dates,
                 since=since,
@@ -457,6 +472,7 @@ class Runs:
                 parameters=parameters,
                 jobs=jobs,
                 items=items,
+                code=code,
                 latest=latest,
                 keep_completed=keep_completed,
                 keep_steps=keep_steps,
@@ -464,6 +480,7 @@ class Runs:
                 dry_run=dry_run,
                 reason=reason,
                 before_change=before_change,
+                on_progress=on_progress,
             )
         )
 

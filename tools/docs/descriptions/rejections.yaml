@@ -40,6 +40,7 @@ Runs and jobs:
   nothing_failed: The run has no failed jobs to rerun.
   paused: The run, pipeline or cluster is paused.
   revision_changed: The graph changed since you read it.
+  same_code: The unfinished run already has the code that a repair would give it.
   ranks_running: Rank 0 of a multi-node job cannot complete before the other ranks.
   run_exists: The budget of an earlier run with this ID is still in use.
   run_over: The run has ended or was cancelled.

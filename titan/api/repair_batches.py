@@ -1,0 +1,142 @@
+"""Takes a repair from its selection to its result, for the SDK, HTTP and MCP alike.
+
+If too many runs match for one plan, that plan only lists their IDs in batches. Each batch is then planned
+and sent by itself. The IDs are fixed at the start, so a call that fails again is not rerun twice. The
+filters are applied again to each batch, so a call that no longer matches is left alone. Masters keep
+nothing about a repair: repeating one selects whatever is left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from titan import limits
+from titan.api.mutations import UseCode
+from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairRun, RepairView, carry_out
+from titan.api.rules import counted
+from titan.api.schedules import StopBackfill
+from titan.ids import RunId
+
+
+class RepairProgress(NamedTuple):
+    """`done` of the `total` selected runs have been dealt with. `part` is the result of the latest."""
+
+    part: RepairView
+    done: int
+    total: int
+
+
+@dataclass
+class Repairer:
+    """One repair. `code_for` resolves `repair.code` for a run, and `gather` is that of asyncio."""
+
+    repair: Repair
+    read: Callable[[PlanRepair], Awaitable[RepairPlan]]
+    write: Callable[[RepairRun | StopBackfill], Awaitable[Any]]
+    code_for: Callable[[RunId], Awaitable[UseCode]]
+    gather: Callable[..., Awaitable[Sequence[Any]]]
+    by: str = ""
+    note: str = ""
+    _codes: dict[str, UseCode] = field(default_factory=dict)
+
+    async def plan(self, *, in_batches: bool = True) -> RepairPlan:
+        """Select the runs, and plan those that are in no batch."""
+        return await self._plan(self.repair, in_batches=in_batches)
+
+    async def _plan(self, repair: Repair, *, in_batches: bool = True) -> RepairPlan:
+        while True:
+            plan = await self.read(
+                PlanRepair(repair=repair, in_batches=in_batches, codes=self._codes or None)
+            )
+            unknown = {key: run for run, key in plan.projects.items() if key not in self._codes}
+            if not unknown:
+                return plan
+            for key, run in unknown.items():
+                self._codes[key] = await self.code_for(run)
+
+    async def finish(
+        self,
+        first: RepairPlan,
+        *,
+        dry_run: bool = False,
+        before_change: Callable[[RepairView], None] | None = None,
+        on_progress: Callable[[RepairProgress], None] | None = None,
+    ) -> RepairView:
+        """Carry out or preview a plan and its batches."""
+        done = len(first.runs) + len(first.refused)
+        total, result = done + sum(map(len, first.batches)), None
+        for batch in (None, *first.batches):
+            repair = self.repair if batch is None else replace(self.repair, batch=tuple(batch))
+            plan = first if batch is None else await self._plan(repair)
+            if before_change is not None and not dry_run:
+                before_change(plan.view())
+            part = plan.view() if dry_run else await self._carry_out(repair, plan)
+            result = replace(part, batches=[]) if result is None else _joined(result, part)
+            done += len(batch or ())
+            if on_progress is not None:
+                on_progress(RepairProgress(part, done, total))
+        assert result is not None
+        return result
+
+    async def _carry_out(self, repair: Repair, plan: RepairPlan) -> RepairView:
+        """Send a batch's commands several at a time. Other plans have an order that matters."""
+        neighbors = {group[0]: tuple(group[1:]) for group in plan.archived}
+        active = {planned.run for planned in plan.runs if not planned.is_over}
+
+        def write(command: RepairRun | StopBackfill) -> Awaitable[Any]:
+            if isinstance(command, RepairRun):
+                command = replace(command, restore_with=neighbors.get(command.run, ()))
+                if repair.code:
+                    code = self._codes[plan.projects[command.run]]
+                    command = replace(command, code=code, if_active=command.run in active)
+            return self.write(command)
+
+        def send(part: RepairView) -> Awaitable[RepairView]:
+            return carry_out(repair, part, write, by=self.by, note=self.note)
+
+        if repair.batch is None:
+            return _with_overtaken(repair, await send(plan.view()))
+        waves: list[list[RepairView]] = [[]]
+        for planned in plan.runs:
+            waves[-1].append(
+                RepairView(action=plan.action, dry_run=True, runs=[planned], refused=[])
+            )
+            # The first run of a segment brings back the others, which have to wait for that.
+            if planned.run in neighbors or len(waves[-1]) >= limits.REPAIR_WRITES_AT_ONCE:
+                waves.append([])
+        parts = [part for wave in waves for part in await self.gather(*map(send, wave))]
+        runs = [run for part in parts for run in part.runs]
+        refused = [run for part in (plan, *parts) for run in part.refused]
+        return _with_overtaken(
+            repair, replace(plan.view(), dry_run=False, runs=runs, refused=refused)
+        )
+
+
+def _with_overtaken(repair: Repair, view: RepairView) -> RepairView:
+    """Leave out the calls that have started or ended since the plan, as some do in any busy queue."""
+    if repair.runs or not (repair.code or repair.is_for_calls or repair.batch):
+        return view
+    codes = ("already_started", "already_over")
+    late = [replace(run, refused="") for run in view.refused if run.refused in codes]
+    refused = [run for run in view.refused if run.refused not in codes]
+    return replace(view, refused=refused, left_out=view.left_out + late)
+
+
+def _joined(result: RepairView, part: RepairView) -> RepairView:
+    lists, unlisted = {}, dict(result.unlisted)
+    for name in ("runs", "refused", "left_out"):
+        both = getattr(result, name) + getattr(part, name)
+        lists[name] = both[: limits.REPAIR_RUNS_MAX]
+        if more := len(both) - len(lists[name]):
+            unlisted[name] = unlisted.get(name, 0) + more
+    return replace(result, **lists, unlisted=unlisted)
+
+
+def count_words(view: RepairView) -> str:
+    """Say how many runs a repair changes and refuses."""
+    done = f"{counted(view.count('runs'), 'run')} {'to change' if view.dry_run else 'changed'}"
+    return f"{done}, {view.count('refused')} refused" if view.refused else done
