@@ -70,6 +70,20 @@ async def test_failed_runs_take_the_fix_and_bad_items_are_skipped(cluster, page)
     assert await findings(page) == []
     await page.get_by_role("link", name="3 pending: mail").click()
     await shown(page, ".run-count", "3 runs")
+    await cancel_on_the_page_of_the_task(cluster, page, click)
+
+
+async def cancel_on_the_page_of_the_task(cluster, page, click):
+    await visit(page, cluster, "/tasks")
+    await page.get_by_role("link", name="mail", exact=True).click()
+    await click("Repair calls…")
+    await page.get_by_label("Action").select_option("delayed")
+    await shown(page, "dialog", "3 calls selected")
+    await click("Apply")
+    await shown(page, "dialog", "3 changed")
+    await click("Close", inside=page.locator("dialog .actions"))
+    assert (await cluster.client.tasks.get("mail")).cancelled == 3
+    assert await findings(page) == []
 
 
 CHARGE = """

@@ -20,3 +20,7 @@ export function runPath(run: string, job?: string): string {
 export function workerPath(name: string): string {
   return `/cluster?worker=${encodeURIComponent(name)}`;
 }
+
+export function taskPath(name: string): string {
+  return `/tasks/${encodeURIComponent(name)}`;
+}

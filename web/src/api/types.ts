@@ -6,6 +6,7 @@ type Schemas = components["schemas"];
 export type DateView = Schemas["DateView"];
 export type RunView = Schemas["RunView"];
 export type JobView = Schemas["JobView"];
+export type TaskView = Schemas["TaskView"];
 export type ItemsView = Schemas["ItemsView"];
 export type WorkerView = Schemas["WorkerView"];
 export type UserView = Schemas["UserView"];

@@ -120,7 +120,7 @@ function Notices({ notices }: { readonly notices: readonly NoticeView[] }) {
             <tr key={one.number}>
               <td>
                 {one.kind}
-                {one.over && " (resolved)"} {one.run === "" ? one.name : <Link href={`/runs/${one.run}`}>{one.name || one.run}</Link>} {one.what}
+                {one.over && " (resolved)"} {one.run === "" ? one.name : <Link href={`/runs/${one.run}`}>{one.name || one.run}</Link>} {(one.count ?? 1) > 1 && `(latest of ${one.count} runs) `}{one.what}
               </td>
               <td data-label="channel">{one.channel}</td>
               <td data-label="time"><RelativeTime ms={one.at_ms} /></td>

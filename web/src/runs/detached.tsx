@@ -2,6 +2,7 @@
 
 import { Link } from "wouter";
 import type { DetachedTask } from "../api/activity";
+import { taskPath } from "../paths";
 import { RelativeTime } from "../ui/relative-time";
 import { runsPath } from "./filter";
 
@@ -26,7 +27,7 @@ export function DetachedTasks({ tasks }: { readonly tasks: readonly DetachedTask
           {tasks.map(({ name, calls, last_ms }) => (
             <tr key={name}>
               <td>
-                <Link href={runsPath({ name, origin: "detached" })}>{name}</Link>
+                <Link href={taskPath(name)}>{name}</Link>
               </td>
               {STATES.map((state) => {
                 const count = calls[state.toUpperCase()];
