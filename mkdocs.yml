@@ -159,6 +159,7 @@ nav:
           - operate/providers.md
       - Data:
           - operate/history.md
+          - operate/queues.md
           - operate/storage.md
           - operate/object-storage.md
           - operate/backups.md
