@@ -108,6 +108,7 @@ nav:
       - Start runs:
           - run/saved-pipelines.md
           - run/python-pipelines.md
+          - run/http-tasks.md
           - run/parameters.md
           - run/schedules.md
           - run/dates.md

@@ -772,6 +772,9 @@ PEER_UNSENT_BYTES: Final = 16 * MIB  # towards a peer that reads too slowly; mor
 
 # --- HTTP ----------------------------------------------------------------------------------
 HTTP_BODY_BYTES_MAX: Final = 16 * MIB  # a declaration with its scripts; data is uploaded as a blob
+HTTP_CALL_WAIT_S_MAX: Final = 3600  # a caller that needs longer asks again
+HTTP_RESULT_BYTES_MAX: Final = 16 * MIB  # a master holds it in memory to convert it
+SIGNATURE_BYTES_MAX: Final = 32 * KIB  # each version of a saved task keeps its schemas in the state
 STREAMS_PER_MASTER_MAX: Final = 1000  # live pages and followers
 FEED_ENTRIES_KEPT: Final = (
     8192  # applied entries whose changes a reconnecting page may still ask for

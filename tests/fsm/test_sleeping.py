@@ -8,17 +8,18 @@ import pytest
 from msgspec.structs import replace
 
 from tests.fsm.driver import MachineDriver
+from tests.fsm.test_attention import listed
 from tests.fsm.test_replicas import WEB, Fleet, service
 from titan.api.services import GetDeploy, GetService, SleepService, WakeService
 from titan.fsm.queries.views import read
 from titan.fsm.replicas.capacity import kept_by
 from titan.master.discovery.routes import route_of
 from titan.master.duties.sleep import Demand
-from titan.spec.model import JobSpec
+from titan.spec.model import JobSpec, VolumeSpec
 from titan.spec.replicas import read_replicas, written_replicas
 from titan.wire.messages.discovery import ServiceKey, ServiceRoute
 
-SCALE = read_replicas({"min": 0, "max": 2, "idle_after": "10m", "wake_timeout": 5})
+SCALE = read_replicas({"min": 0, "max": 1, "idle_after": "10m", "wake_timeout": 5})
 SLEEP, WAKE = SleepService(run="v1", job=WEB), WakeService(run="v1", job=WEB)
 
 
@@ -95,3 +96,13 @@ def test_the_old_version_wakes_only_if_it_may_run_beside_the_new_one(
     machine.do(WAKE)
     fleet.run(2)
     assert fleet.serving() == serving
+
+
+def test_neither_a_long_sleep_nor_its_end_needs_attention(machine: MachineDriver) -> None:
+    fleet = asleep(machine, volumes=(VolumeSpec(name="data", path="data"),))
+    machine.wait(86_400_000)
+    assert listed(machine) == []
+    machine.do(WAKE)
+    assert listed(machine) == []
+    fleet.run(2)
+    assert fleet.serving() == ["v1"]

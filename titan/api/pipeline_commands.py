@@ -157,6 +157,7 @@ def save_command(
         notify=notify or spec.notify,
         description=spec.description,
         concurrency=concurrency or spec.concurrency,
+        signature=spec.signature,
         undeclared=tuple(one for one in spec.undeclared if one not in (inputs or {})),
         source=source,
         source_file=source_file,

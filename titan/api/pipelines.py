@@ -13,7 +13,7 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.dates import Interval
 from titan.spec.model import Concurrency, GitSource, Input, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8
+from titan.spec.versions import Since3, Since4, Since5, Since6, Since7, Since8, Since11
 
 
 class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"):
@@ -38,6 +38,7 @@ class SavePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.save"
     source_file: Since7[Digest] = Digest("")  # the submitted YAML, as a `SourceFile`
     bundle_times: Since7[Digest] = Digest("")  # modification times of the files in `bundle`
     description: Since8[str] = ""
+    signature: Since11[bytes] = b""  # of a task: see `titan/spec/task_signature.py`
 
 
 class DeletePipeline(ClientCommand, frozen=True, kw_only=True, tag="pipeline.delete"):
@@ -73,6 +74,7 @@ class SubmitSaved(ClientCommand, frozen=True, kw_only=True, tag="pipeline.submit
     interval: Since8[Interval | None] = None  # the leader fills it in from the pipeline's schedule
     # A run of any version of the pipeline. Its parameters, date, labels and budget are the defaults.
     rerun_of: Since8[RunId] = RunId("")
+    is_call: Since11[bool] = False  # of a saved task: the run is a detached call
 
 
 class ListPipelines(Query, frozen=True, kw_only=True, tag="pipelines"):

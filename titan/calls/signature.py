@@ -51,6 +51,7 @@ class _Parameter(NamedTuple):
     members: Mapping[Any, Any]
     is_path: bool = False
     parse: Callable[[str], Any] | None = None  # of a value that a run has as text
+    json_type: Any = None  # if that text is JSON
 
 
 def inputs_of(function: Callable[..., Any]) -> dict[str, Input]:
@@ -72,6 +73,11 @@ def with_json_types(function: Callable[..., Any], inputs: Mapping[str, Input]) -
             if kind in options and not read_value(stricter, declared.default)[1]:
                 typed[name] = stricter
     return typed
+
+
+def json_parameters(function: Callable[..., Any]) -> dict[str, Any]:
+    """Return the types of the parameters that a run has as JSON text."""
+    return {name: one.json_type for name, one in _parameters(function).items() if one.json_type}
 
 
 def summary_of(function: Callable[..., Any]) -> str:
@@ -187,7 +193,7 @@ def _as_text(written: inspect.Parameter, hint: Any, *, is_optional: bool) -> _Pa
         raise ValueError(f"{shown} or its default has no form in JSON") from None
     is_required = default is _EMPTY and not is_optional
     declared = Input(type="string", required=is_required, default=text, help=form)
-    return _Parameter(written, declared, {}, parse=parse)
+    return _Parameter(written, declared, {}, parse=parse, json_type=None if write is str else hint)
 
 
 def _decoded(decoder: msgspec.json.Decoder[Any], text: str) -> Any:

@@ -53,6 +53,7 @@ class Described(msgspec.Struct, frozen=True, kw_only=True):
     sets_retries: bool
     inputs: dict[str, Input]
     description: str
+    signature: bytes
     project: str
     imports: tuple[str, ...]  # folders for `sys.path`
     modules: tuple[str, ...]  # the files that importing it has loaded

@@ -267,7 +267,7 @@ class _Reader:
         tags = self._labels(root.get("labels"), usable)
         concurrency = self._concurrency(root.get("concurrency"), usable)
         functions = self._functions.found
-        about = next(iter(functions.values())).description if functions and len(reads) == 1 else ""
+        task = next(iter(functions.values())) if functions and len(reads) == 1 else None
         is_project = plain.get("project")
         if names := graph.names_with_prefix(read.attrs.get("id", "") for read in reads):
             for read in reads:
@@ -296,7 +296,8 @@ class _Reader:
         spec = PipelineSpec(
             name=name,
             version=plain.get("version") or "",
-            description=plain.get("description") or about,
+            description=plain.get("description") or (task.description if task else ""),
+            signature=task.signature if task else b"",
             parameters={name: one.default for name, one in parameters.items()},
             inputs=parameters,
             schedule=plain.get("schedule"),

@@ -21,10 +21,11 @@ from titan.errors import Conflict, NotFound, UserError
 from titan.ids import RunId, run_id_of
 from titan.limits import IDEMPOTENCY_KEY_CHARS_MAX
 from titan.sdk.cluster import Cluster
+from titan.spec.labels import SUBMISSION_LABEL
 from titan.spec.model import SCHEDULED_TIME, JobSpec
 
 C = TypeVar("C", SubmitRun, SubmitSaved)
-LABEL: Final = "titan/submission"
+LABEL: Final = SUBMISSION_LABEL
 _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 

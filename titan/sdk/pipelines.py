@@ -96,7 +96,13 @@ class PipelinesApi(CallsApi):
             about = description_of(description or graph.description)
             specs, bundle, times = await self._store_graph(graph, program=EACH_RUN)
             command = save_command(
-                PipelineSpec(name=name, jobs=specs, inputs=wanted, description=about),
+                PipelineSpec(
+                    name=name,
+                    jobs=specs,
+                    inputs=wanted,
+                    description=about,
+                    signature=graph._signature,
+                ),
                 name=name,
                 bundle=bundle,
                 bundle_times=times,

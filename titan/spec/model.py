@@ -527,6 +527,7 @@ class PipelineSpec(
     undeclared: tuple[str, ...] = ()  # parameters whose mere default says that they are numbers
     concurrency: tuple[Concurrency, ...] = ()  # of each of its runs
     description: str = ""
+    signature: bytes = b""  # if its only job is a function: see `task_signature.py`
 
 
 def optional_artifacts(spec: JobSpec) -> frozenset[str]:

@@ -23,16 +23,18 @@ from titan.spec.versions import Since6, newer_values
 SUBMIT: Final = "submit"
 KEYS: Final = "keys"
 EXEC: Final = "exec"
+CALL: Final = "call"
 _KINDS: Final = (SUBMIT, KEYS)
 _NONE: Final[Mapping[str, str]] = MappingProxyType({})
 
 
 class Scope(msgspec.Struct, frozen=True):
     """One narrowed right. `submit`: to start, change and end runs, with their pipelines, schedules and
-    services; `keys`: to write keys, locks and artifacts; `exec`: to run commands in jobs."""
+    services; `keys`: to write keys, locks and artifacts; `exec`: to run commands in jobs; `call`: to call
+    deployed tasks over HTTP, which `submit` includes."""
 
     since: ClassVar[int] = 4
-    kind: Annotated[str, newer_values({EXEC: 7})]
+    kind: Annotated[str, newer_values({EXEC: 7, CALL: 11})]
     name: str = "*"
     labels: dict[str, str] = {}
     namespace: Since6[str] = ""
@@ -46,7 +48,7 @@ class Scope(msgspec.Struct, frozen=True):
     def covers(self, kind: str, name: str, labels: Mapping[str, str]) -> bool:
         """Whether the right is about something of this name with these labels."""
         return (
-            kind == self.kind
+            (kind == self.kind or (kind, self.kind) == (CALL, SUBMIT))
             and fnmatchcase(name, self.name)
             and all(
                 key in labels and fnmatchcase(labels[key], value)
@@ -63,6 +65,18 @@ def covers(scopes: Scopes, kind: str, name: str, labels: Mapping[str, str] = _NO
     return all(any(one.covers(kind, name, labels) for one in each) for each in scopes)
 
 
+def may_only_call(scopes: Scopes) -> bool:
+    """Whether they are those of a token that calls tasks, and can view nothing else."""
+    return any(each and all(one.kind == CALL for one in each) for each in scopes)
+
+
+def for_jobs(scopes: Iterable[Scope]) -> tuple[Scope, ...]:
+    """A called task needs `submit` for its own run, to which it adds its own calls."""
+    return tuple(
+        msgspec.structs.replace(one, kind=SUBMIT) if one.kind == CALL else one for one in scopes
+    )
+
+
 def scopes_in(scopes: Scopes, namespace: str) -> Scopes:
     """Those that hold in the namespace."""
     return tuple(tuple(one for one in each if one.namespace in ("", namespace)) for each in scopes)
@@ -76,9 +90,10 @@ def read_scopes(texts: Iterable[str]) -> tuple[Scope, ...]:
 def _read(text: str) -> Scope:
     kind, _, rest = text.strip().partition(":")
     namespace, _, kind = kind.rpartition("/")
-    if kind not in (*_KINDS, EXEC) or not rest:
+    if kind not in (*_KINDS, EXEC, CALL) or not rest:
         raise ValueError(
-            f"invalid permission {text!r}: write submit:etl-*, submit:team=data, exec:etl-* or keys:etl/*"
+            f"invalid permission {text!r}: "
+            "write submit:etl-*, submit:team=data, call:embed, exec:etl-* or keys:etl/*"
         )
     if kind == KEYS:
         return Scope(kind, rest, namespace=namespace)
@@ -90,19 +105,23 @@ def _read(text: str) -> Scope:
         else:
             names.append(key)
     scope = Scope(kind, names[0] if names else "*", labels, namespace)
-    if problem := why_not_scopes([scope]) or ("one pattern for the name" if len(names) > 1 else ""):
+    if problem := why_not_scopes([scope], allows_call=True) or (
+        "one pattern for the name" if len(names) > 1 else ""
+    ):
         raise ValueError(f"{text!r}: {problem}")
     return scope
 
 
-def why_not_scopes(scopes: Iterable[Scope]) -> str:
+def why_not_scopes(scopes: Iterable[Scope], *, allows_call: bool = False) -> str:
     """What is wrong with them; "" when nothing is."""
     listed = tuple(scopes)
     if len(listed) > SCOPES_MAX:
         return msg("at most {} permissions", SCOPES_MAX)
     for one in listed:
-        if one.kind not in (*_KINDS, EXEC):
+        if one.kind not in (*_KINDS, EXEC, CALL):
             return msg("a permission must be one of {}", ", ".join(_KINDS))
+        if one.kind == CALL and not allows_call:
+            return "only an access token can have a `call` permission"
         if not all(0 < len(text) <= NAME_CHARS_MAX for text in (one.name, *one.labels.values())):
             return msg("a pattern must have 1 to {} characters", NAME_CHARS_MAX)
         if one.namespace and (problem := why_not_namespace(one.namespace)):

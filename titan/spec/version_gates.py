@@ -208,6 +208,7 @@ class Since:
     BATCH_RESTORES: Final = 11  # many archived runs return with one command
     PUBLISHED_PORTS: Final = 11  # workers open stable ports for deployed services
     SLEEPING_SERVICES: Final = 11  # a service can have a minimum of no replicas
+    TASK_ENDPOINTS: Final = 11  # a saved task can be called, and a token can be limited to that
     INHERITANCE: Final = 11  # a repair can keep steps, and give new code to suspended tasks
     CLEANUPS: Final = 11  # a cancelled attempt records its compensations
     APPROVAL_REQUESTS: Final = 11  # a task can ask people through a gate that belongs to it

@@ -492,7 +492,7 @@ def list_tokens() -> None:
     help="A name for the token, such as that of the program that uses it.",
 )
 @_may_option(
-    "Restrict the token to a scope, such as submit:etl-*, submit:team=data or "
+    "Restrict the token to a scope, such as submit:etl-*, submit:team=data, call:embed or "
     "keys:etl/*; may be repeated."
 )
 @_in_option("Limit a program or worker to this namespace; may be repeated.")

@@ -65,7 +65,8 @@ def process_env(order: RunAttempt) -> dict[str, str]:
     env = {**order.env, **order.spec.env}
     env.pop(traceparent.VARIABLE, None)  # differs for every attempt
     if (call := order.spec.call) is not None and not call.keep_warm_ms:
-        is_saved = call.takes_parameters or order.spec.program == EACH_RUN
+        is_detached = order.spec.program.startswith(DETACHED_PREFIX)
+        is_saved = (call.takes_parameters and not is_detached) or order.spec.program == EACH_RUN
         if program := order.run if is_saved else program_of(order.spec):
             env[PROGRAM_VARIABLE] = program
     if order.process:

@@ -38,10 +38,12 @@ from titan.limits import (
     PIPELINE_JOBS_MAX,
     PIPELINE_VERSIONS_MAX,
     PIPELINE_VERSIONS_MIN,
+    SIGNATURE_BYTES_MAX,
     SOURCE_NAME_BYTES_MAX,
 )
 from titan.spec import date_uses, dates
 from titan.spec.budgets import problem_of
+from titan.spec.conditions import is_foreach
 from titan.spec.edition_rules import Rule
 from titan.spec.inputs import as_typed, fill, why_not_input, with_date, with_truths, without_date
 from titan.spec.messages import msg
@@ -87,6 +89,8 @@ def why_not_declared(state: State, cmd: SavePipeline) -> Rejected | None:
     refusal = refusal or runs.why_not_description(cmd.description)
     if refusal is not None:
         return refusal
+    if len(cmd.signature) > SIGNATURE_BYTES_MAX and state.version >= Since.TASK_ENDPOINTS:
+        return Rejected("too_large", f"a signature has at most {SIGNATURE_BYTES_MAX} bytes")
     made = make_jobs(cmd.jobs, version=state.version)
     return made if isinstance(made, Rejected) else why_not_graph(made, known={})
 
@@ -134,6 +138,9 @@ def _update_origin(turn: Turn, saved: SavedPipeline, like: PipelineVersion) -> N
         blob_refs.hold(turn.state, digests)
         blob_refs.release(turn, latest.digests)
         latest = msgspec.structs.replace(latest, source_file=like.source_file, digests=digests)
+    if like.signature and not latest.signature:  # an earlier release has saved it
+        namespace_capacity.charge(turn.state, saved.name, size=len(like.signature))
+        latest = msgspec.structs.replace(latest, signature=like.signature)
     saved.versions[latest.number] = latest
 
 
@@ -163,6 +170,8 @@ def next_version(state: State, cmd: SavePipeline, at: Stamp) -> PipelineVersion:
         undeclared=cmd.undeclared,
         notify=cmd.notify,
         description=cmd.description,
+        # A master of an earlier release ignores the field, but logs the command as it came.
+        signature=cmd.signature if state.version >= Since.TASK_ENDPOINTS else b"",
         concurrency=cmd.concurrency,
         source=cmd.source,
         source_file=source_file,
@@ -239,6 +248,15 @@ def find_version(state: State, name: str, number: int) -> PipelineVersion | Reje
         why = f"pipeline '{plain(name)[:200]}' has no version {number}; kept: {kept}"
         return Rejected("unknown_pipeline", why)
     return version
+
+
+def why_not_callable(name: str, version: PipelineVersion) -> Rejected | None:
+    """Why the version is not one function, with one result."""
+    job = jobs_of(version)[0] if version.count == 1 else None
+    if job is not None and job.call and job.call.takes_parameters and not is_foreach(job):
+        return None
+    why = f"pipeline '{plain(name)}' is not a task; deploy one with `titan deploy FILE.py:NAME`"
+    return Rejected("not_a_task", why)
 
 
 def jobs_of(version: PipelineVersion) -> tuple[JobSpec, ...]:

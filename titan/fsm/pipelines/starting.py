@@ -47,6 +47,15 @@ def submit_saved(state: State, cmd: SubmitSaved, at: Stamp) -> Outcome:
     refusal = runs.why_not_named(run=cmd.run, agent_run_id=cmd.agent_run_id, owner=cmd.owner)
     if refusal is not None:
         return refusal
+    if cmd.is_call:
+        found = pipelines.find_version(state, cmd.name, cmd.version)
+        refusal = (
+            found if isinstance(found, Rejected) else pipelines.why_not_callable(cmd.name, found)
+        )
+        if refusal is not None:
+            return refusal
+        if cmd.date or cmd.rerun_of:
+            return Rejected("invalid", "a call has no date, and repeats no run")
     original = state.runs.get(cmd.rerun_of)
     if cmd.rerun_of and (
         original is None or qualified(original.namespace, original.pipeline) != cmd.name
@@ -78,6 +87,7 @@ def submit_saved(state: State, cmd: SubmitSaved, at: Stamp) -> Outcome:
         original=original,
         renews=not cmd.version,
         repeats_date=bool(cmd.date),
+        is_call=cmd.is_call,
         date=cmd.date,
         interval=cmd.interval,
     )
@@ -117,6 +127,7 @@ def start_saved(
     cause: str = "",
     due_ms: int = 0,
     is_backfill: bool = False,
+    is_call: bool = False,
     repeats_date: bool = False,
     date: str = "",
     interval: Interval | None = None,
@@ -177,7 +188,7 @@ def start_saved(
     authors.set_owner(new, authors.named(state, owner, turn.at.token or token))
     if generation is not None:
         new.generation = generation
-    new.agent_run_id = agent
+    new.agent_run_id, new.is_detached = agent, is_call
     new.labels, new.no_cache, new.is_uncached = labels, no_cache, is_uncached
     if sources is not None and state.version >= Since.RUN_DATES:
         new.sources = sources

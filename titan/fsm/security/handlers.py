@@ -472,7 +472,8 @@ def add_access_token(state: State, cmd: AddAccessToken, at: Stamp) -> Sliced[Out
         return Rejected("not_found", msg("user {} not found", cmd.owner))
     if cmd.valid_ms <= 0 or (cmd.role and cmd.role not in USER_ROLES):
         return Rejected("invalid", msg("a token needs a valid lifetime and role"))
-    if problem := why_not_scopes(cmd.may) or why_not_roles(cmd.namespaces):
+    problem = why_not_scopes(cmd.may, allows_call=state.version >= Since.TASK_ENDPOINTS)
+    if problem := problem or why_not_roles(cmd.namespaces):
         return Rejected("invalid", problem)
     if refusal := _why_too_long(cmd.id, cmd.about, cmd.issuer):
         return refusal

@@ -292,6 +292,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
     authors: Since8[Authors] = ()  # who saved it
     saved_at: Since8[int] = 0  # the log index
     edition: Since10[int] = 0  # of its jobs, from edition 3 on
+    signature: Since11[bytes] = b""  # of a task: see `titan/spec/task_signature.py`
 
     @property
     def size(self) -> int:
@@ -302,6 +303,7 @@ class PipelineVersion(msgspec.Struct, frozen=True, array_like=True):
             + len(msgspec.msgpack.encode(self.inputs))
             + labels
             + len(self.description)
+            + len(self.signature)
         )
 
     def is_like(self, other: PipelineVersion) -> bool:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from aiohttp import web
 
-from titan.errors import NotSignedIn, Unavailable, UserError
+from titan.errors import AccessDenied, NotSignedIn, Unavailable, UserError
 from titan.fsm.state.model import State
 from titan.fsm.state.security import AccessToken, User
 from titan.ids import DEFAULT_NAMESPACE
@@ -34,6 +34,7 @@ from titan.security import passwords
 from titan.security.permissions import EVERYBODY, Principal
 from titan.security.tokens import ACCESS, Token, matches
 from titan.spec.namespaces import PARAMETER, checked_namespace
+from titan.spec.scopes import may_only_call
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -95,14 +96,18 @@ class Identities:
         self._rate_limit = SignInRateLimit()
         self._hashing = asyncio.Semaphore(SIGN_IN_HASHES_MAX)
 
-    def of(self, request: web.Request) -> Principal:
-        """Return the request's principal, or raise `NotSignedIn`."""
-        return self.of_text(self.text(request)) if self.needs_sign_in else EVERYBODY
+    def of(self, request: web.Request, *, is_for_calls: bool = False) -> Principal:
+        """Return the request's principal. Raises `NotSignedIn`, and `AccessDenied` for a token that may
+        only call tasks, unless the route `is_for_calls`."""
+        by = self.of_text(self.text(request)) if self.needs_sign_in else EVERYBODY
+        if may_only_call(by.scopes) and not is_for_calls:
+            raise AccessDenied("this token may only call tasks, and read the results of its calls")
+        return by
 
     def counts(self, request: web.Request) -> bool:
         """Return whether an admitted caller still has rights, since streams outlive tokens."""
         try:
-            return bool(self.of(request).within(namespace_asked(request)).rights)
+            return bool(self.of(request, is_for_calls=True).within(namespace_asked(request)).rights)
         except NotSignedIn:
             return False
 

@@ -26,6 +26,7 @@ from titan.master.access.rights import of_user
 from titan.security.job_tokens import AttemptClaim, JobToken, is_signed, sign
 from titan.security.keyring import Keyring, KeyringMissing
 from titan.security.permissions import ROLES, SUBMIT, JobScope, Principal
+from titan.spec.scopes import for_jobs
 from titan.spec.version_gates import Since
 from titan.wire.connection import Connection
 
@@ -146,7 +147,7 @@ def identity_of(state: State, attempt: Attempt, *, now_ms: int = 0) -> Principal
         rights=ROLES["submitter"],
         groups=(),
         job=JobScope(attempt.id, attempt.run, may_submit=may_submit),
-        scopes=tuple(each for one in people for each in one.scopes),
+        scopes=tuple(for_jobs(each) for one in people for each in one.scopes),
         namespace=namespace,
         namespaces={},
     )

@@ -51,9 +51,10 @@ from titan.security.permissions import (
     JobScope,
     Principal,
 )
+from titan.spec.labels import SUBMISSION_LABEL
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import ALL
-from titan.spec.scopes import KEYS, SUBMIT, covers, scopes_in
+from titan.spec.scopes import CALL, KEYS, SUBMIT, covers, scopes_in
 from titan.wire.messages import WhoAmI, YouAre
 
 _NOBODY_ELSE: Final = "a job can modify only its own run and runs that it submitted"
@@ -200,7 +201,7 @@ def _check_scopes(state: State, command: Command, by: Principal) -> None:
     for thing in things:
         if not covers(scopes_in(by.scopes, state.namespace), *thing):
             allowed = ", ".join(str(one) for each in by.scopes for one in each)
-            what = "write to" if thing.kind == KEYS else "start, change or cancel"
+            what = {KEYS: "write to", CALL: "call"}.get(thing.kind, "start, change or cancel")
             raise AccessDenied(
                 f"{by.name} may not {what} '{thing.name}'",
                 hint=f"access is restricted to {allowed}",
@@ -227,6 +228,14 @@ def _things(state: State, command: Command) -> Iterator[Thing] | None:
             return iter(())
         case StageJobs():
             return _called(state, command.jobs)
+        case SubmitSaved(is_call=True):
+            saved = _saved(state, command.name, command.version)
+            is_plain = command.labels.keys() <= {SUBMISSION_LABEL} and not (
+                command.version or command.no_cache or command.agent_run_id or command.budget
+            )
+            return iter(
+                [saved._replace(kind=CALL)] if is_plain else [saved, *_started(state, command)]
+            )
         case SubmitRun() | DeployServices() | SavePipeline() | SubmitSaved() | DeletePipeline():
             return _started(state, command)
         case RedeployService():

@@ -7,7 +7,7 @@ and the epoch. A worker that is not connected hears of it when it registers (`Se
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import compress, islice
 
 import msgspec
@@ -41,12 +41,12 @@ from titan.master.dispatch.authority import authority_of
 from titan.master.dispatch.ranks import order_for_rank
 from titan.master.dispatch.volumes import folders_for
 from titan.spec import address_env, namespaces
-from titan.spec.call_marks import NOT_NOTED
+from titan.spec.call_marks import DETACHED_PREFIX, NOT_NOTED
 from titan.spec.conditions import ITEM, ITEM_TEXT, item_text
 from titan.spec.file_names import named
 from titan.spec.globs import first_match, needs_of, read_input
 from titan.spec.manifest import Manifest, listed_bytes
-from titan.spec.model import BlobRef, Call, JobSpec
+from titan.spec.model import BlobRef, Call, JobSpec, Scalar
 from titan.spec.operations import ExpressionError
 from titan.spec.param_names import variables
 from titan.spec.service import DEFAULT_DRAIN_MS, variable_of
@@ -147,6 +147,15 @@ def _for_workers(declared: JobSpec, attempt: Attempt) -> JobSpec:
     return declared
 
 
+def _with_arguments(task: JobSpec, run: Run, parameters: Mapping[str, Scalar]) -> JobSpec:
+    """Give a saved task its arguments. One that was called shares processes as detached calls do."""
+    assert task.call is not None
+    args = msgspec.msgpack.encode({**parameters, **task.kwargs})
+    call = msgspec.structs.replace(task.call, args=args)
+    program = DETACHED_PREFIX + run.name if run.is_detached else task.program
+    return msgspec.structs.replace(task, call=call, kwargs={}, program=program)
+
+
 def _order(
     state: State, run: Run, job: Job, attempt: Attempt, *, epoch: int, reads: int
 ) -> RunAttempt:
@@ -168,9 +177,9 @@ def _order(
         )
         declared = msgspec.structs.replace(declared, call=call)
     if declared.call is not None and declared.call.takes_parameters:
-        args = msgspec.msgpack.encode({**parameters, **declared.kwargs})
-        call = msgspec.structs.replace(declared.call, args=args)
-        declared = msgspec.structs.replace(declared, call=call, kwargs={})
+        declared = _with_arguments(declared, run, parameters)
+    if run.is_detached and run.pipeline:  # as variables, its arguments would need a process each
+        parameters = {}
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
         part = newest_part(declared).part

@@ -96,6 +96,7 @@ class Endpoint(NamedTuple):
     content: str = "application/json"
     role_in: Literal["requested", "any", "default"] = "requested"  # whose namespace role counts
     in_outage: bool = False  # also served while this master's state is not current
+    is_for_calls: bool = False  # also open to tokens that may only call tasks; it checks which
 
     @property
     def changes(self) -> bool:

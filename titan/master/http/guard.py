@@ -204,14 +204,18 @@ def refused(error: TitanError) -> web.Response:
     status = next((code for kind, code in _STATUS if isinstance(error, kind)), None)
     if status is None:
         status = 503 if error.retryable else 500
-    body = Refusal(
+    return json_response(refusal_of(error), status=status)
+
+
+def refusal_of(error: TitanError) -> Refusal:
+    """The body of that answer."""
+    return Refusal(
         code=error.code,
         message=str(error),
         hint=error.hint,
         problems=error.problems if isinstance(error, InvalidSpec) else (),
         reason=error.reason if isinstance(error, Conflict) else "",
     )
-    return json_response(body, status=status)
 
 
 def json_response(value: Any, *, status: int = 200) -> web.Response:

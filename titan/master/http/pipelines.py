@@ -5,9 +5,10 @@ Saving needs the files of the jobs: `declarations.py`.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
+from aiohttp import web
 
 from titan.api.pipelines import (
     DeletePipeline,
@@ -17,14 +18,16 @@ from titan.api.pipelines import (
     SubmitSaved,
 )
 from titan.api.rules import Can
-from titan.errors import UserError
+from titan.errors import AccessDenied, UserError
 from titan.ids import RunId, is_run_id, new_run_id
 from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.derived import reads, writes
 from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.task_calls import WaitQuery, call_task
+from titan.master.http.task_results import Started
 from titan.spec.inputs import scalars
-from titan.spec.model import Scalar
+from titan.spec.scopes import may_only_call
 
 
 class PipelinesQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,24 +54,18 @@ class WhichQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 class Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The version to run (0 for the latest), parameter values and extra labels. `run` is the run id,
-    generated if omitted. `date` is the date that the run is for.
+    generated if omitted. `date` is the date that the run is for. Only a call of a task, with `wait`,
+    takes lists and objects as parameters.
     """
 
     version: int = 0
-    parameters: dict[str, Scalar] = {}
+    parameters: dict[str, Any] = {}
     agent_run_id: str = ""
     owner: str = ""
     run: str = ""
     labels: dict[str, str] = {}
     no_cache: bool = False
     date: str = ""
-
-
-class Started(msgspec.Struct, frozen=True):
-    """The new run, and the log index at which it was created."""
-
-    index: int
-    run: RunId
 
 
 class Deleted(msgspec.Struct, frozen=True):
@@ -87,26 +84,29 @@ async def list_pipelines(api: Api, call: Call) -> Page[PipelineView]:
     return Page(items, cursor)
 
 
-async def start(api: Api, call: Call) -> Started:
+async def start(api: Api, call: Call) -> Started | web.StreamResponse:
     """A run of it. With an `Idempotency-Key` a repeat answers the same run."""
     asked: Start = call.body
     if asked.run and not is_run_id(asked.run):
         raise UserError(f"run: invalid run id {asked.run!r}")
-    try:
-        parameters = scalars(asked.parameters)
-    except ValueError as why:
-        raise UserError(f"parameters: {why}") from None
     command = SubmitSaved(
         run=RunId(asked.run) if asked.run else new_run_id(),
         name=call.path["name"],
         version=asked.version,
-        parameters=parameters,
         agent_run_id=asked.agent_run_id,
         owner=asked.owner,
         labels=asked.labels,
         no_cache=asked.no_cache,
         date=asked.date,
     )
+    if call.query.wait is not None:
+        return await call_task(api, call, command, asked.parameters)
+    if may_only_call(api.caller.scopes):
+        raise AccessDenied("this token may only call tasks", hint="add ?wait=SECONDS")
+    try:
+        command = msgspec.structs.replace(command, parameters=scalars(asked.parameters))
+    except ValueError as why:
+        raise UserError(f"parameters: {why}") from None
     done = await api.write(command, key=call.idempotency_key)
     return Started(done.index, RunId(done.value))
 
@@ -117,7 +117,7 @@ ENDPOINTS: Final = (
              Page[PipelineView], PipelinesQuery),
     reads(_PIPELINE, GetPipeline, "Get a saved pipeline", PipelineView, VersionQuery),
     Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Run a saved pipeline", Started,
-             body=Start),
+             WaitQuery, body=Start, is_for_calls=True),
     writes("DELETE", _PIPELINE, DeletePipeline, "Delete a saved pipeline", Deleted, query=WhichQuery,
            result=lambda done: Deleted(done.index, done.value)),
 )  # fmt: skip

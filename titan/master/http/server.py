@@ -200,7 +200,11 @@ async def _admitted(api: Api, endpoint: Endpoint, request: web.Request) -> Api:
     """The API for this caller. Raises `NotLeader` if the state is too old to decide or to answer."""
 
     def admit() -> Api:
-        by = EVERYBODY if endpoint.permission is None else api.identities.of(request)
+        by = (
+            EVERYBODY
+            if endpoint.permission is None
+            else api.identities.of(request, is_for_calls=endpoint.is_for_calls)
+        )
         mine = api.inside(namespace_asked(request), by=by)
         _check_right(mine, endpoint, by, run=request.match_info.get("run", ""))
         return mine

@@ -25,6 +25,7 @@ from titan.api.commands import (
 )
 from titan.api.files import KeepLogs
 from titan.api.gates import DecideGate
+from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.rules import CLUSTER
 from titan.api.runs import AddJobs, SubmitRun
@@ -201,6 +202,15 @@ class Writes:
         version = self.replica.state.version
         if isinstance(command, SavePipeline):
             message, command = _known(message, command, version=version)
+        elif version < Since.TASK_ENDPOINTS and isinstance(
+            command, ApplyPipelineChanges | StagePipelineChanges
+        ):
+            steps = (
+                replace(one, signature=b"") if isinstance(one, SavePipeline) else one
+                for one in command.steps
+            )
+            command = replace(command, steps=tuple(steps))
+            message = replace(message, command=encode_command(command))
         elif version < Since.SUBMITTED_SOURCE and bool(getattr(command, "source_file", None)):
             command = msgspec.structs.replace(command, source_file=Digest(""))
             message = msgspec.structs.replace(message, command=encode_command(command))
@@ -409,7 +419,7 @@ def dated(state: State, command: _Start, *, namespace: str, now_ms: int) -> _Sta
         return command
     name = qualified(namespace, command.name)
     if isinstance(command, SubmitSaved):
-        if not command.date and (date := _date_given(state, command, name)):
+        if not (command.date or command.is_call) and (date := _date_given(state, command, name)):
             command = replace(command, date=date)
         schedules = schedules_of(state, name) if command.date else []
     else:

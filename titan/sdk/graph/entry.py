@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, cast
 import msgspec
 from msgspec.structs import replace
 
+from titan.calls.schemas import signature_of
 from titan.calls.signature import inputs_of, summary_of
 from titan.calls.variables import IMPORTING
 from titan.errors import InvalidSpec, TitanError, UserError
@@ -59,6 +60,7 @@ def entry_graph(given: Any) -> tuple[Pipeline, dict[str, Input]]:
     entry._signature = inspect.Signature()  # its arguments come later
     entry._is_entry = True
     graph = Pipeline(task.job_name, description=summary_of(function))
+    graph._signature = signature_of(function)
     graph._attempt = 0  # not a call of the task that saves it
     graph.add(entry, (), {})
     (spec,) = graph.specs()
@@ -134,6 +136,7 @@ def _describe(asked: Question) -> Described:
         sets_retries=bool(options.keys() & {"retries", "retry_on"}),
         inputs=inputs,
         description=graph.description,
+        signature=graph._signature,
         project=str(project),
         imports=tuple(os.path.relpath(one, project) for one in imports),
         modules=tuple(

@@ -124,6 +124,7 @@ class Pipeline:
     ) -> None:
         self.name = name
         self.description = description
+        self._signature = b""  # of a task that is the whole pipeline
         self._transient = bool(transient)
         self.nodes: dict[str, Node[Any]] = {}
         self._project = project

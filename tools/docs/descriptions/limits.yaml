@@ -481,6 +481,9 @@ Clients and HTTP:
   STREAMS_PER_MASTER_MAX: HTTP streams per master
   HTTP_CONNECTIONS_MAX: HTTP connections per master
   HTTP_BODY_BYTES_MAX: Request body
+  HTTP_CALL_WAIT_S_MAX: Wait of one HTTP request for the result of a task
+  HTTP_RESULT_BYTES_MAX: Result of a task that is returned over HTTP
+  SIGNATURE_BYTES_MAX: JSON schemas of a saved task; larger ones are left out of its OpenAPI description
   HTTP_BODY_S: Time to send a request body
   HTTP_PAGE_BYTES_MAX: Data per list page
   LIST_PAGE_MAX: Rows per list page

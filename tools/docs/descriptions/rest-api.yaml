@@ -61,6 +61,7 @@ Query parameters:
   until: Last date, as `2026-01-31`.
   until_ms: End of the time range.
   version: Version of the saved pipeline.
+  wait: Seconds to wait for the [result of a deployed task](../run/http-tasks.md).
   who: Filter by user.
   whole: Include an overview of active runs, workers and the last minute.
   word: Search term.

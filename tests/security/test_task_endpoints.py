@@ -1,0 +1,158 @@
+"""Deployed tasks over HTTP, with TLS and tokens that may only call them."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+import pytest
+
+from tests.cluster.secure import SecureCluster
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]
+
+TASKS = """
+import dataclasses, datetime, os, time
+from titan.sdk import task
+
+@dataclasses.dataclass
+class Box:
+    sides: list[int]
+
+@task
+def double(n):
+    return 2 * n
+
+@task
+def shop(what: str, box: Box | None = None, n: int = 1):
+    if what == "nested":
+        return double.submit(n).result()
+    return {"pid": os.getpid(), "box": box, "none": None, "bytes": b"x", "nan": float("nan"),
+            "text": "1" * n, "day": datetime.date(2026, 1, 2)}[what]
+
+@task(retries=1, retry_backoff=0)
+def words(gate: str):
+    yield "a\\n"
+    while not os.path.exists(gate):
+        time.sleep(0.05)
+    assert os.environ["TITAN_ATTEMPT_NUMBER"] == "2"
+    yield "b"
+"""
+EVENTS = {"Accept": "text/event-stream"}
+
+
+class Caller:
+    def __init__(self, secure: SecureCluster, http: aiohttp.ClientSession) -> None:
+        self.secure, self.http = secure, http
+
+    async def use_token(self, task: str) -> None:
+        async with self.secure.client("admin", namespace="default") as admin:
+            token = await admin.create_access_token("ann", may=[f"call:{task}"])
+        self.http.headers["Authorization"] = f"Bearer {token}"
+
+    async def ask(self, path: str, body: Any = None, **how: Any) -> tuple[int, Any]:
+        method, query = "GET" if body is None else "POST", {"namespace": "red"}
+        async with self.http.request(method, path, json=body, params=query, **how) as answer:
+            return answer.status, await answer.json()
+
+    async def shop(self, key: str = "", **arguments: Any) -> tuple[int, Any]:
+        body, headers = {"parameters": arguments}, {"Idempotency-Key": key}
+        return await self.ask("/api/v1/pipelines/shop/runs?wait=90", body, headers=headers)
+
+
+@pytest.fixture
+async def caller(secure: SecureCluster) -> AsyncIterator[Caller]:
+    if not (project := secure.folder / "project").exists():
+        project.mkdir()
+        (project / "pyproject.toml").write_text("[tool.titan]\nedition = 3\n")
+        (project / "tasks.py").write_text(TASKS)
+        for name in ("shop", "words"):
+            code, _, err = await secure.titan("ann", "deploy", f"tasks.py:{name}", cwd=project)
+            assert code == 0, err
+    trust = ssl.create_default_context(
+        cafile=Path(secure.env("ann")["TITAN_CREDENTIALS"], "roots.pem")
+    )
+    async with aiohttp.ClientSession(
+        f"https://{secure.http}",
+        connector=aiohttp.TCPConnector(ssl=trust),
+        headers={"X-Titan-Request": "1"},
+    ) as http:
+        made = Caller(secure, http)
+        await made.use_token("shop")
+        yield made
+
+
+async def test_results_are_json_and_calls_share_a_process(caller: Caller) -> None:
+    assert len({(await caller.shop(what="pid", n=n))[1]["result"] for n in range(3)}) == 1
+    box, n = {"sides": [1, 2]}, 100_000
+    results = {"box": box, "none": None, "text": "1" * n, "day": "2026-01-02", "nested": 2 * n}
+    for what, result in results.items():
+        status, body = await caller.shop(what=what, box=box, n=n)
+        assert (status, body.get("result", body)) == (200, result)
+    async with caller.secure.client("ann") as client:
+        assert "shop" in [one.name for one in await client.tasks.list()]
+
+
+async def test_wrong_arguments_and_failures_are_no_success(caller: Caller) -> None:
+    for wrong in ({"what": None}, {"what": {}}, {"n": "1"}, {"n": 1.5}, {"n": None}, {"m": 1}):
+        assert (await caller.shop(**{"what": "none", **wrong}))[0] == 422, wrong
+    for what, reason in {"bytes": "no_json", "nan": "no_json", "other": "call_failed"}.items():
+        status, body = await caller.shop(what=what)
+        assert (status, body["reason"]) == (409, reason)
+    assert (await caller.shop(what="none", box={"sides": "x"}))[1]["reason"] == "call_failed"
+
+
+async def test_a_key_names_one_call(caller: Caller) -> None:
+    first, again = (
+        await caller.shop("k", what="text", n=1),
+        await caller.shop("k", n=1, what="text"),
+    )
+    assert first[1]["run"] == again[1]["run"]
+    assert (await caller.shop("k", what="text", n=2))[1]["code"] == "idempotency_key_reused"
+
+
+async def test_a_token_reaches_only_its_task_and_its_calls(caller: Caller) -> None:
+    body = {"parameters": {"what": "none"}}
+    for path, sent in (
+        ("/api/v1/runs", None),
+        ("/metrics", None),
+        ("/api/v1/pipelines/words/openapi.json", None),
+        ("/api/v1/pipelines/words/runs?wait=0", {"parameters": {"gate": "/"}}),
+        ("/api/v1/pipelines/shop/runs", body),
+        ("/api/v1/pipelines/shop/runs?wait=0", {**body, "version": 1}),
+    ):
+        assert (await caller.ask(path, sent))[0] == 403, path
+    _, described = await caller.ask("/api/v1/pipelines/shop/openapi.json")
+    assert described["components"]["schemas"]["Box"]["required"] == ["sides"]
+    url = (await caller.shop(what="none"))[1]["url"].partition("?")[0]
+    assert (await caller.ask(url))[0] == 200
+    await caller.use_token("shop")
+    assert (await caller.ask(url))[0] == 404
+
+
+async def test_a_slow_generator_has_a_url_and_streams_through_a_retry(
+    caller: Caller, tmp_path: Path
+) -> None:
+    await caller.use_token("words")
+    body = {"parameters": {"gate": str(tmp_path / "gate")}}
+    status, pending = await caller.ask("/api/v1/pipelines/words/runs?wait=0.1", body)
+    assert status == 202
+
+    async def read(headers: dict[str, str]) -> list[dict[str, str]]:
+        events = []
+        async with caller.http.get(pending["url"] + "&wait=90", headers=headers) as answer:
+            while text := (await answer.content.readuntil(b"\n\n")).decode().strip():
+                if not text.startswith(":"):
+                    events.append(dict(line.split(": ", 1) for line in text.splitlines()))
+                    (tmp_path / "gate").touch()
+        return events
+
+    *events, end = await read(EVENTS)
+    seen = [(one["event"], json.loads(one["data"])) for one in events]
+    assert seen == [("item", "a\n"), ("reset", None), ("item", "a\n"), ("item", "b")]
+    assert end["event"] == "end"
+    assert (await read({**EVENTS, "Last-Event-ID": events[2]["id"]}))[:-1] == events[3:]

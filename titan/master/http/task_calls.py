@@ -1,0 +1,128 @@
+"""Calling a deployed task over HTTP: a run of its saved pipeline that is a detached call."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
+
+import msgspec
+from aiohttp import web
+from msgspec.structs import replace
+
+from titan.api.pipelines import SubmitSaved
+from titan.api.rules import Can
+from titan.errors import AccessDenied, Conflict, NotFound, UserError
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.pipelines.handlers import find_version, why_not_callable
+from titan.fsm.state.model import Run
+from titan.fsm.state.records import PipelineVersion
+from titan.ids import RunId, run_id_of
+from titan.limits import HTTP_CALL_WAIT_S_MAX
+from titan.master.http.api import Api, KeyReused
+from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.task_results import CallAnswer, Started
+from titan.master.http.task_schemas import checked_arguments, description
+from titan.spec.labels import SUBMISSION_LABEL
+from titan.spec.scopes import CALL, covers, may_only_call, scopes_in
+
+
+class WaitQuery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """How long to wait for the result of a task."""
+
+    wait: Annotated[float, msgspec.Meta(ge=0, le=HTTP_CALL_WAIT_S_MAX)] | None = None
+
+
+async def call_task(
+    api: Api, call: Call, command: SubmitSaved, arguments: Mapping[str, Any]
+) -> web.StreamResponse:
+    """Start the call, unless its idempotency key has one, and wait for it."""
+    name, key = command.name, call.idempotency_key
+    if call.body.run:
+        raise UserError("a call cannot choose its run ID", hint="send an Idempotency-Key")
+    await api.catch_up()  # the signature must be that of the last deploy
+    version = _task(api, name, number=command.version)
+    command = replace(command, is_call=True)
+    work = (
+        hashlib.sha256(msgspec.json.encode(call.body, order="sorted")).hexdigest()[:32]
+        if key
+        else ""
+    )
+    if key:
+        command = replace(
+            command,
+            run=_run_of_key(api, name, key),
+            labels={**command.labels, SUBMISSION_LABEL: work},
+        )
+    if not key or await _find(api, command.run) is None:
+        await api.write(replace(command, parameters=checked_arguments(version, arguments)))
+    run = await _own_call(api, name, command.run)
+    is_own = not api.identities.needs_sign_in or run.owner == api.caller.name
+    if key and not (is_own and run.labels.get(SUBMISSION_LABEL) == work):
+        raise KeyReused(
+            "this Idempotency-Key was used for a different call",
+            hint="use a new key for each call, and reuse it only for retries",
+        )
+    return await CallAnswer(api, call.request, name=name, run=run.id, wait_s=call.query.wait).send()
+
+
+async def get_call(api: Api, call: Call) -> web.StreamResponse:
+    """Wait again, at any master."""
+    name = call.path["name"]
+    await api.catch_up()  # another master may have shown a later state
+    run = await _own_call(api, name, RunId(call.path["run"]))
+    return await CallAnswer(
+        api, call.request, name=name, run=run.id, wait_s=call.query.wait or 0
+    ).send()
+
+
+async def describe(api: Api, call: Call) -> dict[str, Any]:
+    """Of its latest version."""
+    name = call.path["name"]
+    await api.catch_up()
+    return description(name, _task(api, name), namespace=api.namespace, base=api.public.path)
+
+
+def _task(api: Api, name: str, *, number: int = 0) -> PipelineVersion:
+    """A token that may only call learns nothing of other pipelines, not even whether they exist."""
+    found, scopes = find_version(api.state, name, number), api.caller.scopes
+    labels = {} if isinstance(found, Rejected) else found.labels
+    if may_only_call(scopes) and not covers(scopes_in(scopes, api.namespace), CALL, name, labels):
+        raise AccessDenied(f"this token may not call {name[:200]!r}")
+    if isinstance(found, Rejected):
+        raise NotFound(found.why)
+    if (refusal := why_not_callable(name, found)) is not None:
+        raise Conflict(refusal.why, reason=refusal.code)
+    return found
+
+
+def _run_of_key(api: Api, name: str, key: str) -> RunId:
+    """The key lasts as long as its run. Tokens that cannot see each other's calls share no keys."""
+    by = api.caller
+    parts = (api.namespace, name, by.name, by.token if may_only_call(by.scopes) else "", key)
+    digest = hashlib.sha256("\0".join(("http call", *parts)).encode(errors="surrogatepass"))
+    return run_id_of(int.from_bytes(digest.digest()))
+
+
+async def _find(api: Api, run: RunId) -> Run | None:
+    await api.history.include(run)
+    return api.state.runs.get(run)
+
+
+async def _own_call(api: Api, name: str, run_id: RunId) -> Run:
+    if (run := await _find(api, run_id)) is None:
+        await api.catch_up()
+        run = await _find(api, run_id)
+    by = api.caller
+    is_hidden = run is not None and may_only_call(by.scopes) and run.token != by.token
+    if run is None or is_hidden or not run.is_detached or run.pipeline != name:
+        raise NotFound(f"task {name[:200]!r} has no call {run_id[:200]!r}")
+    return run
+
+
+ENDPOINTS: Final = (
+    Endpoint("GET", "/api/v1/pipelines/{name}/runs/{run}", Can.VIEW, get_call,
+             "Get the result of a call of a deployed task", Started, WaitQuery, is_for_calls=True),
+    Endpoint("GET", "/api/v1/pipelines/{name}/openapi.json", Can.VIEW, describe,
+             "Get the OpenAPI description of a deployed task", dict[str, Any], is_for_calls=True),
+)  # fmt: skip
