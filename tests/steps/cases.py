@@ -105,6 +105,8 @@ class Case:
                 self.connection.run(number, lambda: program.main(self.parts))
         except Declined as error:
             model.attempt_raises(error.args[0])
+        except KeyboardInterrupt:
+            raise
         except Killed:
             exit_code = 137
         except BaseException as error:
