@@ -42,13 +42,15 @@ function Service({ service }: { readonly service: ServiceStatus }) {
     <>
       <header className="page-head">
         <h1>{service.name}</h1>
-        <StateBadge state={ready >= wanted ? "COMPLETED" : ready > 0 ? "WAITING" : "FAILED"} label={`${ready} of ${wanted} ready`} />
+        {wanted === 0 ? <StateBadge state="SKIPPED" label="sleeping" /> : <StateBadge state={ready >= wanted ? "COMPLETED" : ready > 0 ? "WAITING" : "FAILED"} label={`${ready} of ${wanted} ready`} />}
         {service.rollout !== "" && <StateBadge state="RUNNING" label={service.rollout === "rolling" ? "rolling out" : "rolling back"} />}
         {!!service.waiting_for?.length && <span className="tag">waiting for {service.waiting_for.join(", ")}</span>}
         {service.max > service.min && <span className="tag">autoscales from {service.min} to {service.max}</span>}
+        {!!replicas[0]?.published?.length && <span className="tag">published at {replicas[0].published.join(", ")}</span>}
         <span className="spacer" />
         <ServiceActions service={service} />
       </header>
+      {replicas[0]?.publish_problems?.map((problem) => <p key={problem} className="problem">{problem}</p>)}
       <Replicas replicas={replicas} measured={measured} />
       <MergedLogs sources={logsOf(replicas, ended ?? [])} isWhole={ended !== null} />
       <UsageCharts replicas={replicas} measured={measured} />

@@ -87,7 +87,7 @@ function Row({ replicas, onStop }: { readonly replicas: readonly [ServiceView, .
       </td>
       <td className="number" data-label="replicas">{healthy}/{replicas.length}</td>
       <td data-label="address" className="word">
-        <code>{first.address || "–"}</code>{more}
+        <code>{first.published?.[0] ?? (first.address || "–")}</code>{!first.published?.length && more}
       </td>
       <td data-label="worker">{first.worker === "" ? "–" : <WorkerName id={first.worker} />}</td>
       <td className="number" data-label="restarts">{replicas.reduce((sum, one) => sum + one.restarts, 0)}</td>

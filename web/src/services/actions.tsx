@@ -71,7 +71,7 @@ function Scale({ service, onClose }: Props) {
       <div className="pair">
         <label>
           Replicas
-          <input type="number" min={1} required value={min} onChange={(event) => setMin(event.target.value)} />
+          <input type="number" min={max === "" ? 1 : 0} required value={min} onChange={(event) => setMin(event.target.value)} />
         </label>
         <label>
           Autoscale up to

@@ -2,7 +2,7 @@
 
 import type { ServiceView } from "../api/types";
 
-const HEALTH: Readonly<Record<string, string>> = { healthy: "COMPLETED", starting: "RUNNING", unhealthy: "FAILED", "crash-loop": "DEAD", disconnected: "FAILED" };
+const HEALTH: Readonly<Record<string, string>> = { healthy: "COMPLETED", starting: "RUNNING", unhealthy: "FAILED", "crash-loop": "DEAD", disconnected: "FAILED", sleeping: "SKIPPED" };
 export const REVISION_LOOKS: Readonly<Record<string, string>> = { current: "COMPLETED", rolling: "RUNNING", rolling_back: "WAITING", failed: "FAILED" };
 
 export function serviceApi(name: string): string {
