@@ -13,7 +13,7 @@ from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs
 from titan.api.secrets import KeepSecret
-from titan.api.steps import CountSteps
+from titan.api.steps import WENT_ON, CountSteps, RecordStep
 from titan.fsm.queries.views import read
 from titan.master.dispatch.orders import run_message
 from titan.spec.model import Call, JobSpec
@@ -111,3 +111,15 @@ def test_a_task_goes_back_until_its_new_code_has_recorded_a_step(machine, attemp
     else:
         machine.do(RepairRun(run=RUN, old_code=True))
         assert next_attempt(machine)[1:] == (OLD, 1)
+
+
+def test_a_waiting_task_with_only_a_recorded_error_takes_it_to_its_new_code(machine):
+    run = machine.submit([job("a", retries=1)], bundle=OLD)
+    attempt = machine.assign(run, "a")
+    machine.do(RecordStep(key="", name="", work="", history={WENT_ON: b""}), attempt=attempt)
+    machine.do(FinishAttempt(attempt=attempt, exit_code=137))
+    machine.do(RepairRun(run=run, code=UseCode(bundle=NEW), keep_steps=True))
+    machine.wait(100_000)
+    attempt = machine.assign(run, "a")
+    assert run_message(machine.state, machine.state.attempts[attempt], epoch=1).bundle == NEW
+    assert WENT_ON in machine.run(run).inputs.progress["a"].history

@@ -15,6 +15,7 @@ from titan.fsm.jobs.worker_resources import occupy, vacate
 from titan.fsm.kernel.events import JobChanged, LoanChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.results.callers import has_steps
 from titan.fsm.results.outputs import asking
 from titan.fsm.rules import ranks
 from titan.fsm.rules.retry_policy import policy_of
@@ -139,11 +140,12 @@ def wake(turn: Turn, run: Run, job: Job) -> None:
 def between_attempts(state: State, run: Run) -> list[Job]:
     """Return the tasks that are suspended, or that have steps and wait for their next attempt."""
     jobs = read_only(run.jobs)
-    names = dict.fromkeys((*run.suspended, *state.steps.get(run.id, ())))
+    names = dict.fromkeys((*run.suspended, *(run.inputs.progress if run.inputs else ())))
     return [
         job
         for job in map(jobs.__getitem__, names)
         if job.state is JobState.PENDING
+        and (job.id in run.suspended or has_steps(state, run, job))
         and not (job.waiting_for or job.id in run.services)
         and code.attempt_in_progress(run, job)
     ]

@@ -13,6 +13,7 @@ from titan.fsm.inputs import code
 from titan.fsm.kernel.events import JobReady
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.results.callers import has_steps
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Run, State, is_ready
 from titan.fsm.state.watched import read_only
@@ -27,7 +28,7 @@ def movable(state: State, run: Run, cmd: RepairRun) -> list[JobId]:
     if call.state is not JobState.PENDING or (cmd.jobs and call.id not in cmd.jobs):
         return []
     has_progress = (
-        run.is_grown or run.suspended or run.id in state.steps or run.id in state.checkpoints
+        run.is_grown or run.suspended or has_steps(state, run, call) or run.id in state.checkpoints
     )
     spec = decode_spec(call)
     is_other = code.follows_run(run, call, spec) and code.bundle_of(run, spec) != cmd.code.bundle
