@@ -30,7 +30,7 @@ async def measure(calls: int, project: Path) -> None:
         bench_cluster(masters=1, workers=0) as cluster,
         AsyncClient(cluster.addresses, deadline_s=600) as client,
     ):
-        master = psutil.Process(cluster.local.masters[0].process.pid)
+        master = psutil.Process(cluster.local.masters[0].pid)
 
         async def share_during(seconds: float) -> float:
             master.cpu_percent()
