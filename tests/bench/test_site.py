@@ -62,6 +62,7 @@ pytestmark = pytest.mark.timeout(600)  # tracing every line is slow on a busy ma
 ARGUMENTS = {"run": run_id_of(1), "job": "a", "name": "task0", "limit": 5, "step_ms": 2**50}
 AGENT, DEPLOY, CALL, UNSERVED = (run_id_of(10**6 + number) for number in range(4))
 OWN_ARGUMENTS = {
+    "GetTask": {"name": "call"},
     **{kind: {"name": "p0"} for kind in ("GetPipeline", "GetSchedule", "GetScheduledRuns")},
     **{kind: {"name": "web"} for kind in ("GetService", "GetServiceStatus")},
     "GetAgentRun": {"agent_run_id": "agent"},
@@ -130,7 +131,9 @@ async def varied_site(site, monkeypatch):
             run=AGENT, name="agent", jobs=(gate,), agent_run_id="agent", budget=BudgetSpec(jobs=9)
         ),
         DeployServices(run=DEPLOY, name="web", jobs=(service,), wait_ms=3_600_000, action="deploy"),
-        SubmitRun(run=CALL, name="call", jobs=(JobSpec(id="f", call=Call("m", "f")),)),
+        SubmitRun(
+            run=CALL, name="call", jobs=(JobSpec(id="f", call=Call("m", "f")),), is_detached=True
+        ),
         SubmitRun(run=UNSERVED, name="large", jobs=large),
     )
     await site.commit((0, command) for command in commands)

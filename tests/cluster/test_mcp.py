@@ -16,9 +16,11 @@ import pytest
 from tests.cluster import forks
 from tests.cluster.cluster import Cluster
 from titan.api.jobs import GetJobSpec
+from titan.api.runs import SubmitRun
 from titan.calls.pickles import dump_result
 from titan.calls.values import encode_result
 from titan.cli.local import quiet_ports
+from titan.ids import new_run_id
 from titan.sdk import AsyncClient, TitanJob
 from titan.spec.model import JobSpec
 
@@ -205,6 +207,16 @@ async def _reads_outputs_and_controls_runs_schedules_and_services(
     await say(client, "control_service", name="web", action="stop")
     assert await say(client, "list_services") == "no services"
     await _restarts_and_rolls_back_a_service(client, cluster)
+    await _groups_and_selects_the_failures_of_a_task(client, cluster)
+
+
+async def _groups_and_selects_the_failures_of_a_task(client: Client, cluster: Cluster) -> None:
+    run, jobs = new_run_id(), (JobSpec(id="mail", argv=(b"false",), retries=0),)
+    await cluster.client._write(SubmitRun(run=run, name="mail", jobs=jobs, is_detached=True))
+    assert await cluster.client.wait(run) == "FAILED"
+    (group,) = (await cluster.client.tasks.get("mail")).failures
+    assert group.id in await say(client, "list_tasks", name="mail")
+    assert run in await say(client, "plan_repair", task="mail", failure=group.id)
 
 
 async def _restarts_and_rolls_back_a_service(client: Client, cluster: Cluster) -> None:
