@@ -476,6 +476,7 @@ async def test_a_setup_that_cannot_be_repeated_keeps_its_tool(project, tmp_path)
         (": sudo ; mkdir ~/tool", "start_failed"),
         (": sudo ; git init -q ~/origin; git clone -q ~/origin ~/tool", "not_prepared"),
         ("python3 -c 'import os, sys; os.makedirs(sys.argv[1])' ~/tool", "start_failed"),
+        ("if [ -d ~/tool ]; then echo already there; exit 1; fi; mkdir ~/tool", "start_failed"),
         ("ln -sn /usr ~/tool", "start_failed"),
         ("mkdir ~/tool/ 2> /dev/null && ls ~/tool", "start_failed"),
     ],

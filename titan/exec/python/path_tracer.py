@@ -34,6 +34,7 @@ BLIND: Final = b"?"  # followed by the reason why the report is incomplete
 STOPPED: Final = b"!"  # followed by what the command cannot do while it is traced
 LEFT: Final = b"&"  # followed by the name of a program that outlived the command
 EXISTING: Final = b"e"  # followed by the path whose existence ended the command
+LAST: Final = b"z"  # followed by the last path that a failed command used
 
 _OPEN, _OPEN_HOW, _EXEC, _CONNECT, _MOUNT, _TRACE = b"o", b"h", b"x", b"c", b"n", b"t"
 _ADJUST: Final = b"a"  # writes, but replaces no content
@@ -205,6 +206,7 @@ class _Tracer:
         self._existing: dict[int, bytes] = {}  # the use and path of each last failed creation
         self._failed_at = b""  # that of a process that then failed, until anything else happens
         self._failed_with = 0  # its exit code
+        self._last_path = b""
         self._libc = ctypes.CDLL(None, use_errno=True)
         self._libc.ptrace.argtypes = (ctypes.c_long, ctypes.c_long, *[ctypes.c_void_p] * 2)
         self._libc.prctl.argtypes = (ctypes.c_int, *[ctypes.c_ulong] * 4)
@@ -251,6 +253,8 @@ class _Tracer:
         code = os.waitstatus_to_exitcode(self._until_end_of(main))
         if code == self._failed_with and self._failed_at:
             self.found.add(EXISTING + self._failed_at)
+        elif code and self._last_path:
+            self.found.add(LAST + self._last_path)
         signal.signal(signal.SIGALRM, signal.default_int_handler)
         with contextlib.suppress(KeyboardInterrupt):
             signal.setitimer(signal.ITIMER_REAL, _GRACE_S)
@@ -334,6 +338,7 @@ class _Tracer:
             if _gains_privileges(path):
                 raise _Stop(b"it runs " + path + b", which needs privileges")
         self.found.add(use + path)
+        self._last_path = path
         if replaces and self._claims is not None:
             self._claims.take(path)
 

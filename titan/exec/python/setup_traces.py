@@ -22,6 +22,7 @@ from titan.exec.python import path_tracer
 from titan.exec.python.path_tracer import (
     BLIND,
     EXISTING,
+    LAST,
     LEFT,
     LISTED,
     MOVED,
@@ -138,13 +139,17 @@ def take_report(
     return msgspec.structs.replace(trace, left=left, read=read)
 
 
-def take_existing_path(report: Path, *, workspace: Path) -> bytes:
-    """Return the path outside the workspace whose existence ended a failed command, or b""."""
+def take_existing_path(report: Path, *, workspace: Path, says_so: bool) -> bytes:
+    """Return the path outside the workspace whose existence ended a failed command, or b"".
+
+    A mere look at a path proves nothing, so that counts only if the command also `says_so`.
+    """
+    marks = (EXISTING, LAST) if says_so else (EXISTING,)
     try:
         entries = _take(report).split(b"\0")[:-1]
     except OSError:
         return b""
-    uses = [(WRITTEN, entry[1:]) for entry in entries if entry[:1] == EXISTING]
+    uses = [(WRITTEN, entry[1:]) for entry in entries if entry[:1] in marks]
     return next((path for _, path in _outside(uses, workspace)), b"")
 
 

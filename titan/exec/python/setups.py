@@ -260,7 +260,10 @@ class Setups:
                 raise
             workspace = target.workspace
             refuse_link(workspace.tmp)
-            take = partial(setup_traces.take_existing_path, workspace=workspace.root)
+            says_so = isinstance(error, _AlreadyDone)
+            take = partial(
+                setup_traces.take_existing_path, workspace=workspace.root, says_so=says_so
+            )
             existing = await target.looking(partial(take, workspace.tmp / _REPORT))
             if not earlier.stands_in(target.order, error, existing=existing):
                 if earlier.trace.written:
