@@ -96,5 +96,18 @@ def test_a_released_field_stays_what_it_was(root: str) -> None:
             assert list(now[struct])[: len(fields)] == list(fields), f"{struct}: new ones go last"
 
 
+@pytest.mark.parametrize("root", ROOTS)
+def test_no_struct_outgrows_its_released_header_unnoticed(root: str) -> None:
+    """From 16 keys, a struct takes two more bytes. That changes the state wherever apply encodes it."""
+    # Apply never encodes the first. For the second, see titan/fsm/cluster/definition_changes.py.
+    reviewed = {"RecordStep", "SavePipeline"}
+    outgrown = set()
+    for kind, fields in on_disk(root).items():
+        tag = kind.__struct_config__.tag is not None
+        if len(RELEASED[root].get(name_of(kind), fields)) + tag < 16 <= len(fields) + tag:
+            outgrown.add(kind.__name__)
+    assert outgrown <= reviewed
+
+
 if __name__ == "__main__":
     RECORD.write_text(json.dumps(recorded(), indent=1) + "\n")

@@ -58,7 +58,7 @@ def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Sliced[
     batches = _unexpired(state, at)
     batches[cmd.batch] = PipelineBatch(
         client=at.client,
-        parts=(*staged.parts, msgspec.msgpack.encode(cmd.steps)),
+        parts=(*staged.parts, msgspec.msgpack.encode(list(map(_as_released, cmd.steps)))),
         expires_ms=at.now_ms + STAGE_TTL_MS,
         revisions=staged.revisions + revisions,
     )
@@ -71,6 +71,17 @@ def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Sliced[
         )
     state.pipeline_batches = batches
     return Applied()
+
+
+def _as_released(step: Step) -> msgspec.Raw:
+    """Encode a step with the size that released masters count against the limit.
+
+    msgspec writes a longer header once a struct declares 16 keys, as `SavePipeline` does from version 11.
+    """
+    data = msgspec.msgpack.encode(step)
+    if isinstance(step, SavePipeline) and data[:2] == b"\xde\0" and data[2] < 16:
+        data = bytes([0x80 | data[2]]) + data[3:]
+    return msgspec.Raw(data)
 
 
 @handles(ApplyPipelineChanges)
