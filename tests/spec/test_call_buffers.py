@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from titan.spec import call_buffers
+from titan.common import byte_comparison
 from titan.spec.call_buffers import Buffers
 
 
@@ -18,8 +18,8 @@ def test_a_change_of_any_byte_is_noticed(monkeypatch, how):
     def refuse(*_):
         raise RuntimeError("cannot schedule new futures after interpreter shutdown")
 
-    monkeypatch.setattr(call_buffers, "_COMPARE_THREAD_BYTES_MIN", 10)
-    monkeypatch.setattr(call_buffers, "_COMPARE_RANGE_BYTES", 7)
+    monkeypatch.setattr(byte_comparison, "_COMPARE_THREAD_BYTES_MIN", 10)
+    monkeypatch.setattr(byte_comparison, "_COMPARE_RANGE_BYTES", 7)
     monkeypatch.setattr(os, "cpu_count", lambda: 3)
     if how == "no threads":
         monkeypatch.setattr(concurrent.futures.ThreadPoolExecutor, "submit", refuse)
@@ -41,8 +41,8 @@ def test_two_threads_compare_at_once_and_either_can_find_a_change(monkeypatch, f
         both.wait(30)
         return finder == ("caller" if threading.current_thread() is caller else "other")
 
-    monkeypatch.setattr(call_buffers, "_COMPARE_THREAD_BYTES_MIN", 10)
-    monkeypatch.setattr(call_buffers, "_COMPARE_RANGE_BYTES", 10)
+    monkeypatch.setattr(byte_comparison, "_COMPARE_THREAD_BYTES_MIN", 10)
+    monkeypatch.setattr(byte_comparison, "_COMPARE_RANGE_BYTES", 10)
     monkeypatch.setattr(os, "cpu_count", lambda: 2)
     monkeypatch.setattr(ctypes, "CDLL", lambda _: SimpleNamespace(memcmp=memcmp))
     assert Buffers(bytearray(20)).equals(bytes(20)) is (finder == "nobody")
