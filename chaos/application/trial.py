@@ -30,6 +30,7 @@ from titan.sdk import TitanClient
 
 PROJECT = Path(__file__).with_name("project")
 MODULES = ("catalog", "mail", "orders", "payments", "reports")
+_READERS = 8
 _KILL_CHANCE = 0.3
 
 
@@ -73,7 +74,13 @@ class Trial:
         return Call(task, f"call-{next(self._keys)}", inputs, options)
 
     def submit(self, calls: Sequence[Call]) -> Sequence[Call]:
-        """Have one request submit the calls in order, and repeat it until it is acknowledged."""
+        """Have the shop submit the calls in order. Each request is repeated until it is acknowledged."""
+        count = self.size(short=4, full=50)
+        for first in range(0, len(calls), count):
+            self._request(calls[first : first + count])
+        return calls
+
+    def _request(self, calls: Sequence[Call]) -> None:
         body = [
             {
                 "task": call.task,
@@ -87,11 +94,11 @@ class Trial:
         for call in calls:
             call.id = ids[call.key]
         self.calls += calls
-        return calls
 
     def settle(self, calls: Iterable[Call]) -> Counter[str]:
         """Wait until the calls have ended, note their outcomes, and count their states."""
-        return Counter(map(self._settle, calls))
+        with ThreadPoolExecutor(_READERS) as threads:
+            return Counter(threads.map(self._settle, calls))
 
     def titan(self, *words: str, **how: Any) -> str:
         """Run an operator's command in the project's folder. A refusal ends the trial."""
@@ -210,7 +217,7 @@ class Trial:
 
     def _post(self, body: object) -> dict[str, str]:
         shop = http.client.HTTPConnection("127.0.0.1", self._port, timeout=PATIENCE_S)
-        with contextlib.closing(shop), contextlib.suppress(ConnectionError):
+        with contextlib.closing(shop), contextlib.suppress(ConnectionError, TimeoutError):
             shop.request("POST", "/calls", json.dumps(body))
             answer = shop.getresponse()
             if answer.status == 202:
