@@ -272,7 +272,8 @@ class ServicesApi(RunsApi):
         `prune` removes those that the file no longer has. Returns the new run when all services are
         healthy and all jobs have completed, or the run of the first service if nothing had to start.
         If a job fails, a new replica exits, or a service is not healthy within `timeout` seconds, all
-        services are rolled back and `DeployFailed` is raised.
+        services are rolled back and `DeployFailed` is raised. In edition 1, a job that is unrelated to the
+        services raises it without a rollback.
         """
         timeout = seconds_of(timeout)
         loaded, plan = await _load(path), None
