@@ -159,7 +159,7 @@ async def test_avoidable_process_starts_are_reported(master, start, monkeypatch)
 )
 def test_only_starts_that_dominate_a_long_map_count(calls, start_ms, function_ms, is_reported):
     add = partial(start_costs.StartCosts().add, process_us=(start_ms + function_ms) * 1000)
-    assert any(add("run", function_us=function_ms * 1000) for _ in range(calls)) == is_reported
+    assert sum(add("run", function_us=function_ms * 1000) for _ in range(calls)) == is_reported
 
 
 async def test_each_call_has_its_own_log_and_files(master, start):

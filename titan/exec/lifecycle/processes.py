@@ -292,15 +292,15 @@ class ProcessExecutor:
 
     def _with_start_cost(self, execution: Execution, end: ProcessEnded) -> ProcessEnded:
         order = execution.order
-        if order.spec.cache_ms or not is_avoidable(order.spec):  # A cache hit repeats the finding.
+        # Any other remark matters more, and a cache hit would repeat this one.
+        if end.finding or end.detail or order.spec.cache_ms or not is_avoidable(order.spec):
             return end
         if len(noted := execution.workspace.read_notes(FUNCTION_TIME_FILE_NAME)) != 8:
             return end
         is_slow = self.start_costs.add(
             order.run, process_us=end.duration_us, function_us=int.from_bytes(noted)
         )
-        has_other_news = end.finding or end.detail
-        return replace(end, finding=(SLOW_STARTS,)) if is_slow and not has_other_news else end
+        return replace(end, finding=(SLOW_STARTS,)) if is_slow else end
 
 
 def outcome_of(execution: Execution, end: ProcessEnded) -> dict[str, bool]:

@@ -23,6 +23,7 @@ class _Totals:
     calls: int = 0
     start_us: int = 0
     function_us: int = 0
+    is_reported: bool = False
 
 
 class StartCosts:
@@ -32,12 +33,15 @@ class StartCosts:
         self._by_run: dict[str, _Totals] = {}
 
     def add(self, run: str, *, process_us: int, function_us: int) -> bool:
-        """Count a call, and tell whether its caller should hear of the cost."""
+        """Count a call, and tell whether its caller should hear of the cost. One caller in a run does."""
         totals = self._by_run[run] = self._by_run.pop(run, None) or _Totals()
         if len(self._by_run) > SLOW_STARTS_RUNS_MAX:
             del self._by_run[next(iter(self._by_run))]
+        if totals.is_reported:
+            return False
         totals.calls += 1
         totals.start_us += process_us - function_us
         totals.function_us += function_us
         bearable_us = max(totals.function_us, SLOW_STARTS_MS_MIN * 1000)
-        return totals.calls >= SLOW_STARTS_CALLS_MIN and totals.start_us > bearable_us
+        totals.is_reported = totals.calls >= SLOW_STARTS_CALLS_MIN and totals.start_us > bearable_us
+        return totals.is_reported
