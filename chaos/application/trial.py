@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import ast
 import contextlib
+import functools
 import http.client
 import itertools
 import json
 import os
 import random
+import shlex
 import shutil
 import threading
 import time
@@ -27,6 +29,7 @@ from chaos.checkers.violation import Violation
 from chaos.joins import Broken
 from titan.cli.local import quiet_ports
 from titan.sdk import TitanClient
+from titan.spec.version_gates import Since
 
 PROJECT = Path(__file__).with_name("project")
 MODULES = ("catalog", "mail", "orders", "payments", "reports")
@@ -135,7 +138,8 @@ class Trial:
 
     def restart_shop(self) -> None:
         """Serve the code that is in `project` now."""
-        self.site.stop("shop")
+        if not self._is_published:
+            self.site.stop("shop")
         self._start_shop()
 
     # --- the course of a trial ------------------------------------------------------------------
@@ -170,17 +174,45 @@ class Trial:
         self.titan(
             "secrets", "set", SECRETS["payments"], "--pipeline", "*_card", stdin="first-payment-key"
         )
+        (database := home / "database").mkdir()
+        database.chmod(0o777)  # The shop runs as the user of jobs.
         self.site.env |= {
             "DJANGO_SETTINGS_MODULE": "shop.settings",
             "SHOP_LEDGER": self.ledger.url,
-            "SHOP_DATABASE": str(home / "shop.sqlite3"),
+            "SHOP_DATABASE": str(database / "shop.sqlite3"),
         }
         self._start_shop()
         self.second_team.move_in()
 
+    @functools.cached_property
+    def _is_published(self) -> bool:
+        """An earlier release cannot publish a port, so Gunicorn then runs beside the cluster."""
+        return (
+            min(one.version for one in self.client.cluster.status().masters)
+            >= Since.PUBLISHED_PORTS
+        )
+
     def _start_shop(self) -> None:
         words = ["-m", "gunicorn", "--preload", "--workers", "2", "--threads", "4", "shop.wsgi"]
-        self.site.spawn("shop", [*words, "--bind", f"127.0.0.1:{self._port}"], cwd=self.project)
+        if not self._is_published:
+            self.site.spawn("shop", [*words, "--bind", f"127.0.0.1:{self._port}"], cwd=self.project)
+            return
+        shop = {
+            "id": "shop",
+            "type": "service",
+            "command": f"exec {shlex.join([self.site.python, *words])} --bind $TITAN_BIND_HOST:$PORT",
+            "port": 0,
+            "publish": self._port,
+            "env_file": "shop.env",
+            "resources": {"slots": 0},
+            "health": {"min_healthy": 0, "start_period": PATIENCE_S},
+        }
+        names = [one for one in self.site.env if one.startswith(("DJANGO_", "SHOP_"))]
+        (self.project / "shop.env").write_text(
+            "".join(f"{one}={self.site.env[one]}\n" for one in names)
+        )
+        (self.project / "shop.yaml").write_text(json.dumps({"edition": 3, "jobs": [shop]}))
+        self.titan("services", "deploy", "shop.yaml", "--timeout", str(PATIENCE_S))
 
     def _live_through(self, names: list[str], *, until_s: float) -> None:
         while True:
@@ -223,7 +255,7 @@ class Trial:
             if answer.status == 202:
                 return json.load(answer)
             if answer.status != 503:
-                raise Broken(f"the shop answered {answer.status}; see shop.log")
+                raise Broken(f"the shop answered {answer.status}; see its log")
         return {}
 
     def _settle(self, call: Call) -> str:
