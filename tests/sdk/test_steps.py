@@ -22,7 +22,7 @@ from tests.sdk.test_task import Make, begin, lose
 from titan.errors import Conflict, UserError
 from titan.limits import OUTPUT_BYTES_MAX, STEPS_BYTES_PER_JOB_MAX
 from titan.sdk import AsyncClient, AsyncTaskContext, TaskContext, TitanClient, TitanJob, step
-from titan.sdk.task.context import Identity
+from titan.sdk.task.context import REPLAYER_ATTEMPT, Identity
 
 
 @dataclass
@@ -322,3 +322,13 @@ async def test_only_a_result_of_an_older_sdk_is_reused_with_a_warning(make_clust
         assert await second.step("charge", Order("A").charge) == "before the upgrade"
     assert "'sum'" not in caplog.text
     assert "older SDK" in caplog.text
+
+
+async def test_a_process_that_the_replayer_has_started_runs_no_step(make_cluster):
+    cluster, model = await make_cluster(), Model()
+    async with AsyncClient(cluster.addresses) as client:
+        _, real = await begin(cluster, client)
+        child = AsyncTaskContext(client, identity_of(real)._replace(attempt=REPLAYER_ATTEMPT))
+        with pytest.raises(UserError):
+            await child.step("ask", model.ask, "a")
+    assert model.asked == []
