@@ -34,7 +34,8 @@ class StartCosts:
 
     def add(self, run: str, *, process_us: int, function_us: int) -> bool:
         """Count a call, and tell whether its caller should hear of the cost. One caller in a run does."""
-        totals = self._by_run[run] = self._by_run.pop(run, None) or _Totals()
+        totals = self._by_run.pop(run, _Totals())
+        self._by_run[run] = totals
         if len(self._by_run) > SLOW_STARTS_RUNS_MAX:
             del self._by_run[next(iter(self._by_run))]
         if totals.is_reported:
