@@ -362,7 +362,10 @@ class Scenario:
             if state.unsettled or state.kin or not all(run.ended_ms for run in state.runs.values()):
                 self.turn(trouble=0)
             elif self.owed:
-                self.rerun(self.owed.pop())
+                name = self.owed.pop()
+                keeps_items = name in self.run.foreach and name in self.cancelled()
+                if self.rerun(name) and keeps_items and name not in self.cancelled():
+                    self.owed.insert(0, name)  # Only the next rerun includes its completed items.
             elif self.run.state == "COMPLETED":
                 return
             elif (cancelled := self.cancelled()) and reruns > RERUNS_BEFORE_CANCELLED:

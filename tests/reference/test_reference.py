@@ -67,3 +67,7 @@ def test_the_generator_knows_every_job_field():
 
 def test_a_list_that_shrinks_before_its_instances_are_joined_completes():
     Scenario(23643).play()
+
+
+def test_a_cancelled_fan_out_has_only_new_results_after_two_reruns():
+    TolerantScenario(6364).play()
