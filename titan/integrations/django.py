@@ -39,8 +39,8 @@ from django.utils.module_loading import import_string
 
 from titan import sdk
 from titan.errors import UserError
+from titan.integrations.editions import current_edition, in_edition
 from titan.limits import CLIENT_DEADLINE_S
-from titan.project.edition import current_edition, in_edition
 
 if TYPE_CHECKING:
     from titan.sdk.futures.stored_calls import JobView, StoredCall

@@ -15,6 +15,8 @@ from titan.common.singletons import OverlappingCall
 from titan.errors import UserError
 from titan.sdk import current
 from titan.sdk.edition import behavior
+from titan.sdk.edition import current_edition as current_edition  # noqa: PLC0414
+from titan.sdk.edition import in_edition as in_edition  # noqa: PLC0414
 
 
 def frozen_class(name: str) -> type | None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from titan.calls import maps
 from titan.errors import TitanError
-from titan.project.edition import choose_edition, current_edition, follows_contract
+from titan.project.edition import choose_edition, current_edition, follows_contract, in_edition
 from titan.sdk.runtime import runtime
 
 if TYPE_CHECKING:
@@ -34,6 +34,7 @@ __all__ = [
     "behavior",
     "current_edition",
     "follows_contract",
+    "in_edition",
     "prepare_process",
     "use_edition",
 ]
