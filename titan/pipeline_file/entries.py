@@ -140,6 +140,8 @@ def _hint(spelt: str, table: Mapping[str, Field], *, root: bool) -> str:
     names = [name for name, known in table.items() if known.name == name]
     if not root and spelt in ROOT_FIELD:
         return "; it is a pipeline field: move it to the top level"
+    if not root and spelt in JOB_FIELD:  # It is no misspelling, but cannot be set here.
+        return ""
     if not root:
         return foreign_words.hint(spelt, names, known=foreign_words.JOB_WORDS)
     if spelt not in JOB_FIELD:
