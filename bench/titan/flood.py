@@ -123,6 +123,8 @@ def command_of(name: str, number: int) -> Any:
 
 
 def _filled(kind: Any, number: int, /, **given: Any) -> Any:
+    if typing.get_origin(kind) is typing.Annotated:
+        kind = typing.get_args(kind)[0]
     kind = getattr(kind, "__supertype__", typing.get_origin(kind) or kind)
     if kind is str:
         return f"n{number:0120}"

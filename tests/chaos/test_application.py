@@ -11,8 +11,7 @@ import pytest
 from bench.program import end
 from chaos.application.checks import Call, check_calls, check_counts
 from chaos.application.ledger import Entry
-from tests.cluster.test_run_as import why_not
-from tests.exec.other_users import needs_open_checkout
+from tests.exec.other_users import why_no_job_users
 
 TASK = "orders.place_order"
 
@@ -55,8 +54,7 @@ def test_the_counts_must_be_those_of_the_driver(shown, violations):
 
 @pytest.mark.cluster
 @pytest.mark.timeout(900)
-@pytest.mark.skipif(bool(why_not()), reason=why_not())
-@needs_open_checkout
+@pytest.mark.skipif(bool(why_no_job_users()), reason=why_no_job_users())
 def test_the_shop_lives_through_every_incident():
     with tempfile.TemporaryDirectory() as name:  # Other users cannot enter pytest's own folders.
         Path(name).chmod(0o755)

@@ -80,4 +80,4 @@ def test_a_list_that_is_not_text_is_refused(data, tmp_path):
 def test_an_error_in_an_env_file_names_its_line_and_cause(line, cause, tmp_path):
     (tmp_path / ".env").write_bytes(b"B=1\n\n" + line)
     with pytest.raises(UserError, match=f"line 3.*{cause}"):
-        read_env_file(tmp_path / ".env", around={})
+        read_env_file(tmp_path / ".env", around={}, warn=_warn)

@@ -113,13 +113,15 @@ async def test_a_call_is_not_served_if_the_entry_closes_its_connection(held):
 
 
 async def test_an_http_caller_is_identified_after_the_entry(held):
-    def identify(_request):
+    def identify(_request, **_how):
         assert "p" in held.master.replica.state.pipelines
         raise NotSignedIn
 
     gateway = held.master.connections.gateway
     api = SimpleNamespace(gateway=gateway, identities=SimpleNamespace(of=identify))
-    endpoint = SimpleNamespace(permission=Can.OPERATE, in_outage=False, changes=True)
+    endpoint = SimpleNamespace(
+        permission=Can.OPERATE, in_outage=False, changes=True, is_for_calls=False
+    )
     await held.begin()
     reply = asyncio.create_task(server._admitted(api, endpoint, SimpleNamespace(query={})))
     await asyncio.sleep(0)

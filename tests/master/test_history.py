@@ -117,7 +117,7 @@ async def test_the_runs_of_any_log_look_the_same_in_the_archive_and_back_in_memo
 ) -> None:
     """Tried on a copy of the state after each change of a finished run, which its stamp must show."""
     machine, known = Machine(), {}
-    for index, entry in enumerate(shared_log(seed, NAMESPACES, length=400), start=1):
+    for index, entry in enumerate(shared_log(seed, NAMESPACES, length=600), start=1):
         machine.apply(index, encode_entry(entry))
         state, count = machine.state, len(known)
         for family in filter(None, (family_of(state, root) for root in state.over)):

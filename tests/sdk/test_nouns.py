@@ -30,7 +30,7 @@ PYTHON_ONLY = {
     "pipelines.set:parameters", "pipelines.set:description", "tokens.create:user",
     "runs.wait:timeout", "jobs.wait:timeout", "jobs.wait:run",
     "store.list:after", "channels.test:timeout", "volumes.snapshot:timeout",
-    "artifacts.list:prefix", "runs.repair:before_change",
+    "artifacts.list:prefix", "runs.repair:before_change", "runs.repair:on_progress",
 }  # fmt: skip
 # Options without an argument: they concern the terminal, or another method has them.
 TERMINAL_ONLY = {

@@ -17,6 +17,7 @@ SHOWN = ("README.md", "docs/**/*.md", "examples/**/*.md", "examples/**/*.py", "e
 ABOUT_OLDER_NAMES = ("conventions.md", "upgrades.md", "migrating-from-v1.md")
 # The same words as names of MCP tools, fields of JSON output and codes.
 OTHER_MEANINGS = {
+    "docs/recipes/django-tasks.md": {"get_result"},
     "docs/reference/agents.md": {
         "list_schedules", "list_services", "list_workers", "store_get", "store_put",
     },

@@ -19,6 +19,8 @@ def sample(kind: type[msgspec.Struct], **known: Any) -> Any:
 
 def _value(info: inspect.Type, known: dict[str, Any]) -> Any:
     match info:
+        case inspect.Metadata():
+            return _value(info.type, known)
         case inspect.StrType():
             return "x"
         case inspect.BytesType():

@@ -91,8 +91,6 @@ Workers, pools and services:
   permanent: The operation applies only to ephemeral workers.
   pool_full: The pool is at its maximum size.
   not_a_task: Only a pipeline whose single job is a function can be called.
-  call_failed: A task that was called over HTTP has failed or was cancelled.
-  no_json: The result of a task that was called over HTTP has no JSON value.
   port_not_allowed: No worker may publish this port.
   port_taken: Another service publishes this port, or uses it on the worker.
   rollout_in_progress: Another version of the service is being deployed.
