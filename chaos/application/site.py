@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from chaos.joins import Broken
-from titan.cli.local import quiet_ports
+from chaos.network.base import free_ports
 
 T = TypeVar("T")
 MASTERS = ("m1", "m2", "m3")
@@ -36,7 +36,7 @@ class Site:
 
     def __init__(self, home: Path, *, python: str) -> None:
         self.home, self.python = home, python
-        addresses = [f"127.0.0.1:{port}" for pair in quiet_ports(3) for port in pair]
+        addresses = [f"127.0.0.1:{port}" for port in free_ports(6)]
         self.masters = dict(zip(MASTERS, addresses[:3], strict=True))
         self.http = dict(zip(MASTERS, addresses[3:], strict=True))
         self.env = {

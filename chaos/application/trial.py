@@ -27,7 +27,7 @@ from chaos.application.second_team import SecondTeam
 from chaos.application.site import MASTERS, PATIENCE_S, WORKERS, Site, until
 from chaos.checkers.violation import Violation
 from chaos.joins import Broken
-from titan.cli.local import quiet_ports
+from chaos.network.base import free_ports
 from titan.sdk import TitanClient
 from titan.spec.version_gates import Since
 
@@ -64,7 +64,7 @@ class Trial:
         self.calls: list[Call] = []
         self.violations: list[Violation] = []
         self.happened: list[str] = []
-        self._port = quiet_ports(1)[0][0]
+        self._port = free_ports(1)[0]
         self._keys = itertools.count(1)
 
     # --- for incidents --------------------------------------------------------------------------

@@ -3,10 +3,11 @@
 While they wait, they are moved to a new release, which is first replayed against one of their histories.
 """
 
+from typing import Any
+
 from chaos.application.checks import Call
 from chaos.application.site import until
 from chaos.application.trial import Trial
-from titan.api.gates import GateView
 from titan.testing import replay
 
 _MODEL, _SMALL_REFUND = 1, 2  # the steps' numbers in the ledger
@@ -36,10 +37,10 @@ def happen(trial: Trial) -> None:
         trial.expect(steps, {_MODEL, _SMALL_REFUND, reply}, what=f"the steps of {call.key}")
 
 
-def _request(trial: Trial, call: Call, *, amount: int) -> GateView:
+def _request(trial: Trial, call: Call, *, amount: int) -> Any:
     """Wait until the agent has asked for this refund and has left its process."""
 
-    def look() -> list[GateView]:
+    def look() -> list[Any]:
         gates = trial.client.pending_gates(call.run)
         agent = trial.client.list_jobs(call.run)[0]
         return [gate for gate in gates if agent.state == "PENDING" and gate.id in agent.reason]
