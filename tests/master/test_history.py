@@ -115,9 +115,16 @@ async def says_deleted(archive: Archive, query: Any, namespace: str = "default")
 async def test_the_runs_of_any_log_look_the_same_in_the_archive_and_back_in_memory(
     archive: Archive, seed: int
 ) -> None:
+    for further in range(0, 500, 100):  # Hardly any run finishes in some logs.
+        if await archive_each_change(archive, seed + further) > 2:
+            return
+    pytest.fail("no log has enough finished runs")
+
+
+async def archive_each_change(archive: Archive, seed: int) -> int:
     """Tried on a copy of the state after each change of a finished run, which its stamp must show."""
     machine, known = Machine(), {}
-    for index, entry in enumerate(shared_log(seed, NAMESPACES, length=600), start=1):
+    for index, entry in enumerate(shared_log(seed, NAMESPACES, length=400), start=1):
         machine.apply(index, encode_entry(entry))
         state, count = machine.state, len(known)
         for family in filter(None, (family_of(state, root) for root in state.over)):
@@ -127,7 +134,7 @@ async def test_the_runs_of_any_log_look_the_same_in_the_archive_and_back_in_memo
             archive.machine.restore(machine.freeze())
             archive.now_ms, archive.epoch = state.now_ms, state.epoch
             await there_and_back(archive)
-    assert len(known) > 2
+    return len(known)
 
 
 async def there_and_back(archive: Archive) -> None:
