@@ -69,6 +69,7 @@ BUNDLE_ARCHIVES_MAX: Final = 256  # remembered conversions for old workers
 INDEX_PARTS_MAX: Final = 4096  # of one index blob and one command
 PACKING_THREADS_MAX: Final = 8  # pack or unpack a project; each holds a few pieces in memory
 STAT_INDEXES_MAX: Final = 64  # projects in a user's cache directory
+WARNED_PROJECTS_MAX: Final = 1024  # each has an empty file in a user's cache directory
 PROJECTS_WATCHED_MAX: Final = 16  # by one client process; each takes an inotify instance
 PROJECT_PACK_TRIES_MAX: Final = 5  # while files shrink or vanish; a writer may never pause
 PROJECT_LINK_WATCHES_MAX: Final = 10_000  # files: each takes one of the user's inotify watches

@@ -352,6 +352,7 @@ print(json.dumps([[view.name, view.labels.get("customer")] for view in views] + 
     assert await run(shared, tmp_path, main) == expected
 
 
+@pytest.mark.usefixtures("stat_indexes")
 async def test_lost_files_a_cancelled_key_and_env_are_reported(
     shared: Cluster, tmp_path: Path
 ) -> None:

@@ -32,7 +32,7 @@ from typing import IO, TYPE_CHECKING, Final, cast
 
 import msgspec
 
-from titan.common.user_log import warn
+from titan.common.user_log import is_silenced, warn
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.files import data_folders
 from titan.files.file_metadata import mtime_of
@@ -53,6 +53,7 @@ from titan.project.git_versions import repositories
 from titan.project.ignore import walk
 from titan.project.ignored_data import IgnoredData
 from titan.project.stat_index import StatIndex, Status
+from titan.project.user_cache import claim_warning
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch
@@ -300,7 +301,8 @@ def _project_entries(
 def _warn_of_env_file(root: Path, entries: list[Entry]) -> None:
     """A job's own folder was uploaded before, so only the first submitter is warned."""
     names = (one.name for one in entries if one.size and f"/{one.name}".endswith("/.env"))
-    if "TITAN_ATTEMPT" not in os.environ and (name := next(names, "")):
+    is_wanted = "TITAN_ATTEMPT" not in os.environ and not is_silenced("env_file")
+    if is_wanted and (name := next(names, "")) and claim_warning(root, code="env_file"):
         warn(
             "env_file",
             f"{root / name} is uploaded with the project, where others in the namespace can read it; "

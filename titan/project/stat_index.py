@@ -24,6 +24,7 @@ import msgspec
 from titan.common.atomic_files import replace_file
 from titan.ids import Digest
 from titan.limits import STAT_INDEXES_MAX
+from titan.project.user_cache import cache_file, keep_newest, may_be_stored
 
 TICK_S: Final = 0.025  # kernels stamp files with a clock that ticks every 1 to 16 ms
 _COARSE_NS: Final = 1_000_000  # a time without finer digits may come from FAT, HFS+ or ext3
@@ -51,12 +52,8 @@ class StatIndex:
     """Create it after taking the status of all files, and before reading any."""
 
     def __init__(self, project: Path) -> None:
-        name = hashlib.sha256(os.fsencode(project)).hexdigest()[:32]
-        cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")  # noqa: PTH111 - never raises
-        self._path = Path(cache, "titan", "projects-1", name)
-        # It is relative without a home directory. Inside the project, it would change the project.
-        is_inside = Path(os.path.realpath(self._path)).is_relative_to(os.path.realpath(project))
-        self._is_stored = self._path.is_absolute() and not is_inside
+        self._path = cache_file(project, topic="projects-1")
+        self._is_stored = may_be_stored(self._path, project=project)
         self._created_s, self._created_ns = time.monotonic(), time.time_ns()
         self._before = self._load()
         self._now: dict[bytes, Pieces] = {}
@@ -91,9 +88,7 @@ class StatIndex:
             data = msgspec.msgpack.encode(self._now)
             data = hashlib.sha256(data).digest() + data
             replace_file(self._path, data, durable=False, mode=0o600, concurrent=True)
-            by_age = sorted(folder.iterdir(), key=lambda one: one.stat().st_mtime_ns)
-            for path in by_age[:-STAT_INDEXES_MAX]:
-                path.unlink()
+            keep_newest(folder, count=STAT_INDEXES_MAX)
 
     def discard(self) -> None:
         """The index was wrong about a file."""

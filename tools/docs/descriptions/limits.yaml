@@ -110,6 +110,7 @@ Files and outputs:
   INDEX_PARTS_MAX: Parts per index blob
   PACKING_THREADS_MAX: Threads that compress or decompress a project
   STAT_INDEXES_MAX: Projects with a stat index, per user
+  WARNED_PROJECTS_MAX: Projects whose `.env` warning is remembered, per user
   PROJECTS_WATCHED_MAX: Projects that a client process watches for changes
   PROJECT_PACK_TRIES_MAX: Tries to pack a project whose files shrink or vanish meanwhile
   PROJECT_LINK_WATCHES_MAX: Files of a project, the latest first, for which a running client notices a new hard link from outside it
