@@ -130,7 +130,7 @@ $(CONDA)/bin/python:
 test-conda: $(LIGHT) $(CONDA)/bin/python
 	$(UV) venv --clear --python $(CONDA)/bin/python $(CONDA)-venv
 	$(UV) pip install --python $(CONDA)-venv -c constraints.txt -e '.[test]' mypy pandas polars pyarrow pydantic gevent gunicorn
-	$(UV) pip install --python $(CONDA)-venv 'django==6.1.4'
+	$(UV) pip install --python $(CONDA)-venv 'django==6.1.4' 'pytest-django==4.14.0'
 	TITAN_TEST_CLIENTS=$(abspath $(CONDA))-venv/bin/python $(PYTEST) -n 0 tests/cluster/test_python_versions.py
 	$(call pytest_in,$(CONDA)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \

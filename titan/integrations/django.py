@@ -136,11 +136,15 @@ class TitanBackend(BaseTaskBackend):  # type: ignore[misc]
                 raise InvalidTaskBackend(f"the queue {unknown[0]!r} is not in QUEUES")
             for path in tasks:
                 _find(path)
-            for overrides in ({}, *queues.values(), *tasks.values()):
-                sdk.task(run_enqueued, **_merged(self.options, overrides))
-        except (InvalidTask, InvalidTaskBackend, UserError, TypeError) as error:
-            return [checks.Error(f"TASKS[{self.alias!r}]['OPTIONS']: {error}", id="titan.E001")]
-        return []
+        except (InvalidTask, InvalidTaskBackend) as error:
+            problems = [str(error)]
+        else:
+            overrides = ({}, *queues.values(), *tasks.values())
+            problems = [text for one in overrides for text in _problems_of(self.options, one)]
+        return [
+            checks.Error(f"TASKS[{self.alias!r}]['OPTIONS']: {text}", id="titan.E001")
+            for text in dict.fromkeys(problems)
+        ]
 
     def _read(self, result_id: str) -> Future[StoredCall]:
         from titan.sdk.futures.stored_calls import read_call
@@ -191,6 +195,18 @@ def _merged(*layers: Mapping[str, Any]) -> dict[str, Any]:
         raise InvalidTaskBackend(f"Django's tasks cannot have the option {reserved[0]!r}")
     env = {name: one for layer in layers for name, one in layer.get("env", {}).items()}
     return {**options, "env": env}
+
+
+def _problems_of(*layers: Mapping[str, Any]) -> Iterator[str]:
+    """Report every refused name. Values depend on each other, so they are checked together."""
+    allowed = {*sdk.TaskOptions.__annotations__, *_GROUPS} - _RESERVED
+    refused = [[{name: layer[name]}] for layer in layers for name in layer if name not in allowed]
+    rest = [{name: layer[name] for name in layer if name in allowed} for layer in layers]
+    for options in (*refused, rest):
+        try:
+            sdk.task(run_enqueued, **_merged(*options))
+        except (InvalidTaskBackend, UserError, TypeError) as error:
+            yield re.sub(rf"(job )?'?{run_enqueued.__name__}'?[:.] ?", "", str(error))
 
 
 def _with_key(limit: Any, name: str) -> Any:
@@ -321,16 +337,28 @@ def run_enqueued(text: str) -> Any:
     if attempt.number > 1:
         _add_attempts(result, attempt.client.jobs.get(attempt.run, attempt.job))
     else:
-        now = timezone.now()
-        _update(result, status=TaskResultStatus.RUNNING, started_at=now, last_attempted_at=now)
-        result.worker_ids.append(os.environ.get("TITAN_WORKER_ID", ""))
+        _add_first_attempt(result)
     db.reset_queries()
-    _close_stale_connections()
+    db.close_old_connections()
     try:
         with _guarding_database():
             return _call(result)
     finally:
-        _close_stale_connections()
+        db.close_old_connections()
+
+
+def _run_in_test(result_id: str, text: str) -> Any:
+    """Run a task for `titan.testing`. The database connections are the test's, so they stay as they are."""
+    request = json.loads(text)
+    result = _ready(result_id, request, _task_of(request))
+    _add_first_attempt(result)
+    return _call(result)
+
+
+def _add_first_attempt(result: TaskResult) -> None:
+    now = timezone.now()
+    _update(result, status=TaskResultStatus.RUNNING, started_at=now, last_attempted_at=now)
+    result.worker_ids.append(os.environ.get("TITAN_WORKER_ID", ""))
 
 
 def _call(result: TaskResult) -> Any:
@@ -372,10 +400,3 @@ def _guarding_database() -> Any:
         )
 
     return connection.execute_wrapper(refuse)
-
-
-def _close_stale_connections() -> None:
-    """Do what Django does around a request, but spare the transaction of a test that runs the task."""
-    for connection in db.connections.all(initialized_only=True):
-        if not connection.in_atomic_block:
-            connection.close_if_unusable_or_obsolete()

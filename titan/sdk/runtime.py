@@ -14,9 +14,12 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from titan.common.singletons import singleton
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     from titan.sdk.cluster import Cluster, Link
     from titan.sdk.edition import Behavior
     from titan.sdk.futures.future import TaskFuture
+    from titan.sdk.futures.stored_calls import StoredCall
     from titan.sdk.graph.task import Task
     from titan.sdk.sync_client import TaskContext, TitanClient
     from titan.sdk.task.context import Identity
@@ -50,6 +53,9 @@ class Runtime(Protocol):
 
     def count_items(self, future: TaskFuture[Any]) -> int:
         """Return the length of a finished future's result, without downloading a large one."""
+
+    def read_call(self, run: str, *, module: str, timeout_s: float) -> Future[StoredCall]:
+        """See `stored_calls.read_call`."""
 
     def provide_cluster(self) -> None:
         """Make sure that the calls of a script have a cluster."""

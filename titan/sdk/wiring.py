@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster, Link
     from titan.sdk.edition import Behavior
     from titan.sdk.futures.future import TaskFuture
+    from titan.sdk.futures.stored_calls import StoredCall
     from titan.sdk.graph.task import Task
     from titan.sdk.task.context import Identity
 
@@ -76,6 +77,11 @@ class ClusterRuntime(Runtime):
         from titan.sdk.futures.submitting import count_items
 
         return count_items(future)
+
+    def read_call(self, run: str, *, module: str, timeout_s: float) -> Future[StoredCall]:
+        from titan.sdk.futures.stored_calls import read_from_cluster
+
+        return read_from_cluster(run, module=module, timeout_s=timeout_s)
 
     def provide_cluster(self) -> None:
         from titan.sdk.futures.temporary_cluster import start_if_needed

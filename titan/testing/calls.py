@@ -8,31 +8,34 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import json
 import operator
 import os
 import threading
+import time
 import traceback
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from types import CoroutineType
 from typing import Any, Final, cast
 from unittest import mock
 
-from titan.api.jobs import ResultView
+from titan.api.jobs import JobView, ResultView
 from titan.calls import pickles
 from titan.calls.by_value import load_function
-from titan.calls.exceptions import dump_error
+from titan.calls.exceptions import dump_error, read_error
 from titan.calls.setup import run_once
 from titan.calls.values import Noted
-from titan.errors import Conflict
+from titan.errors import Conflict, NotFound
 from titan.exec.functions.codec import BoundCall, Target
 from titan.exec.functions.protocol import CallOrder
-from titan.ids import JobId, new_run_id
+from titan.ids import AttemptId, JobId, RunId, WorkerId, new_run_id
 from titan.sdk.call_failed import CallFailed, call_failed
 from titan.sdk.futures import session, submitting
 from titan.sdk.futures.by_id import _Listeners
 from titan.sdk.futures.detached import _digest_of
 from titan.sdk.futures.future import JobFuture, ListFuture, PartFuture, TaskFuture
+from titan.sdk.futures.stored_calls import StoredCall
 from titan.sdk.graph.node import Node
 from titan.sdk.graph.pipeline import numbered_call
 from titan.sdk.graph.task import Task
@@ -42,6 +45,7 @@ from titan.sdk.runtime import using
 from titan.sdk.wiring import ClusterRuntime
 from titan.testing.task import FakeTask, task_context
 
+_DJANGO: Final = "titan.integrations.django"
 # Whether a call runs, given the states of the calls that it depends on.
 _TRIGGERS: Final[Mapping[str, Any]] = {
     "all_success": lambda states: states == {"COMPLETED"},
@@ -114,6 +118,7 @@ class LocalCall(_OnDemand, JobFuture[Any]):
         self.options: Mapping[str, Any] = task.task_options
         self.context: FakeTask | None = None
         self._run, self._state_name = new_run_id(), "PENDING"
+        self._raised = b""
         self._parents: dict[str, LocalCall] = {}
         function = () if code is None else (code.now(),)
         graph, _ = numbered_call(
@@ -188,9 +193,9 @@ class LocalCall(_OnDemand, JobFuture[Any]):
             output = self._perform()
         except Exception as error:
             text, with_code = traceback.format_exc(), self._made_by.is_by_value
-            raised = dump_error(error, traceback=text, pickles=True, with_code=with_code)
+            self._raised = dump_error(error, traceback=text, pickles=True, with_code=with_code)
             failed = call_failed(
-                self.name, "FAILED", str(error), self.id, raised=raised, unpickles=True
+                self.name, "FAILED", str(error), self.id, raised=self._raised, unpickles=True
             )
             return self._fail("FAILED", error_of(failed))
         except BaseException as error:
@@ -211,8 +216,17 @@ class LocalCall(_OnDemand, JobFuture[Any]):
         self._state_name = state
         Future.set_exception(self, error)
 
+    def _prepared_function(self) -> Callable[..., Any]:
+        function, setup = self._made_by.__wrapped__, self._made_by.setup
+        if self._code is not None:
+            loaded: Any = load_function(self._code)
+            function, setup = (loaded, None) if setup is None else loaded
+        if setup is not None:
+            run_once(setup)
+        return function
+
     def _perform(self) -> Noted:
-        call, function, setup = self._call, self._made_by.__wrapped__, self._made_by.setup
+        call = self._call
         order = CallOrder(
             attempt=1,
             number=1,
@@ -233,11 +247,7 @@ class LocalCall(_OnDemand, JobFuture[Any]):
             mock.patch.dict(os.environ, self._spec.env),
             task_context(job=self.name) as self.context,
         ):
-            if self._code is not None:
-                loaded: Any = load_function(self._code)
-                function, setup = (loaded, None) if setup is None else loaded
-            if setup is not None:
-                run_once(setup)
+            function = self._prepared_function()
             inputs = [self._parents[one]._decoded() for one in call.inputs]
             bound = BoundCall(Target(function, self.name), order, *self._arguments(inputs))
             result = bound.invoke()
@@ -245,6 +255,51 @@ class LocalCall(_OnDemand, JobFuture[Any]):
                 with asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
                     result = runner.run(result)
             return bound.finish(session.resolved(result))
+
+
+class _DjangoCall(LocalCall):
+    """A task of `django.tasks`. The call's real argument is a request, which has those of the task."""
+
+    def __init__(
+        self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> None:
+        super().__init__(task, args, kwargs)
+        (self._request,) = args
+        request = json.loads(self._request)
+        self.args, self.kwargs = tuple(request["args"]), request["kwargs"]
+        self._started_ms = self._ended_ms = 0
+
+    def _prepared_function(self) -> Callable[..., Any]:
+        from titan.integrations.django import _run_in_test
+
+        return lambda request: _run_in_test(self.id, request)
+
+    def _perform(self) -> Noted:
+        self._started_ms = time.time_ns() // 1_000_000
+        try:
+            return super()._perform()
+        finally:
+            self._ended_ms = time.time_ns() // 1_000_000
+
+    def _as_stored(self) -> StoredCall:
+        attempts = 1 if self._started_ms else 0
+        job = JobView(
+            run=RunId(self.id),
+            id=JobId(self.name),
+            state=self.state(),
+            reason="",
+            worker=WorkerId(""),
+            attempts=attempts,
+            retries_used=0,
+            exit_code=None,
+            parents=(),
+            started_ms=self._started_ms,
+            ended_ms=self._ended_ms,
+            live=AttemptId(attempts),  # There is no history, so this stands for the only attempt.
+        )
+        result = self._decoded() if self.state() == "COMPLETED" else None
+        raised = read_error(self._raised) if self._raised else None
+        return StoredCall(self._request, job, result, raised, is_own=True)
 
 
 class LocalCalls(list[LocalCall]):
@@ -271,7 +326,8 @@ class _LocalRuntime(ClusterRuntime):
         self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> LocalCall:
         submitting._check(task, args, kwargs)
-        call, is_detached = LocalCall(task, args, kwargs), task.task_options.get("detach")
+        kind = _DjangoCall if getattr(task.__wrapped__, "__module__", "") == _DJANGO else LocalCall
+        call, is_detached = kind(task, args, kwargs), task.task_options.get("detach")
         if is_detached and (key := task.task_options.get("idempotency_key")) is not None:
             work = _digest_of(task, args, kwargs)
             first_work, first = self._by_key.setdefault(key, (work, call))
@@ -305,6 +361,14 @@ class _LocalRuntime(ClusterRuntime):
         return submitting.map_over(
             task, iterables, kwargs, first=first, submit_all=self._submit_all
         )
+
+    def read_call(self, run: str, *, module: str, timeout_s: float) -> Future[StoredCall]:
+        for call in self._calls:
+            if call.id == run and isinstance(call, _DjangoCall):
+                found = Future[StoredCall]()
+                found.set_result(call._as_stored())
+                return found
+        raise NotFound(f"{run[:100]!r} is not a call of {module} in this test")
 
     def _submit_all(
         self, task: Task[..., Any], rows: Iterable[Sequence[Any]], kwargs: Mapping[str, Any]

@@ -61,3 +61,8 @@ def lose_connection():
     Note.objects.count()
     connection.connection.close()
     return os.getpid()
+
+
+@task(takes_context=True)
+def own_id(context):
+    return context.task_result.id

@@ -21,6 +21,7 @@ from titan.ids import RunId, is_run_id
 from titan.sdk.cluster import Cluster
 from titan.sdk.futures import session
 from titan.sdk.results import Results, without_task
+from titan.sdk.runtime import runtime
 from titan.spec.call_marks import PICKLED
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.model import Call, JobSpec
@@ -38,8 +39,12 @@ class StoredCall(NamedTuple):
 
 def read_call(run: str, *, module: str, timeout: Duration) -> Future[StoredCall]:
     """Start to read a call of a function in `module`. The future raises `UserError` for any other run."""
+    return runtime().read_call(run, module=module, timeout_s=seconds_of(timeout))
+
+
+def read_from_cluster(run: str, *, module: str, timeout_s: float) -> Future[StoredCall]:
     link = session.reader()
-    return link.start(_read_within(link.cluster, RunId(run), module, seconds_of(timeout)))
+    return link.start(_read_within(link.cluster, RunId(run), module, timeout_s))
 
 
 async def _read_within(cluster: Cluster, run: RunId, module: str, timeout_s: float) -> StoredCall:
