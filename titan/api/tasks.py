@@ -36,6 +36,7 @@ class FailureGroup(msgspec.Struct, frozen=True, kw_only=True):
     """Failed calls with the same `error` at the same `place`, which is `FILE:LINE` or empty.
 
     A repair selects them by `id`. `example` is the call that failed last, at `last_ms`, with `message`.
+    If its inputs would fail it again, `advice` says so, and `repair_runs` has the runs to repair instead.
     """
 
     id: str
@@ -45,6 +46,8 @@ class FailureGroup(msgspec.Struct, frozen=True, kw_only=True):
     last_ms: int
     example: RunId
     message: str
+    advice: str = ""
+    repair_runs: tuple[RunId, ...] = ()
 
 
 class TaskMinute(msgspec.Struct, frozen=True, kw_only=True):

@@ -43,6 +43,7 @@ from titan.master.duties.volume_snapshots import SnapshotScheduler
 from titan.master.history.archiver import Archiver, ArchiveRetention
 from titan.master.history.audit import AuditArchiver
 from titan.master.history.dates import LedgerFeeder
+from titan.master.history.input_advice import with_inputs_first
 from titan.master.history.retention import RetentionEnforcer
 from titan.master.history.store import SegmentStore
 from titan.master.history.tasks import recent_failures
@@ -301,6 +302,7 @@ class Master:
         original = OriginalWatch(term, self.member.masters)
         archiver = Archiver(term, self._segments, now_ms)
         term.attention.failed_calls = partial(recent_failures, self.history)
+        term.attention.advise = partial(with_inputs_first, self.history)
         term.attention.cluster = problems = ClusterProblems(
             original=original.holding,
             address=config.listen,

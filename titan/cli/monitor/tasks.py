@@ -83,11 +83,17 @@ def _print_failures(task: TaskView) -> None:
         output.say("")
         output.say(f"{group.count:,} failed with {group.error}{where} (group {group.id})")
         output.say(f"  {group.example}, {output.ago(group.last_ms)} ago: {group.message}")
+        if group.repair_runs:
+            command = shlex.join(("titan", "repair", *group.repair_runs))
+            output.say(f"  {group.advice}: {command}{output.here()}")
+        elif group.advice:
+            output.say(f"  {group.advice}")
     output.say("")
     if others := task.failed - sum(group.count for group in task.failures):
         output.say(f"{others:,} more failed in smaller groups")
-    selection = f"--task {shlex.quote(task.name)} --failure {task.failures[0].id}"
-    output.say(f"to rerun a group: titan repair {selection}{output.here()}")
+    if ready := next((group for group in task.failures if not group.advice), None):
+        selection = f"--task {shlex.quote(task.name)} --failure {ready.id}"
+        output.say(f"to rerun a group: titan repair {selection}{output.here()}")
 
 
 def _duration(ms: int | None) -> str:

@@ -25,6 +25,7 @@ from titan.limits import NOTICE_CHARS_MAX
 from titan.spec.call_marks import RAISED
 
 MINUTE_MS: Final = 60_000
+FAILED_INPUT: Final = "failed input"
 
 
 class Ending(NamedTuple):
@@ -100,7 +101,7 @@ def failure_of(run: Run) -> FailureGroup | None:
         return None
     call = job_of(run)
     job = next(iter(failed_jobs(run)), call)
-    error, place = ("failed input", "") if call.upstream_failed else _error_of(job)
+    error, place = (FAILED_INPUT, "") if call.upstream_failed else _error_of(job)
     return FailureGroup(
         id=blake2b(f"{error}\n{place}".encode(), digest_size=5).hexdigest(),
         error=error[:NOTICE_CHARS_MAX],

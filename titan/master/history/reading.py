@@ -44,10 +44,11 @@ from titan.api.runs import GetRun, ListRuns, RunView
 from titan.api.schedules import GetScheduledRuns
 from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions
 from titan.api.states import JobState
-from titan.api.tasks import GetTask, ListTasks
+from titan.api.tasks import FailureGroup, GetTask, ListTasks, TaskView
 from titan.api.workers import ListWorkers, WorkerView
 from titan.errors import Expired, NotFound, TitanError, Unavailable
 from titan.fsm.activity import tasks
+from titan.fsm.activity.calls import FAILED_INPUT
 from titan.fsm.activity.cells import Cells
 from titan.fsm.activity.history import job_names, pipeline_history
 from titan.fsm.activity.search import found_runs, narrowed
@@ -69,6 +70,7 @@ from titan.fsm.rules.durations import is_good
 from titan.fsm.state.model import Run, State
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId, strip_v1_prefix
 from titan.master.history import audit, deleted, index, repair_batches
+from titan.master.history.failed_inputs import Advice, advice_for
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
@@ -324,7 +326,28 @@ class Reading:
         totals, self.gap = await task_totals(self._store, self.namespace, failures=failures)
         if self.gap and isinstance(query, GetTask) and (self.namespace, query.name) not in totals:
             raise Unavailable(f"cannot tell whether the task has calls: {self.gap}")
-        return tasks.answer(self.state, query, totals, now_ms=self._store.now_ms())
+        found = tasks.answer(self.state, query, totals, now_ms=self._store.now_ms())
+        if isinstance(found, TaskView):
+            return replace(found, failures=[await self._advised(one) for one in found.failures])
+        return found
+
+    async def _advised(self, group: FailureGroup) -> FailureGroup:
+        if group.error == FAILED_INPUT and (advice := await self.input_advice(group.example)):
+            return replace(group, advice=advice.text, repair_runs=advice.runs)
+        return group
+
+    async def input_advice(self, call: RunId) -> Advice | None:
+        """Say what to repair with a call. There is no advice while the archive cannot be read."""
+        try:
+            return await advice_for(call, load=self._whole_run)
+        except Unavailable:
+            return None
+
+    async def _whole_run(self, name: RunId) -> Run | None:
+        if (archived := await self.find(name)) is not None:
+            return (await self._store.load(archived.found)).run
+        run = self._store.replica.state.runs.get(name)
+        return run if run is not None and run.namespace == self.namespace else None
 
     async def _workers(self, _query: ListWorkers) -> list[WorkerView]:
         views: list[WorkerView] = []

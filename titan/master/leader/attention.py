@@ -39,6 +39,7 @@ class AttentionWatch:
         self.deadlocks: list[tuple[int, DeadlockView]] = []  # since when; set by their monitor
         self.cluster: ClusterProblems | None = None
         self.failed_calls: Callable[[], Awaitable[FailedCalls]] | None = None
+        self.advise: Callable[[Attention], Awaitable[Attention]] | None = None
         self.standstills = Standstills()  # updated by their monitor
         self._answers = SharedAnswers[Attention]()
 
@@ -57,7 +58,7 @@ class AttentionWatch:
                 losses.add(part)
             runs = still_kept(state, runs)
             now_ms, more = self._now_ms(), self._findings(state, planner())
-            return attention(
+            found = attention(
                 state,
                 namespaces=namespaces,
                 now_ms=now_ms,
@@ -66,6 +67,7 @@ class AttentionWatch:
                 starters=starters,
                 failed_calls=failed_calls,
             )
+            return await self.advise(found) if self.advise else found
 
         return await self._answers.get(namespaces, compute, state=state)
 

@@ -542,6 +542,9 @@ Display and search:
   SEARCH_WORDS_MAX: Terms per search
   SEARCH_JOBS_MAX: Jobs returned by a search
   SEARCH_JOBS_READ_MAX: Jobs scanned by a search
+  INPUT_ADVICE_RUNS_MAX: Runs in the repair that is recommended for a call with failed inputs
+  INPUT_ADVICE_READS_MAX: Inputs that are read for that recommendation
+  INPUT_ADVICE_S: Time that the attention list waits for archived inputs
   ATTENTION_ITEMS_MAX: Items of each kind in the attention list
   ATTENTION_CAUSE_CHARS_MAX: Length of an attention item's cause
   ATTENTION_LANES_MAX: Distinct resource requests checked for the attention list
