@@ -111,13 +111,16 @@ function withCommands(text: string): ReactNode[] {
 function Failure({ item }: { readonly item: AttentionItem }) {
   const { answer: run } = useLatest<RunView>(`/api/v1/runs/${item.run}`, { restMs: HOUR_MS }); // its parameters never change
   const isDeploy = item.command.startsWith("titan status "); // only another deploy repairs it
+  const lacksInput = item.command.startsWith("titan tasks get ");
+  const named = /^titan repair((?: r-\S+)+)(?: --namespace \S+)?$/.exec(item.command)?.[1]; // a call's failed inputs come first
+  const own = item.count > 1 ? { pipeline: item.subject } : { runs: [item.run] };
   const button = (
-    <RepairButton selection={item.count > 1 ? { pipeline: item.subject } : { runs: [item.run] }} thing={{ kind: "submit", name: item.subject, labels: item.labels }}>
+    <RepairButton selection={named ? { runs: named.trim().split(" ") } : own} thing={{ kind: "submit", name: item.subject, labels: item.labels }}>
       Rerun failed…
     </RepairButton>
   );
   return (
-    <Row item={item} tags={run && <Parameters run={run} most={4} chars={26} />} action={!isDeploy && button}>
+    <Row item={item} tags={run && <Parameters run={run} most={4} chars={26} />} action={!isDeploy && !lacksInput && button}>
       {isDeploy && (
         <p className="need-cause">
           {run?.deploy_failure ? "The deploy was rolled back. " : ""}Fix the cause, then run <code>titan services deploy</code> with your file again.

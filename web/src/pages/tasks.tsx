@@ -124,6 +124,12 @@ function Failures({ task, onRepair }: { readonly task: TaskView; readonly onRepa
               <small>
                 <Link href={runPath(group.example)}>Latest</Link>, <RelativeTime ms={group.last_ms} />: {group.message}
               </small>
+              {Boolean(group.advice) && (
+                <small>
+                  Before a rerun: {group.advice}
+                  {Boolean(group.repair_runs?.length) && <>: <code>titan repair {group.repair_runs?.join(" ")}</code></>}
+                </small>
+              )}
             </div>
             <Allowed to="submit" thing={{ kind: "submit", name: task.name }}>
               <button type="button" aria-label={`Rerun ${group.error} ${group.place}`} onClick={() => onRepair(group.id)}>Rerun…</button>
