@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from titan.api.commands import VERSION
 from titan.errors import ProtocolError
 from titan.ids import AttemptId, Digest
 from titan.limits import BLOB_LEASE_MS_MIN, CALL_WAITS_MAX
@@ -65,7 +66,7 @@ class ClientCluster(Cluster):
         if not stale and not wait_s:
             return await self._client._read(query, answer)
         transport = self._client._transport
-        asked = Read(query=msgspec.msgpack.encode(query), stale=stale)
+        asked = Read(query=msgspec.msgpack.encode(query), stale=stale, knows=VERSION)
         async with self._held_reads if wait_s else nullcontext():
             reply = await transport.call(
                 asked, timeout_s=transport.deadline_s + wait_s, slow_s=wait_s

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 import msgspec
 
 from titan.api.base import Command, Query
-from titan.api.commands import encode_command
+from titan.api.commands import VERSION, encode_command
 from titan.api.paging import rest_of
 from titan.common.singletons import OverlappingCall
 from titan.errors import NotLeader, ProtocolError, ReplyTooLarge, UserError
@@ -175,6 +175,7 @@ class ClientCore:
             asked = Read(
                 query=msgspec.msgpack.encode(query),
                 may_cut=query.cursor is not None,
+                knows=VERSION,
                 namespace=namespace,
             )
             try:

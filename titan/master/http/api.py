@@ -21,7 +21,7 @@ import msgspec
 from aiohttp import web
 
 from titan.api.base import ClientCommand, Query
-from titan.api.commands import encode_command
+from titan.api.commands import VERSION, encode_command
 from titan.api.namespaces import NamespaceView
 from titan.api.operations import Operations
 from titan.api.paging import Part, first_part, page_size
@@ -242,7 +242,7 @@ class Api:
 
     async def read_at_leader(self, query: Query, answer: type[_Answer]) -> _Answer:
         """For a query that needs what only the leader knows."""
-        asked = self._scoped(Read(query=msgspec.msgpack.encode(query)))
+        asked = self._scoped(Read(query=msgspec.msgpack.encode(query), knows=VERSION))
         done = await self.gateway.ask(asked, ReadDone, by=self._by)
         return msgspec.msgpack.decode(done.value, type=answer)
 

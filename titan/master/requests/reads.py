@@ -64,6 +64,7 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.metrics.throughput import Pulse
 from titan.master.peers.forwarding import READ_TIMEOUT_S, LeaderForwarding
 from titan.master.process.slices import in_turns, runs_where
+from titan.master.requests.older_readers import readable
 from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
@@ -193,11 +194,11 @@ class Reads:
         elif reading.covers(query):
             found = await reading.answer(query)
             if query.cursor is None:
-                value, is_cut = _encode(found), False
+                value, is_cut = _encode(readable(found, version=message.knows)), False
             else:
                 _, value, is_cut = first_part(found, bytes_max=REPLY_BYTES_MAX)
         elif query.cursor is None:
-            value, is_cut = _encode(read(state, query)), False
+            value, is_cut = _encode(readable(read(state, query), version=message.knows)), False
         else:
             _, value, is_cut = read_part(state, query, bytes_max=REPLY_BYTES_MAX)
         done = self._done(message, value, age_ms=age_ms, is_cut=is_cut, index=state.index)
