@@ -151,6 +151,8 @@ APPROVAL_REQUEST_BYTES_MAX: Final = (
 )  # of an action with its arguments, which a person reads
 OPAQUE_INPUT_PARTS_MAX: Final = 5000  # compared in one attribute of a library object: about 20 ms
 OPAQUE_INPUT_BYTES_MAX: Final = 32 * MIB  # of the text and data in it, as in a mail's attachments
+OPAQUE_REREAD_PARTS_MAX: Final = 1000  # in a library object that is read again for each step
+OPAQUE_REREAD_BYTES_MAX: Final = 2 * MIB  # of the text and data in such an object
 OPAQUE_INPUTS_PINNED_MAX: Final = 16  # such objects without weak references that are kept alive
 STEP_TEXT_BYTES_MAX: Final = 1024  # of its name, key and function
 ATTEMPT_HISTORY_MAX: Final = 16  # ended attempts kept per job, newest last

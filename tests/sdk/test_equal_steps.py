@@ -1,6 +1,7 @@
 """Steps that differ only in opaque objects get their own records, or the replay fails."""
 
 import asyncio
+import copy
 import hashlib
 import itertools
 import queue
@@ -36,7 +37,12 @@ class Job:
     def number(self, value):
         opaque = StepInputs(print, [value], {}, job="job").opaque
         assert opaque
-        return self.steps.number("key", opaque, name="send")
+        match = self.steps.match("key", opaque, name="send")
+        if match.is_held:  # No other step can claim a record meanwhile.
+            self.steps.refuse(match, name="send")
+        if match.is_assumed:
+            self.steps.settle(match, has_record=True)
+        return match.number
 
     async def awaited(self, value):
         return self.number(value)
@@ -131,7 +137,7 @@ def test_steps_that_share_a_changing_client_are_not_refused(job):
         assert job.in_threads(uses(queue.Queue())) == [1, 2, 3]
 
 
-def test_objects_that_threads_fill_anew_for_each_step_need_a_key(job):
+def test_objects_that_threads_fill_anew_for_each_step_find_their_records(job):
     def refilled():
         yield (first := mail("a"))
         yield mail("b")
@@ -139,8 +145,7 @@ def test_objects_that_threads_fill_anew_for_each_step_need_a_key(job):
         yield first
 
     assert job.in_threads(refilled()) == [1, 2, 3]
-    with pytest.raises(Conflict):
-        job.in_threads(refilled())
+    assert job.in_threads(reversed(list(map(copy.deepcopy, refilled())))) == [3, 2, 1]
 
 
 def test_a_step_whose_record_went_to_another_fails_the_replay(job):

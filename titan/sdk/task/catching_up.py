@@ -25,7 +25,20 @@ async def catch_up(
 ) -> None:
     """Return once the replay has caught up, or will not. `since_s`: when the caller began to wait."""
     rest_s = CATCH_UP_REST_S if history.must_stop and not is_main else 0.0
-    while history.may_catch_up(is_main=is_main) or time.monotonic() < history.reached_s + rest_s:
+
+    def is_behind() -> bool:
+        return (
+            history.may_catch_up(is_main=is_main) or time.monotonic() < history.reached_s + rest_s
+        )
+
+    await hold_while(is_behind, history, since_s=since_s, is_awaited=is_awaited)
+
+
+async def hold_while(
+    is_behind: Callable[[], bool], history: History, *, since_s: float, is_awaited: bool
+) -> None:
+    """Return once the condition is false, or the replay has stopped making progress."""
+    while is_behind():
         if time.monotonic() - max(since_s, history.reached_s) > CATCH_UP_WAIT_S:
             return
         if is_awaited:

@@ -205,6 +205,10 @@ class History:
         entries = STEP_ENTRY + key, _ERROR + key, CANCELLED + turn_key
         return key in self._enclosing or any(entry in self.recorded for entry in entries)
 
+    def has_outcome(self, key: str) -> bool:
+        """Tell whether a step without a result has a recorded error, or recorded steps inside it."""
+        return key in self._enclosing or bool(self.recorded.get(_ERROR + key))
+
     def check_proven(self, what: str) -> None:
         """Raise `Conflict` if `is_unproven`, because the task is about to have this new effect."""
         with self._lock:

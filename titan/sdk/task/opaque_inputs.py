@@ -1,23 +1,31 @@
 """Describes the inputs of a step that its key cannot compare: library objects with private state.
 
-Such an object may be a value, like an email, or a client whose state differs between attempts. Its content
-is therefore no part of the key, and only tells equal steps apart: see `equal_steps.py`.
+One that can be read completely is a *value*, like an email. Any other is a *client*: it has a lock or a
+connection, and its state may differ between attempts. Neither is part of the key: see `equal_steps.py`.
 """
 
 from __future__ import annotations
 
 import itertools
+import sys
 import types
 import weakref
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
-from titan.limits import OPAQUE_INPUT_BYTES_MAX, OPAQUE_INPUT_PARTS_MAX, OPAQUE_INPUTS_PINNED_MAX
+from titan.limits import (
+    OPAQUE_INPUT_BYTES_MAX,
+    OPAQUE_INPUT_PARTS_MAX,
+    OPAQUE_INPUTS_PINNED_MAX,
+    OPAQUE_REREAD_BYTES_MAX,
+    OPAQUE_REREAD_PARTS_MAX,
+)
 from titan.sdk.fingerprint import Walk, digest, is_importable
 from titan.sdk.task.step_inputs import attributes_of
 
 _DISALLOW_INSTANTIATION: Final = 1 << 7  # the type flag of that name in Python's C API
+_MAIL_STAMPS: Final = ("message-id", "date")
 
 
 class Description(NamedTuple):
@@ -25,12 +33,16 @@ class Description(NamedTuple):
 
     content: bytes  # a digest of what can be compared between attempts
     handles: tuple[int, ...]  # the serial numbers of the rest, which are valid only in this attempt
+    values: bytes  # a digest of the values alone; empty if all are clients
+    is_small: bool = False  # it is one value, and cheap to read for each step
 
 
 class _Known:
     def __init__(self, serial: int) -> None:
         self.serial = serial
-        self.first: Description | None = None
+        self.given: Description | None = None  # as code outside its steps last left it
+        self.latest: Description | None = None
+        self.running_steps = 0
 
 
 class OpaqueInputs:
@@ -47,27 +59,59 @@ class OpaqueInputs:
         """Return numbers that, unlike IDs, no later objects get."""
         return tuple(self._record_of(value).serial for value in objects)
 
-    def describe(self, objects: Sequence[object], *, is_fresh: bool = False) -> Description:
-        """Describe each object as it first was, so that a shared client is read only once."""
+    def describe(self, objects: Sequence[object]) -> Description:
+        """Describe the objects without what their steps have changed, since a replay skips that."""
         found = []
         for value in objects:
             known = self._record_of(value)
-            known.first = known.first or self._read(value)
-            found.append(self._read(value) if is_fresh else known.first)
-        handles = tuple(handle for part in found for handle in part.handles)
-        return Description(digest(*(part.content for part in found)), handles)
+            if known.given is None or known.latest is None:
+                known.given = known.latest = self._read(value)
+            elif not known.running_steps and self._refresh(value, known):
+                known.given = known.latest
+            found.append(known.given)
+        values = [part.values for part in found if part.values]
+        return Description(
+            content=digest(*(part.content for part in found)),
+            handles=tuple(handle for part in found for handle in part.handles),
+            values=digest(*values) if values else b"",
+        )
+
+    def begin_step(self, objects: Sequence[object]) -> None:
+        """Attribute all changes of the objects to a step, until `end_step`."""
+        for value in objects:
+            self._record_of(value).running_steps += 1
+
+    def end_step(self, objects: Sequence[object]) -> None:
+        """Note how the step has left the objects."""
+        for value in objects:
+            known = self._record_of(value)
+            known.running_steps -= 1
+            if not known.running_steps:
+                self._refresh(value, known)
+
+    def _refresh(self, value: object, known: _Known) -> bool:
+        """Read a small value again, and tell whether it has changed."""
+        if (before := known.latest) is not None and before.is_small:
+            known.latest = self._read(value)
+        return known.latest != before
 
     def _read(self, value: object) -> Description:
         """Read each attribute alone, so that two wrappers around one client are equal."""
         parts = attributes_of(value) if _has_only_attributes(value) else {"": value}
-        contents, handles = [], list[int]()
-        for name, part in sorted(parts.items()):
-            owner = part.__self__ if type(part) is types.MethodType else part
+        unstamped = _without_stamps(value)
+        contents, handles, count, size_bytes = [], list[int](), 0, 0
+        for name, part in sorted((parts | unstamped).items()):
+            owner, walk = part.__self__ if type(part) is types.MethodType else part, _ContentWalk()
             try:
-                contents.append(name.encode() + _ContentWalk().content(part))
+                contents.append(name.encode() + walk.content(part))
             except Exception:  # It is a connection or the like, or too large.
                 handles += self.serials([owner if type(owner).__weakrefoffset__ else value])
-        return Description(digest(*contents), tuple(handles))
+            count, size_bytes = count + walk.count, size_bytes + walk.size_bytes
+        content = digest(*contents)
+        if handles:
+            return Description(content, tuple(handles), values=b"")
+        is_small = count <= OPAQUE_REREAD_PARTS_MAX and size_bytes <= OPAQUE_REREAD_BYTES_MAX
+        return Description(content, self.serials([value] if unstamped else []), content, is_small)
 
     def _record_of(self, value: object) -> _Known:
         if id(value) not in self._known:
@@ -79,6 +123,15 @@ class OpaqueInputs:
                     del self._known[id(self._pinned.popleft())]
             self._known[id(value)] = _Known(next(self._serials))
         return self._known[id(value)]
+
+
+def _without_stamps(value: Any) -> dict[str, object]:
+    """Return the headers of a mail without those that are new in each attempt, if it has such."""
+    module = sys.modules.get("email.message")
+    if module is None or not issubclass(type(value), module.Message):
+        return {}
+    headers = [pair for pair in value.raw_items() if pair[0].lower() not in _MAIL_STAMPS]
+    return {"_headers": headers} if len(headers) < len(value) else {}
 
 
 def _has_only_attributes(value: object) -> bool:
@@ -93,12 +146,12 @@ class _ContentWalk(Walk):
     It reads attributes where it can, because pickling may have effects, such as running a lazy query.
     """
 
-    _count = _size_bytes = 0
+    count = size_bytes = 0
 
     def content(self, value: Any) -> bytes:
-        self._count += 1
-        self._size_bytes += len(value) if type(value) in (str, bytes) else 0
-        if self._count > OPAQUE_INPUT_PARTS_MAX or self._size_bytes > OPAQUE_INPUT_BYTES_MAX:
+        self.count += 1
+        self.size_bytes += len(value) if type(value) in (str, bytes) else 0
+        if self.count > OPAQUE_INPUT_PARTS_MAX or self.size_bytes > OPAQUE_INPUT_BYTES_MAX:
             raise TypeError
         return super().content(value)
 

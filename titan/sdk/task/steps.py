@@ -66,7 +66,7 @@ from titan.sdk.edition import behavior
 from titan.sdk.fingerprint import digest, name_of, of_data
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
-from titan.sdk.task.catching_up import catch_up, recall_awaited
+from titan.sdk.task.catching_up import catch_up, hold_while, recall_awaited
 from titan.sdk.task.context import (
     REPLAYER_ATTEMPT,
     current_messages,
@@ -74,10 +74,10 @@ from titan.sdk.task.context import (
     part_here,
     shared_by,
 )
-from titan.sdk.task.equal_steps import EqualSteps
+from titan.sdk.task.equal_steps import EqualSteps, Match
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
-from titan.sdk.task.history import how_to_go_back
+from titan.sdk.task.history import History, how_to_go_back
 from titan.sdk.task.step_effects import Effects, InferredEffects
 from titan.sdk.task.step_inputs import InputsKey, StepInputs
 from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
@@ -127,6 +127,7 @@ class Doing:
         self.key = key
         self.old_key = old_key  # as release 0.1.0 computed it, without `inputs`
         self.inputs = inputs
+        self.match: Match | None = None  # if it has opaque inputs
         self.work = work
         self.above = above
         self.scope = above + part_here()  # the code that a replay runs or skips as a whole
@@ -191,6 +192,8 @@ class Doing:
             raise UserError(f"step {self.name!r} has no record, and titan.testing.replay runs none")
         if self.effects is not None:
             self._watch.enter_context(self.effects.watched())
+        if self.match is not None:
+            self._watch.enter_context(self.match.steps.running(self.match))
         self._token = (
             _DOING.set(self),
             current_step.set(self.key),
@@ -286,7 +289,10 @@ class Doing:
         """For one item of its stream: nested steps and spent units belong to it."""
         token = _DOING.set(self), current_step.set(self.key), current_messages.set(self.messages)
         try:
-            with self.effects.around_item() if self.effects else contextlib.nullcontext():
+            with (
+                self.effects.around_item() if self.effects else contextlib.nullcontext(),
+                self.match.steps.running(self.match) if self.match else contextlib.nullcontext(),
+            ):
                 yield
         finally:
             _DOING.reset(token[0])
@@ -412,12 +418,13 @@ class Steps:
         with self._numbering:
             self._asked.update({same, old})
             key, old_key = f"{same}-{self._asked[same]}", f"{old}-{self._asked[old]}"
-        if opaque := opaque or inputs.opaque:
-            key = self._key_by_content(same, opaque, name=name) or key
+        if match := self._match(same, opaque or inputs.opaque, name=name):
+            key = f"{same}-{match.number}"
+            old_key = key if old == same else old_key  # It would find a record by order.
         doing = Doing(
             name, key, work, above=above, attempt=self._me.attempt, inputs=inputs, old_key=old_key
         )
-        doing.call = args, kwargs
+        doing.call, doing.match = (args, kwargs), match
         if name_of(work) != WAIT_WORK and (order := current_order()) is not None:
             is_users = self._is_users(work) or work is _by_key
             doing.order, doing.follows_failure = order, order.note_step(is_users=is_users)
@@ -427,15 +434,37 @@ class Steps:
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
 
-    def _key_by_content(self, same: str, opaque: Sequence[object], *, name: str) -> str:
-        """Return the key of a step with opaque inputs, or "" if it is numbered in order."""
-        order = current_order()
+    def _match(self, same: str, opaque: Sequence[object], *, name: str) -> Match | None:
+        """Number a step by its opaque inputs. Return None if it is numbered in order."""
+        order = current_order() if opaque else None
         if order is None or order.history.is_in_child():
-            return ""
+            return None
         history = order.loaded_history()
         with self._numbering:
             self._equal_steps = self._equal_steps or EqualSteps(history)
-            return f"{same}-{self._equal_steps.number(same, opaque, name=name)}"
+        return self._equal_steps.match(same, opaque, name=name)
+
+    async def _check_match(self, doing: Doing, match: Match, history: History) -> None:
+        """Warn of a record with other values, or hold a step back: see `equal_steps.py`."""
+        recorded, steps = await self._all(), match.steps
+
+        def has_record(key: str) -> bool:
+            return key in recorded or history.has_outcome(key)
+
+        if match.is_assumed and steps.settle(match, has_record=has_record(doing.key)):
+            self._warn(
+                doing,
+                f"takes the next record in order, although its objects ({match.classes}) had other"
+                " content then; identify the step with step(name, key=…)",
+            )
+        is_checked = history.checks_replay and doing.place and not history.may_skip  # by `_admit`
+        if match.is_held and not is_checked and doing.key not in recorded:
+            is_behind = functools.partial(steps.has_unclaimed, match, has_record=has_record)
+            await hold_while(
+                is_behind, history, since_s=doing._began_s, is_awaited=doing.is_awaited
+            )
+            if is_behind():
+                steps.refuse(match, name=doing.name)
 
     def begin_here(self, doing: Doing, /) -> bool:
         """Begin a new step in the caller's thread. Return False if it still needs `recall`.
@@ -446,6 +475,8 @@ class Steps:
         if not self._has_begun or order is None or secrets is None or doing.files:
             return False
         if doing.key[:_KEY_CHARS] in self._unclaimed:  # it may have a record
+            return False
+        if doing.match and (doing.match.is_assumed or doing.match.is_held):
             return False
         if order.history.must_stop or order.history.is_unproven:
             return False
@@ -463,6 +494,8 @@ class Steps:
             return doing
         recorded, doing.steps = await self._all(), self
         known = recorded.get(doing.key) or recorded.get(doing.old_key)
+        if doing.match is not None and doing.order is not None:
+            await self._check_match(doing, doing.match, doing.order.history)
         if known is None:
             if doing.order is not None:
                 await self._admit(doing, doing.order)
@@ -563,7 +596,7 @@ class Steps:
         makers = self._unclaimed.get(doing.key[:_KEY_CHARS], {}).values()
         if makers and _label(doing.work) not in makers:
             _refuse_changed(doing, made_by=next(iter(makers)))
-        if makers and doing.inputs.digest:
+        if makers and doing.inputs.digest and not (doing.match and doing.match.is_held):
             self._warn(
                 doing,
                 "runs, because its objects or captured variables differ from an earlier attempt's;"

@@ -85,6 +85,8 @@ Runs:
   APPROVAL_REQUEST_BYTES_MAX: Action and arguments of `request_approval`
   OPAQUE_INPUT_PARTS_MAX: Values that a step compares in one attribute of a library object
   OPAQUE_INPUT_BYTES_MAX: Data that a step compares in one attribute of a library object
+  OPAQUE_REREAD_PARTS_MAX: Values in a library object that is read again for each step
+  OPAQUE_REREAD_BYTES_MAX: Data in a library object that is read again for each step
   OPAQUE_INPUTS_PINNED_MAX: Library objects without weak references that steps keep alive to recognize them
   STEP_TEXT_BYTES_MAX: Step name, key and function
   DEPENDENCIES_AT_ONCE: Dependencies between runs that the masters resolve in one step
