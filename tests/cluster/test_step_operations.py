@@ -111,6 +111,7 @@ async def test_a_suspended_job_takes_new_code_or_goes_back(ann):
     ann.write(RENTAL.replace('"rented"', '"rented-again"'))
     await ann.titan("rerun", ann.run, "--code", ".", "--keep-steps")
     await ann.until("FAILED", attempts=2)
+    assert "--old-code" in (await ann.titan("why", ann.run))[0]
     await ann.titan("rerun", ann.run, "--old-code")
     await ann.until("PENDING", attempts=3)
     ann.write(RENTAL.replace("text, flush", "text.upper(), flush"))

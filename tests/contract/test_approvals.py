@@ -44,6 +44,7 @@ async def test_a_repeated_approval_does_not_reach_the_next_request(shared, monke
     assert [small.message, large.message] == ["refund(amount=5)", "refund(amount=5000)"]
     await client.reject(large, by="bob", comment="too \x1b[2Jmuch")
     assert await run.wait() == "COMPLETED"
+    assert (await client.get_run(run.id)).tolerated == 0
     steps = await client.job_steps("a", run)
     assert [step.input for step in steps if step.name == "refund"] == ['"refunded", 5']
     with pytest.raises(Conflict):

@@ -123,3 +123,9 @@ def test_a_waiting_task_with_only_a_recorded_error_takes_it_to_its_new_code(mach
     attempt = machine.assign(run, "a")
     assert run_message(machine.state, machine.state.attempts[attempt], epoch=1).bundle == NEW
     assert WENT_ON in machine.run(run).inputs.progress["a"].history
+
+
+def test_keeping_the_steps_of_a_completed_job_is_refused(machine, attempt):
+    machine.do(FinishAttempt(attempt=attempt, exit_code=0))
+    assert machine.refuse(RepairRun(run=RUN, jobs=("a",), keep_steps=True)) == "invalid"
+    machine.do(RepairRun(run=RUN, jobs=("a",)))

@@ -15,6 +15,7 @@ from titan.limits import STEP_MESSAGES_BYTES_MAX
 from titan.sdk import AsyncClient
 from titan.sdk.fingerprint import name_of
 from titan.sdk.task.approvals import Request, _approval_of
+from titan.sdk.task.context import ToolCall
 from titan.sdk.task.step_previews import preview_of_messages
 from titan.sdk.transport.retry import Transport
 from titan.testing import task_context
@@ -84,3 +85,9 @@ async def test_messages_are_previews_of_their_step(make_cluster, monkeypatch):
 )
 def test_costs_are_shown_in_dollars(microusd, text):
     assert cost_words({"tokens": 1200, "microusd": microusd}) == f"1,200 tokens, {text}"
+
+
+def test_a_tools_result_names_its_call():
+    call = ToolCall("refund", {"amount": 5, "token": "a"})
+    (message,) = preview_of_messages([("tool_result", "done", call)], mask=str)
+    assert message.name == 'refund(amount=5, token="***")'

@@ -293,7 +293,7 @@ HANDLE = {
     "results": "timeout=None",
 }
 TASK = {
-    "add_message": "role, content, *, name=''",
+    "add_message": "role, content, *, name='', arguments=None",
     "request_approval": "action, arguments=None, *, approvers=1, form=None, timeout='2d', "
     "suspend_after=1",
     "sleep": "seconds",

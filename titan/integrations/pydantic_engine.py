@@ -132,7 +132,8 @@ class _CustomToolset(WrapperToolset[Any]):
             return await self.wrapped.call_tool(name, tool_args, ctx, tool)
 
         async def recorded() -> Any:
-            current().add_message("tool_result", result := await call(), name=name)
+            result = await call()
+            current().add_message("tool_result", result, name=name, arguments=tool_args)
             return result
 
         if tool.tool_def.durable is False:
@@ -181,7 +182,7 @@ class _Steps(durable_exec.JournalCallableOperationBackend[dict[str, Any]]):
                 name, shown = f"tool {params.name}", params.tool_args
                 return await _step(
                     name,
-                    lambda: _tool(params.name, body),
+                    lambda: _tool(params.name, body, arguments=params.tool_args),
                     ctx=ctx,
                     shown=shown,
                     state_of=self._state_of,
@@ -256,8 +257,8 @@ async def _paid(request: _Body) -> object:
     return result
 
 
-async def _tool(name: str, call: _Body) -> object:
-    add_tool_outcome(name, outcome := await call())
+async def _tool(name: str, call: _Body, *, arguments: object) -> object:
+    add_tool_outcome(name, outcome := await call(), arguments=arguments)
     return outcome
 
 

@@ -35,9 +35,11 @@ def _arguments(call: BaseToolCallPart) -> object:
         return call.args
 
 
-def add_tool_outcome(name: str, outcome: Any) -> None:
+def add_tool_outcome(name: str, outcome: Any, *, arguments: object) -> None:
     """Add what the framework records for a tool: its result, a message to the model, or a deferral."""
     for field in "result", "message", "kind":
         if hasattr(outcome, field):
-            current().add_message("tool_result", getattr(outcome, field), name=name)
+            current().add_message(
+                "tool_result", getattr(outcome, field), name=name, arguments=arguments
+            )
             return

@@ -28,7 +28,7 @@ from titan.api.mutations import (
 from titan.api.operations import rerun_edit
 from titan.api.repairs import Repaired, RepairRun
 from titan.api.states import JobState
-from titan.api.steps import StepCounts
+from titan.api.steps import WAIT_WORK, ListSteps, StepCounts, StepView
 from titan.common.user_log import warn, warn_caller
 from titan.errors import Conflict, NotFound, UserError
 from titan.ids import Digest, JobId, RunId, strip_v1_prefix
@@ -300,7 +300,9 @@ class MutationsApi(CodeApi):
     ) -> Repaired:
         await self._need_version(Since.INHERITANCE, what="keeping steps")
         counts = await count_steps(self._cluster, str(run), [rerun_edit(from_ or None)])
-        announce(StepCounts(counts.repeated_steps - counts.keepable_steps))
+        lost = counts.repeated_steps - counts.keepable_steps
+        if lost and not (from_ and await self._has_finished_steps(run, from_)):
+            announce(StepCounts(lost))
         command = RepairRun(
             run=RunId(str(run)),
             jobs=(JobId(from_),) if from_ else (),
@@ -311,6 +313,12 @@ class MutationsApi(CodeApi):
             note=reason,
         )
         return Repaired(*await self._write(command))
+
+    async def _has_finished_steps(self, run: object, job: str) -> bool:
+        """Tell whether the job's steps have lost their results, so that keeping them is refused."""
+        query = ListSteps(run=RunId(str(run)), job=JobId(job))
+        steps = await self._cluster.read(query, list[StepView])
+        return any(not step.is_kept and step.work != WAIT_WORK for step in steps)
 
     async def _rerun_job(
         self,

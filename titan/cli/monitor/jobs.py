@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from titan.api.attempts import begun, ended_attempts
-from titan.api.jobs import GetJobSpec, JobView
+from titan.api.jobs import GetJobSpec, JobView, ListJobs
 from titan.api.origins import given_words, origin_words, quoted
 from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
 from titan.api.runs import RunView
 from titan.api.shown import shown_amount, shown_name
-from titan.api.states import AttemptRecord
+from titan.api.states import SUSPENDED, AttemptRecord
 from titan.api.steps import StepView
 from titan.cli import ask, output, verbs
 from titan.cli.display.attention import print_attention
@@ -416,8 +416,16 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         else:
             run = await client.get_run(target.run)
             ended = run.state if run.over else ""
+        may_skip = ended == "CANCELLED" if clean_up else not ended
+        is_skipped = may_skip and await _has_suspended(client, found, state=ended or "PENDING")
         if not ended:
             await client.cancel(found.job or found.run, found.run, reason=reason, clean_up=clean_up)
+        if is_skipped:
+            output.say(
+                "hint: a suspended task runs no compensations without --clean-up; if it has any,"
+                f" use `titan rerun {found.run}`, and cancel it with that option once it waits",
+                err=True,
+            )
         return found, ended
 
     found, ended = ask.run(about(target, work))
@@ -426,6 +434,15 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         **found._asdict(),
         cancelled=not ended,
     )
+
+
+async def _has_suspended(client: AsyncClient, target: Target, *, state: str) -> bool:
+    """Tell whether `--clean-up` concerns one of the target's first jobs in that state."""
+    if not await client._cluster.has_version(Since.CLEANUPS):
+        return False
+    jobs = await client._read(ListJobs(run=RunId(target.run), state=state), list[JobView])
+    named = (job for job in jobs if not target.job or job.id == target.job)
+    return any(job.history and job.history[-1].cause == SUSPENDED for job in named)
 
 
 async def _check_not_a_pipeline(client: AsyncClient, job: Target) -> None:

@@ -129,6 +129,8 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
     keep, moved, upgrade = cmd.keeps, kept_steps.movable(state, run, cmd, edit=code), None
     if (moved or cmd.keep_steps) and (refusal := waits.why_old_workers(state, what="keep steps")):
         return refusal
+    if refusal := kept_steps.why_not_kept(state, run, cmd):
+        return refusal
     if cmd.version:
         upgrade = versions.upgrade(
             state, run, cmd.version, keep_completed=keep, moves_tasks=bool(moved)

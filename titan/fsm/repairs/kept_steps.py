@@ -34,6 +34,15 @@ from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 
 
+def why_not_kept(state: State, run: Run, cmd: RepairRun) -> Rejected | None:
+    """Refuse to keep the steps of a named job that has completed, since their results are gone."""
+    for job in map(read_only(run.jobs).get, cmd.jobs if cmd.keep_steps else ()):
+        if job is not None and job.state is JobState.COMPLETED and has_steps(state, run, job):
+            why = f"job '{job.id}' has completed, so its steps cannot be kept"
+            return Rejected("invalid", f"{why}; to run them again, omit --keep-steps")
+    return None
+
+
 def movable(state: State, run: Run, cmd: RepairRun, *, edit: UseCode | None) -> list[JobId]:
     """Return the waiting tasks that the repair gives its version, or the code of `edit`."""
     if not cmd.keeps or state.version < Since.INHERITANCE:

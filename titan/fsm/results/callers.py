@@ -145,7 +145,8 @@ def tolerated_count(run: Run) -> int:
     """Count the tolerated failures of the run and its completed sub-runs, without replaced calls."""
     jobs = read_only(run.jobs)
     below = (count for name, count in run.partial.items() if name not in run.foreach)
-    return sum(not is_left_behind(run, jobs[name]) for name in run.tolerated) + sum(below)
+    failed = (name for name in run.tolerated if not is_request(jobs[name]))  # A no is an answer.
+    return sum(not is_left_behind(run, jobs[name]) for name in failed) + sum(below)
 
 
 def is_left_behind(run: Run, job: Job) -> bool:

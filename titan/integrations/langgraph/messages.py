@@ -32,10 +32,12 @@ def add_prompts(given: list[BaseMessage]) -> None:
 def add_new(messages: Iterable[BaseMessage], *, known: list[BaseMessage]) -> None:
     """Add the messages that are not among the known ones."""
     unmatched = Counter(map(_identity, known))
+    arguments: dict[str, object] = {}  # by the ID of a tool call
     for message in messages:
+        arguments.update((call["id"], call["args"]) for call in getattr(message, "tool_calls", ()))
         unmatched[identity := _identity(message)] -= 1
         if unmatched[identity] < 0:
-            _add(message)
+            _add(message, arguments=arguments)
 
 
 def _identity(message: BaseMessage) -> tuple[object, ...]:
@@ -44,7 +46,7 @@ def _identity(message: BaseMessage) -> tuple[object, ...]:
     return message.type, str(message.text), getattr(message, "tool_call_id", ""), *calls
 
 
-def _add(message: BaseMessage) -> None:
+def _add(message: BaseMessage, *, arguments: dict[str, object]) -> None:
     text, name = str(message.text), message.name or ""
     if isinstance(message, AIMessage):
         if text:
@@ -52,6 +54,8 @@ def _add(message: BaseMessage) -> None:
         for call in message.tool_calls:
             current().add_message("tool_call", call["args"], name=call["name"])
     elif isinstance(message, ToolMessage):
-        current().add_message("tool_result", text, name=name)
+        current().add_message(
+            "tool_result", text, name=name, arguments=arguments.get(message.tool_call_id)
+        )
     elif message.type == "human":
         current().add_message("user", text)

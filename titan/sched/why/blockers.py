@@ -7,7 +7,9 @@ import shlex
 from titan.api.attempts import begun
 from titan.api.blockers import Blocker, BlockerKind
 from titan.api.pauses import PauseView, how_to_end, pause_words
+from titan.api.repairs import RepairRun
 from titan.api.states import JobState
+from titan.api.steps import STOP_ENTRY
 from titan.api.triggers import DateView, Missing
 from titan.fsm.blockers.deadlocks import deadlock_of
 from titan.fsm.blockers.find import EXIT, unfinished_parents
@@ -15,7 +17,10 @@ from titan.fsm.budgets import debits
 from titan.fsm.dates.calendars import view_of_run
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.jobs.service_restarts import shown_health
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.repairs.kept_steps import old_code
 from titan.fsm.replicas.deployments import is_held, is_own_job
+from titan.fsm.results.callers import progress_of
 from titan.fsm.rules.pauses import pause_over, view_of
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import STARTING
@@ -33,7 +38,7 @@ from titan.spec.namespaces import plain
 def unblocked(state: State, planner: Planner, run: Run, job: Job, *, now_ms: int) -> Binding:
     """The job has no blocker: it has ended, or a worker has it."""
     if not job.live:
-        return _over(job)
+        return _over(state, run, job)
     if not state.workers[job.worker].online:
         return _disconnected(state, job, now_ms=now_ms)
     return _running(state, planner, run, job)
@@ -143,11 +148,25 @@ def _paused(pause: PauseView, *, now_ms: int) -> Binding:
     )
 
 
-def _over(job: Job) -> Binding:
+def _over(state: State, run: Run, job: Job) -> Binding:
     text = f"it is {job.state.value}" + (f": {job.reason}" if job.reason else "")
     if job.state in (JobState.COMPLETED, JobState.SKIPPED):
         return Binding("over", text)
-    return Binding("over", text, Remedy(kind="retry", text=f"retry '{job.id}'", jobs=(job.id,)))
+    return Binding(
+        "over", text, Remedy(kind="retry", text=_how_to_retry(state, run, job), jobs=(job.id,))
+    )
+
+
+def _how_to_retry(state: State, run: Run, job: Job) -> str:
+    retry, progress = f"retry '{job.id}'", progress_of(run, job)
+    if progress is None or job.id in state.checkpoints.get(run.id, ()):
+        return retry
+    if any(entry.startswith(STOP_ENTRY) for entry in progress.history):
+        return "start a new run, since a retry only finishes its compensations"
+    back = RepairRun(run=run.id, jobs=(job.id,))
+    if progress.checks_replay and not isinstance(old_code(state, run, back), Rejected):
+        return f"`titan rerun {run.id} --old-code` if its new code does not replay, or else {retry}"
+    return retry
 
 
 def _running(state: State, planner: Planner, run: Run, job: Job) -> Binding:

@@ -69,10 +69,17 @@ current_step: ContextVar[str] = ContextVar("current step", default="")
 # A part of that step which a replay may skip, such as a graph's node. Equal steps are counted in each.
 current_part: ContextVar[str] = ContextVar("current part of a step", default="")
 # The role, content and name of each message that this step has added to the job's conversation.
-current_messages: ContextVar[list[tuple[str, object, str]] | None] = ContextVar(
+current_messages: ContextVar[list[tuple[str, object, str | ToolCall]] | None] = ContextVar(
     "current messages", default=None
 )
 _ROLES: Final = ("user", "assistant", "tool_call", "tool_result")
+
+
+class ToolCall(NamedTuple):
+    """The call to which a tool's result belongs."""
+
+    name: str
+    arguments: object
 
 
 class Shared:
@@ -138,17 +145,20 @@ class TaskFacts:
         shared_by(self.attempt).suspend_after_s = seconds
         MAY_SUSPEND.set(self.attempt)
 
-    def add_message(self, role: str, content: object, *, name: str = "") -> None:
+    def add_message(
+        self, role: str, content: object, *, name: str = "", arguments: object = None
+    ) -> None:
         """Adds a message to the job's conversation. Call it inside a step, with which it is recorded.
 
         `role` is "user", "assistant", "tool_call" or "tool_result", and `name` is that of the model or
-        tool. `content` is text or data, such as the arguments of a tool call. Raises `UserError` for
-        another role, and outside a step.
+        tool. `content` is text or data, such as the arguments of a tool call. A result is shown with
+        the `arguments` of its call. Raises `UserError` for another role, and outside a step.
         """
         if role not in _ROLES:
             raise UserError(f"a message's role must be one of {', '.join(_ROLES)}, not {role!r}")
         if (messages := current_messages.get()) is not None:
-            messages.append((role, content, str(name)))
+            label = str(name) if arguments is None else ToolCall(str(name), arguments)
+            messages.append((role, content, label))
         elif STAND_IN.task is None:
             raise UserError("add_message must be called inside a step, with which it is recorded")
 

@@ -30,6 +30,7 @@ from titan.limits import (
     STEP_MESSAGES_BYTES_MAX,
     STEP_PREVIEW_BYTES_MAX,
 )
+from titan.sdk.task.context import ToolCall
 
 Mask = Callable[[str], str]
 
@@ -66,7 +67,7 @@ def preview_of_value(value: Any, *, mask: Mask) -> str:
 
 
 def preview_of_messages(
-    added: Sequence[tuple[str, object, str]], *, mask: Mask
+    added: Sequence[tuple[str, object, str | ToolCall]], *, mask: Mask
 ) -> tuple[StepMessage, ...]:
     """Return the latest messages that fit into a step's record, after a count of any others."""
     kept: list[StepMessage] = []
@@ -77,11 +78,23 @@ def preview_of_messages(
         else:
             pieces = iter([content]) if isinstance(content, str) else _pieces(content, mask, 0)
         text = _text(pieces, mask, STEP_MESSAGE_BYTES_MAX)
-        message = StepMessage(role, text, _text(iter([name]), mask, NAME_CHARS_MAX))
+        message = StepMessage(role, text, _text(_label(name, mask), mask, NAME_CHARS_MAX))
         if (room := room - size_of_messages((message,))) < 0:
             return _omitted(len(added) - len(kept)), *reversed(kept)
         kept.append(message)
     return tuple(reversed(kept))
+
+
+def _label(name: str | ToolCall, mask: Mask) -> Iterator[str]:
+    if isinstance(name, str):
+        yield name
+        return
+    yield f"{name.name}("
+    if isinstance(given := name.arguments, dict):
+        yield from _entries(given.items(), "=", mask, 0)
+    else:
+        yield from [given] if isinstance(given, str) else _pieces(given, mask, 0)
+    yield ")"
 
 
 def _omitted(count: int) -> StepMessage:

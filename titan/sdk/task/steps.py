@@ -69,6 +69,7 @@ from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_r
 from titan.sdk.task.catching_up import catch_up, hold_while, recall_awaited
 from titan.sdk.task.context import (
     REPLAYER_ATTEMPT,
+    ToolCall,
     current_messages,
     current_step,
     part_here,
@@ -151,7 +152,7 @@ class Doing:
         self.value: Any = None
         self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
-        self.messages: list[tuple[str, object, str]] = []  # see `current_messages`
+        self.messages: list[tuple[str, object, str | ToolCall]] = []  # see `current_messages`
         self.is_in_main = is_main_thread()
         self.is_sequential = self.is_in_main and is_main_coroutine()
         self._began_s = time.monotonic()
