@@ -457,6 +457,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
         `clean_up` wakes suspended tasks once more, so that their compensations run.
         """
+        if clean_up:  # An older master would ignore it.
+            await self._need_version(Since.CLEANUPS, what="cleaning up")
         text = str(target)
         if is_run_id(text):
             await self._cluster.operations.cancel(text, reason=reason, clean_up=clean_up)
@@ -482,6 +484,8 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
 
         `clean_up` wakes suspended tasks once more, so that their compensations run.
         """
+        if clean_up:  # An older master would ignore it.
+            await self._need_version(Since.CLEANUPS, what="cleaning up")
         await self._cluster.operations.cancel(str(run), reason=reason, clean_up=clean_up)
 
     async def retry(self, job_id: str, run: object | None = None, *, reason: str = "") -> None:
