@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Container, Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final
 
+from titan.errors import InvalidSpec
 from titan.ids import JobId
 from titan.pipeline_file.entries import JobRead
 from titan.pipeline_file.tree import Node
+from titan.project.edition import project_edition
 from titan.spec import editions
 from titan.spec.cache import why_not_ignores
 from titan.spec.edition_rules import Rule
@@ -155,6 +158,20 @@ def _names_edition(attrs: Mapping[str, Any]) -> bool:
     if attrs.get("isolation") == "container":
         return bool(attrs.get("shell") or check or not _is_retried(attrs))
     return bool(check) and (editions.has_pipe(check) or editions.has_steps(check))
+
+
+def note_older_than_project(folder: Path, edition: int, problems: Problems) -> None:
+    """A file takes an edition only from a `pyproject.toml` beside it that is uploaded with it."""
+    try:
+        wanted = project_edition(folder)
+    except InvalidSpec:  # the file does not depend on that setting
+        return
+    if wanted > edition:
+        message = (
+            f"this file has edition {edition}, although its project has edition {wanted}; "
+            f"add `edition: {wanted}` to the file"
+        )
+        problems.note(message, place=Place(1, 1))
 
 
 def note_edition(reads: Sequence[JobRead], problems: Problems) -> None:

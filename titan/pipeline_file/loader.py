@@ -19,7 +19,13 @@ import msgspec
 from titan.errors import InvalidSpec, LimitExceeded
 from titan.limits import INPUTS_MAX, YAML_BYTES_MAX
 from titan.pipeline_file import node_values
-from titan.pipeline_file.edition import apply_edition, check_gate_fields, edition_of, note_edition
+from titan.pipeline_file.edition import (
+    apply_edition,
+    check_gate_fields,
+    edition_of,
+    note_edition,
+    note_older_than_project,
+)
 from titan.pipeline_file.entries import FieldsReader, JobRead
 from titan.pipeline_file.functions import Described, FunctionsReader, describe, function_in
 from titan.pipeline_file.job_files import FilesReader, Locate, first_on_disk
@@ -239,7 +245,7 @@ class _Reader:
         self._path = path
         self._folder = Path(os.path.abspath(path)).parent  # noqa: PTH100 - keeps symlinks
         self._fields = FieldsReader(problems)
-        # Only a master has `locate`.
+        self._is_local = locate is None  # Only a master has `locate`.
         self._functions = FunctionsReader(problems, None if locate else self._folder, only=only)
         self._jobs = JobsReader(problems, self._fields, self._functions)
         self._files = FilesReader(problems, self._folder, locate)
@@ -311,8 +317,8 @@ class _Reader:
         )
         self._problems.raise_if_any()
         note_jobs(reads, self._problems)
-        if notes_edition and "edition" not in root and not self._files.edition:
-            note_edition(reads, self._problems)
+        if "edition" not in root:
+            self._note_missing_edition(reads, edition, in_detail=notes_edition)
         folder = None if is_project is False else self._folder
         source = SourceFile(
             text=self._text.text,
@@ -328,6 +334,12 @@ class _Reader:
         return LoadedPipeline(
             spec, self._path, folder, beside, self._problems.notes, source, edition, modules
         )
+
+    def _note_missing_edition(self, reads: list[JobRead], edition: int, *, in_detail: bool) -> None:
+        if self._is_local:
+            note_older_than_project(self._folder, edition, self._problems)
+        if in_detail and not self._files.edition:
+            note_edition(reads, self._problems)
 
     def _complete(self, reads: list[JobRead]) -> None:
         self._functions.check(reads)

@@ -50,7 +50,7 @@ def in_edition(edition: int) -> Iterator[None]:
 
 def edition_for(folder: Path) -> int:
     """Return the edition that a script in this folder would have if this process started it."""
-    return _given_edition() or _edition_above(folder)
+    return _given_edition() or project_edition(folder)
 
 
 def declared_edition(pyproject: Path | None) -> int | None:
@@ -93,24 +93,27 @@ def _edition_of_main() -> int:
     file = str(getattr(main, "__file__", ""))
     is_script = file.endswith(".py") and getattr(main, "__spec__", None) is None
     try:
-        return _edition_above(Path(file).resolve().parent if is_script else Path.cwd())
+        return project_edition(Path(file).resolve().parent if is_script else Path.cwd())
     except OSError:  # the working directory has been deleted
         return _FIRST
 
 
-def _edition_above(start: Path) -> int:
-    """The nearest `pyproject.toml` decides, or else that of the uv workspace around it."""
+def project_edition(start: Path) -> int:
+    """Return the edition of the project that a folder belongs to. Raises `InvalidSpec`."""
+    return next(filter(None, map(declared_edition, pyprojects_above(start))), _FIRST)
+
+
+def pyprojects_above(start: Path) -> Iterator[Path]:
+    """Yield the nearest `pyproject.toml`, and then that of the uv workspace around it."""
     is_nearest = True
     for folder in (start, *start.parents):
         pyproject = folder / "pyproject.toml"
         if data := _content(pyproject):
-            is_relevant = is_nearest or b"[tool.uv.workspace]" in data
-            if is_relevant and (edition := declared_edition(pyproject)):
-                return edition
+            if is_nearest or b"[tool.uv.workspace]" in data:
+                yield pyproject
             is_nearest = False
         if os.path.lexists(folder / ".git"):
             break
-    return _FIRST
 
 
 def _content(file: Path) -> bytes:
