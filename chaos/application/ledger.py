@@ -21,6 +21,7 @@ class Entry:
     attempt: int = 0  # grows with every attempt in the cluster
     inputs: list[int] = field(default_factory=list)
     process: str = ""
+    pid: int = 0
     secrets: dict[str, str] = field(default_factory=dict)  # those that the process could see
     release: int = 0  # of the shop's code
     receipt: int = 0  # the ledger's answer, or 0 if it has refused

@@ -42,6 +42,7 @@ from titan.wire.messages import (
     Registered,
     Retract,
     RunAttempt,
+    SecretsChanged,
     SlotsLent,
 )
 from titan.wire.messages.discovery import ServiceRoutes
@@ -160,6 +161,7 @@ class LeaderHandler:
             building=building,
             outages={one: outage for one in starting if one not in building},
             counts=self._counts(),
+            secrets=self._parts.functions.held_secrets(),
         )
 
     def _service_usage(self) -> dict[AttemptId, tuple[int, int]]:
@@ -223,6 +225,9 @@ class LeaderHandler:
             return
         if isinstance(message, DropCopies):
             self._parts.transient.drop_copies(message)
+            return
+        if isinstance(message, SecretsChanged):
+            self._parts.functions.retire_holders(message.secrets)
             return
         if not isinstance(message, _LEADER_SAYS):
             raise ProtocolError(f"unexpected note {type(message).__name__}")

@@ -15,7 +15,7 @@ from titan.limits import MIB
 from titan.spec.gpu_shares import with_parts
 from titan.wire import cgroup_limits
 from titan.wire.messages import CardUse, Heartbeat, OwnTrouble
-from titan.wire.messages.worker import WorkerCounts
+from titan.wire.messages.worker import HeldSecret, WorkerCounts
 
 
 def detect_resources(declared: Mapping[str, int], *, cards: Cards | None = None) -> dict[str, int]:
@@ -69,6 +69,7 @@ def heartbeat(
     outages: dict[AttemptId, str] | None = None,
     counts: WorkerCounts | None = None,
     attempts: tuple[AttemptId, ...] = (),
+    secrets: tuple[HeldSecret, ...] = (),
 ) -> Heartbeat:
     """A heartbeat with the machine's load of this moment."""
     return Heartbeat(
@@ -85,5 +86,6 @@ def heartbeat(
         usage=usage or {},
         outages=outages or {},
         counts=counts,
+        secrets=secrets,
         attempts=attempts,
     )

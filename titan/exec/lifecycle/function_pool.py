@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import os
 import socket
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -54,7 +54,7 @@ from titan.spec.call_marks import (
 )
 from titan.spec.file_names import readable
 from titan.wire.in_threads import undisturbed
-from titan.wire.messages import RunAttempt
+from titan.wire.messages import HeldSecret, RunAttempt
 
 # Titan's part is imported before the bundle is in the way: a module `socket` of the user's is not ours.
 _PROGRAM: Final = (
@@ -359,6 +359,21 @@ class FunctionPool(Resource[Execution]):
         if any(process.is_closed or process.execution is None for process in own):
             self._sweep_later()
 
+    def held_secrets(self) -> tuple[HeldSecret, ...]:
+        """Return the secrets of the processes that may make further calls."""
+        kept = (one for one in self.processes.values() if not (one.is_closed or one.outdated_by))
+        return tuple({held: None for one in kept for held in one.order.held_secrets})
+
+    def retire_holders(self, secrets: Iterable[HeldSecret]) -> None:
+        """Let the processes with these secrets exit, busy ones after their calls."""
+        changed = set(secrets)
+        for process in list(self.processes.values()):
+            names = [one.name for one in process.order.held_secrets if one in changed]
+            if names and not process.is_closed:
+                process.outdated_by = f"the secret {names[0]} was changed or deleted"
+                if process.execution is None:
+                    self._idle.retire(process, process.outdated_by)
+
     def warm_counts(self) -> tuple[int, int]:
         """Return how many processes of calls with `setup` or `keep_warm` there are, and how many are
         idle."""
@@ -398,6 +413,8 @@ def _kind_of(order: RunAttempt) -> int:
 def _why_retired(process: FunctionProcess, execution: Execution) -> str:
     """Return why the process must not make another call after this one; "" if it may."""
     end = process.end
+    if process.outdated_by and not process.has_exited:
+        return process.outdated_by
     if process.has_call_files and not process.has_exited:
         return process.last_because or "the artifacts of a call could not be removed"
     if end is None:

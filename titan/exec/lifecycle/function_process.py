@@ -102,6 +102,7 @@ class FunctionProcess(Holder):
         self.call_env: dict[str, str] = {}  # variables that have changed since its start
         self.has_call_files = False  # the artifacts of a call are in its folder
         self.last_because = ""  # why the worker gives it no further call
+        self.outdated_by = ""  # the change of a secret, which came while it was busy
         self.removal: asyncio.Task[None] | None = None  # of its container
         self.collecting: asyncio.Task[None] | None = None  # its call's log or result takes a moment
         self.after_collecting: Callable[[], None] | None = None

@@ -75,6 +75,8 @@ class OverlapExecutor(Resource[Execution]):
             process = process_of(shared)
             if process.is_closed:
                 shared.drains_because = "it has hung up"
+            elif process.outdated_by:
+                shared.drains_because = process.outdated_by
             elif process.cluster != self.variables.cluster:
                 shared.drains_because = "the cluster's masters or certificates changed"
             elif process.run != execution.order.run and process.libraries.changed():

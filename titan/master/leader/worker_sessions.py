@@ -53,7 +53,7 @@ from titan.limits import (
     ROUND_TRIP_SAMPLES,
 )
 from titan.master.access.blobs import UNRESTRICTED_UPLOADER
-from titan.master.dispatch import ranks, volumes
+from titan.master.dispatch import held_secrets, ranks, volumes
 from titan.master.dispatch.last_inputs import with_last_inputs
 from titan.master.dispatch.orders import finding_of, kill_message, result_notes, run_message
 from titan.master.keys.secrets import Secrets
@@ -93,6 +93,7 @@ from titan.wire.messages import (
     Registered,
     Restarting,
     RunAttempt,
+    SecretsChanged,
     ServiceHealth,
     SlotsLent,
 )
@@ -470,6 +471,8 @@ class WorkerSessions:
                 if session.reads < Since.SECRETS:
                     raise Unavailable(f"worker {session.worker} is too old to receive secrets")
                 assert self._secrets is not None
+                # First, so that a change during the wait makes the process outdated.
+                extra["secret_revisions"] = held_secrets.revisions_for(self._state, run, job)
                 extra["secrets"] = await self._secrets.of_job(run, job)
             if split:
                 assert self.archives is not None
@@ -603,6 +606,10 @@ class WorkerSessions:
                 session.folders = tuple(
                     one for one in session.folders if one not in tasks.discarded
                 )
+        if worker is not None and (
+            changed := held_secrets.changed(self._state, message.secrets, policy=worker.policy)
+        ):
+            session.tell(SecretsChanged(secrets=changed))
         if worker is not None and (message.building or session.is_building):
             session.is_building = self._record_builds(worker, message.building)
         if worker is not None and (worker.unconfirmed or worker.stopping):

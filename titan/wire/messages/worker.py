@@ -6,7 +6,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId, WorkerId
 from titan.spec import namespaces
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef, JobSpec
@@ -86,6 +86,14 @@ class WorkerCounts(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     proxy: ProxyCounts | None = None
 
 
+class HeldSecret(msgspec.Struct, frozen=True, array_like=True):
+    """A secret as it was when a function process got it."""
+
+    namespace: str
+    name: str
+    revision: int  # 0 if an older leader gave it
+
+
 class Heartbeat(Message, frozen=True, kw_only=True, tag="worker.heartbeat"):
     """Note. The worker lives. Never enters the log."""
 
@@ -104,6 +112,7 @@ class Heartbeat(Message, frozen=True, kw_only=True, tag="worker.heartbeat"):
     outages: dict[AttemptId, str] = {}  # attempts that wait for inputs in object storage, and why
     # Those that are queued or still have processes, also stopped ones. None from a worker of 0.3.0.
     attempts: tuple[AttemptId, ...] | None = None
+    secrets: tuple[HeldSecret, ...] = ()  # of its function processes: see `SecretsChanged`
 
 
 class AttemptEnded(Message, frozen=True, kw_only=True, tag="attempt.ended"):
@@ -217,12 +226,20 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     authority: bytes = msgspec.field(default=b"", name="by")
     AUTHORS_BYTES: ClassVar[int] = 8  # So much of its beginning does not depend on the pipeline.
     process: str = ""  # calls with the same name share one process and its slots
+    secret_revisions: dict[str, int] = {}  # of `secrets`
 
     @property
     def tenant(self) -> str:
         """Under which name a worker keeps what belongs to its namespace; "" for the default one."""
         name = self.env.get(namespaces.VARIABLE, "")
         return f"{name}.{self.generation}" if self.generation else name
+
+    @property
+    def held_secrets(self) -> list[HeldSecret]:
+        """What a process holds that was started for this order."""
+        namespace = self.env.get(namespaces.VARIABLE, DEFAULT_NAMESPACE)
+        revisions = self.secret_revisions
+        return [HeldSecret(namespace, name, revisions.get(name, 0)) for name in self.secrets]
 
     @property
     def has_fast_digests(self) -> bool:
@@ -259,6 +276,12 @@ class SlotsLent(Message, frozen=True, kw_only=True, tag="attempt.lent"):
     attempt: AttemptId
     epoch: int
     is_lent: bool
+
+
+class SecretsChanged(Message, frozen=True, kw_only=True, tag="worker.secrets_changed"):
+    """Note, in answer to a `Heartbeat` that names them. These were set again or deleted."""
+
+    secrets: tuple[HeldSecret, ...]
 
 
 class Confirmed(Message, frozen=True, kw_only=True, tag="attempt.confirmed"):

@@ -30,6 +30,7 @@ def report(key, inputs, *, work_s=0.0, number=0):
         "attempt": int(os.environ["TITAN_ATTEMPT"]),
         "inputs": inputs,
         "process": PROCESS,
+        "pid": os.getpid(),
         "secrets": {it: os.environ[it] for it in ("MAIL_KEY", "PAYMENT_KEY") if it in os.environ},
         "release": RELEASE,
     }
