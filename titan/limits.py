@@ -1089,5 +1089,8 @@ SECRET_NAME_CHARS_MAX: Final = 128
 SECRET_PATTERNS_MAX: Final = 64  # of names of pipelines that may use one; each is looked at
 SECRETS_PER_JOB_MAX: Final = 64  # all are looked for in everything that the job prints
 WORKER_SHUTDOWN_TIMEOUT_S: Final = 60.0  # short jobs finish, and a reboot does not wait for long
+LOCAL_STOP_TIMEOUT_S: Final = (
+    120.0  # for `titan down`; `titan up` kills its members well before that
+)
 FUNCTION_IMPORT_S: Final = 300  # to read a task's signature; large libraries import slowly
 DESCRIPTION_CHARS_MAX: Final = 1000  # of a pipeline or job; every run keeps a copy

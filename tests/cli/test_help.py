@@ -93,6 +93,13 @@ def test_examples_use_existing_commands_and_options():
         ("help rbac", "users"),
         ("users add", "users set"),
         ("tokens rm", "tokens delete"),
+        ("dashboard", "ui"),
+        ("dev", "up"),
+        ("serve", "services deploy"),
+        ("ps", "status"),
+        ("services logs", "logs"),
+        ("services status", "services get"),
+        ("secrets import", "secrets set"),
     ],
 )
 def test_a_common_term_suggests_its_command(typed, suggested, capsys):
@@ -138,3 +145,10 @@ def test_help_uses_the_standard_terms(command, terms):
     _usage, _, body = resolve(command.split())[0].get_help().partition("\n\n")
     text = " ".join(body.lower().split())
     assert [term for term in terms.lower().split(", ") if term not in text] == []
+
+
+def test_the_short_help_fits_one_screen(capsys):
+    assert main.run(["--help"]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert len(lines) <= 40
+    assert {"up", "down", "ui"} <= {line.split()[0] for line in lines if line}

@@ -18,7 +18,9 @@ import pytest
 
 from tests.cluster.cluster import titan, wait_until
 from tests.cluster.pipelines import write_pipeline
-from titan.cli.local import quiet_ports
+from titan.cli.local import is_free, quiet_ports
+from titan.common.polling import Poll
+from titan.errors import Fatal
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
@@ -155,3 +157,52 @@ async def test_run_with_named_masters_that_do_not_answer_is_an_error(tmp_path: P
     code, _, err = await titan("run", str(path), "--masters", f"127.0.0.1:{port}", timeout_s=60)
     assert code == 69
     assert err.startswith("error: ")
+
+
+async def test_a_cluster_in_the_background_keeps_its_data_when_it_goes_down(tmp_path: Path) -> None:
+    ((port, http_port),) = quiet_ports(1)
+    data, masters = ("--data", str(tmp_path / "data")), ("--masters", f"127.0.0.1:{port}")
+    ports = ("--port", str(port), "--http-port", str(http_port))
+    start = ("up", "-d", *data, *ports, "--num-masters", "1", "--num-workers", "0")
+    try:
+        code, said, err = await titan(*start, "--json")
+        assert code == 0, err
+        assert (await titan("store", "set", "k", "v", *masters))[0] == 0
+        assert (await titan("ui", *masters))[:2] == (0, f"http://127.0.0.1:{http_port}/\n")
+        assert (await titan(*start, "--json"))[:2] == (0, said)
+        assert (await titan(*start, "--slots", "77"))[0] == 2
+        assert (await titan("up", *data))[0] == 2
+        assert (await titan("down", "--data", str(tmp_path)))[0] == 2
+        assert not is_free(port)
+
+        for was_running in (True, False):
+            code, out, _ = await titan("down", *data, "--json")
+            assert (code, json.loads(out)["was_running"]) == (0, was_running)
+            assert is_free(port)
+        assert (await titan(*start))[0] == 0
+        assert (await titan("store", "get", "k", *masters))[1] == "v\n"
+    finally:
+        await titan("down", *data)
+
+
+async def test_down_stops_a_cluster_in_the_foreground_and_its_jobs(tmp_path: Path) -> None:
+    ((port, http_port),) = quiet_ports(1)
+    options = ("--port", str(port), "--http-port", str(http_port))
+    async with up(tmp_path / "data", *options, "--masters", "1", "--workers", "1") as (process, _):
+        jobs = [{"id": "a", "command": f"touch {tmp_path}/began; sleep 300"}]
+        path = write_pipeline(tmp_path / "p.yaml", jobs)
+        assert (await titan("deploy", str(path), "--masters", f"127.0.0.1:{port}"))[0] == 0
+        assert await Poll(0.05, timeout_s=60).until((tmp_path / "began").exists)
+        members = family(process.pid)
+        assert (await titan("down", "--data", str(tmp_path / "data")))[0] == 0
+        assert await asyncio.wait_for(process.wait(), 30) == 0
+    await all_gone(members)
+
+
+async def test_a_start_in_the_background_fails_if_a_member_does(tmp_path: Path) -> None:
+    ((port, http_port),) = quiet_ports(1)
+    (tmp_path / "master-1").write_text("not a folder")
+    options = ("--port", str(port), "--http-port", str(http_port), "--data", str(tmp_path))
+    code, _, err = await titan("up", "-d", *options, "--masters", "1", "--workers", "0")
+    assert code == Fatal.exit_code
+    assert "master-1 ended" in err

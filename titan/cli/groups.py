@@ -29,6 +29,7 @@ _ELSEWHERE: Final = {
     "create": ("set", "save", "publish", "deploy"),
     "new": ("set", "save"),
     "add": ("set", "save", "publish", "create"),
+    "import": ("set",),
     "put": ("set", "publish"),
     "update": ("set",),
     "cat": ("get", "logs"),
@@ -38,6 +39,7 @@ _ELSEWHERE: Final = {
     "describe": ("get", "status"),
     "inspect": ("get", "status"),
     "info": ("get", "status"),
+    "status": ("get", "list"),
     "get": ("status", "list"),
     "show": ("status", "list"),
     "view": ("get", "status"),
@@ -131,7 +133,10 @@ TOPICS: Final = {
     "run --help": ("gpu", "gpus", "timeout", "retries", "cache", "caching", "env", "environment"),
     "jobs set --help": ("priority", "preempt", "preemption"),
     "worker --help": ("docker", "podman", "container", "containers", "sandbox"),
-    "master --help": ("metrics", "prometheus", "dashboard", "ui"),
+    "master --help": ("metrics", "prometheus"),
+    "ui": ("dashboard", "web", "open"),
+    "up": ("dev",),
+    "services deploy": ("serve",),
     "help --all": ("config", "configure", "configuration", "settings"),
 }
 _SAID_KEY: Final = "titan.slips"  # in `click.Context.meta`: a line may be parsed twice

@@ -50,6 +50,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
     ),
     "Monitor and control": (
         Entry("status", "monitor.jobs", "Show the status of a run, a job or the cluster."),
+        Entry("ui", "tools.ui", "Open the dashboard in a browser."),
         Entry("top", "monitor.top", "Monitor runs, queues and workers live."),
         Entry("runs", "monitor.runs", "List and search runs."),
         Entry("jobs", "control.change", "List, add and change the jobs of a run."),
@@ -91,6 +92,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
     ),
     "Administer": (
         Entry("up", "servers.up", "Start a local cluster."),
+        Entry("down", "servers.background", "Stop a local cluster and keep its data."),
         Entry("master", "servers.node", "Start a master.", "node"),
         Entry("worker", "servers.worker", "Start a worker."),
         Entry("install", "servers.install", "Install a master or worker as a systemd service."),
@@ -122,9 +124,9 @@ _HIDDEN: Final = {"note": Entry("note", "control.notes", "")}
 # What `titan --help` shows; `titan help --all` has the rest.
 EVERYDAY: Final = frozenset((
     "init", "validate", "run", "deploy", "wait",
-    "status", "runs", "logs", "why", "cancel", "rerun", "repair", "approve",
+    "status", "ui", "runs", "logs", "why", "cancel", "rerun", "repair", "approve",
     "pipelines", "schedules", "triggers", "services", "secrets", "artifacts",
-    "up", "login", "cluster", "workers", "namespaces", "users", "doctor",
+    "up", "down", "login", "cluster", "workers", "doctor",
 ))  # fmt: skip
 
 
@@ -165,7 +167,7 @@ class LazyGroup(Group):
 )
 @click.version_option(__version__, prog_name="titan")
 def cli() -> None:
-    """Titan is a highly available workflow orchestrator and job scheduler. Start with `titan up`, then
+    """Titan is a highly available workflow orchestrator and job scheduler. Start with `titan up -d`, then
     `titan run -- echo hello`."""
 
 

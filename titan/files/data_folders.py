@@ -56,7 +56,10 @@ _KINDS: Final = (
             "masters.json*",
         ),
     ),
-    _Kind(("ports.json", "master-1"), ("ports.json", "master-[0-9]*", "worker-[0-9]*")),  # titan up
+    _Kind(
+        ("ports.json", "master-1"),
+        ("ports.json", "up.lock", "up.stop", "up.log", "master-[0-9]*", "worker-[0-9]*"),
+    ),  # titan up
 )
 _KEYS: Final = _Kind(  # credentials, those of people too
     ("roots.pem", "certificate-and-key.pem"), ("roots.*", "certificate-and-key.*", "masters")

@@ -216,8 +216,7 @@ async def _leave(master: Master) -> None:
 
 def _dashboard(master: Master) -> str:
     """Its address, for people."""
-    is_open = master.security is None or master.config.is_lenient
-    own = f"{'http' if is_open else 'https'}://{master.status.http_address}/"
+    own = master.status.own_url()
     public = PublicUrl.parse(master.config.public_url)
     return f"{own}, behind a proxy {public}" if public.origin else own
 

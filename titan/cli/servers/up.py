@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import itertools
 import json
 import os
@@ -26,7 +27,7 @@ from titan.cli.local import (
 )
 from titan.cli.options import json_option, log_format_option
 from titan.cli.paths import EXISTING_FILE
-from titan.cli.servers import process
+from titan.cli.servers import background, process
 from titan.cli.units import Duration
 from titan.common.backoff import Backoff
 from titan.common.polling import Poll
@@ -44,13 +45,15 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
 
 
 @click.command()
+@click.option("-d", "--detach", is_flag=True,
+              help="Run in the background, and exit once the cluster is ready.")  # fmt: skip
 @click.option("--num-masters", "masters", type=click.IntRange(1, 9), default=None,
               help="Number of masters; must be odd.  [default: as in --data, or 3]")  # fmt: skip
 @click.option("--num-workers", "workers", type=click.IntRange(0, 64), default=2, show_default=True,
               help="Number of workers.")  # fmt: skip
 @click.option("--slots", type=click.IntRange(1, 4096), default=max(2, (os.cpu_count() or 2) // 2),
               show_default=True, help="Number of concurrent jobs per worker.")  # fmt: skip
-@click.option("--data", default=".titan", show_default=True, metavar="DIR",
+@click.option("--data", default=background.DEFAULT_DATA, show_default=True, metavar="DIR",
               help="Data directory. Reuse it to restart the same cluster.",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--port", type=_PORT, default=None, metavar="N",
@@ -71,12 +74,12 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
 def up(
     *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
     http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str,
-    build_timeout_s: float | None,
-) -> None:  # fmt: skip
+    build_timeout_s: float | None, detach: bool,
+) -> int:  # fmt: skip
     """Start a local cluster.
 
-    Runs masters and workers as separate processes and restarts any that crash. Ctrl-C or SIGTERM
-    stops them all.
+    Runs masters and workers as separate processes and restarts any that crash. Ctrl-C, SIGTERM or
+    `titan down` stops them all.
 
     Masters use ports 9090, 9092 and 9094 (HTTP: 9080, 9082 and 9084), or the next free ports. An
     existing cluster keeps its ports.
@@ -84,6 +87,7 @@ def up(
     \b
     Examples:
       titan up
+      titan up -d
       titan up --num-masters 1 --num-workers 4 --data ./cluster
     """
     if masters and masters % 2 == 0:
@@ -93,7 +97,8 @@ def up(
         )
     env = {} if env_file is None else read_env_file(env_file, around=os.environ, warn=_warn)
     home = data.resolve()
-    ports = remembered_ports(home, masters, port=port, http_port=http_port)
+    is_running = os.access(home, os.R_OK) and background.is_running(home)
+    ports = remembered_ports(home, masters, port=port, http_port=http_port, is_running=is_running)
     masters = len(ports)
     cluster = LocalCluster(
         home,
@@ -109,8 +114,20 @@ def up(
     if build_timeout_s is not None:
         option = ("--build-timeout", f"{build_timeout_s:f}")
         cluster.workers = [one.with_options(*option) for one in cluster.workers]
+    settings = (workers, slots, env, shared, log_format, build_timeout_s)
+    options = hashlib.sha256(repr(settings).encode()).hexdigest()
+    if is_running:
+        if not detach or not background.is_ready_with(home, options):
+            raise background.already_running(home)
+        output.say("the cluster is already running", err=True)
+        announce(cluster, as_json=output.wants_json())
+        return 0
+    supervisor = background.Supervisor(home)
+    if detach and (code := supervisor.detach()) is not None:
+        return code
 
     async def service(stop: asyncio.Event) -> None:
+        request = asyncio.create_task(supervisor.await_request(stop.set), name="titan down")
         try:
             members = (output.counted(masters, "master"), output.counted(workers, "worker"))
             output.say(f"starting {' and '.join(members)} …", err=True)
@@ -118,16 +135,25 @@ def up(
             await wait_ready(cluster, stop=stop)
             if not stop.is_set():
                 announce(cluster, as_json=output.wants_json())
+                supervisor.note_ready(options)
             await watch(cluster, stop=stop)
         finally:
+            request.cancel()
             output.say("stopping …", err=True)
             cluster.stop()
+            await asyncio.wait([request])
 
     process.serve(service, use_uvloop=False)
+    return 0
 
 
 def remembered_ports(
-    home: Path, masters: int | None = None, *, port: int | None = None, http_port: int | None = None
+    home: Path,
+    masters: int | None = None,
+    *,
+    port: int | None = None,
+    http_port: int | None = None,
+    is_running: bool = False,
 ) -> list[tuple[int, int]]:
     """The ports this data was made with, since they are the masters' names; else those that are asked
     for, or free ones, noted down."""
@@ -144,7 +170,7 @@ def remembered_ports(
                 hint="omit these options, or use another --data",
             )
         taken = [one for pair in known for one in pair if not is_free(one)]
-        if taken:
+        if taken and not is_running:
             raise UserError(
                 f"port {taken[0]}, which the cluster in {home} needs, is in use",
                 hint="stop the process that uses it (another titan up?), or use another --data",
@@ -235,10 +261,10 @@ def announce(cluster: LocalCluster, *, as_json: bool) -> None:
             }
         )
         return
-    for member in cluster.masters:
-        output.say(f"{member.name}  {member.address}  http://{member.http}  pid {member.pid}")
-    for member in cluster.workers:
-        output.say(f"{member.name}  pid {member.pid}")
+    for member in cluster.members:
+        places = (member.address, f"http://{member.http}") if member.address else ()
+        pid = (f"pid {member.pid}",) if member.pid else ()  # unknown if another process started it
+        output.say("  ".join((member.name, *places, *pid)))
     output.say(f"data and logs: {cluster.data}")
     output.say(f"ready: export TITAN_MASTERS={','.join(cluster.addresses)}")
 

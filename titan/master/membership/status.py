@@ -16,6 +16,7 @@ from titan.master.membership.local import LocalMember
 from titan.master.membership.members import Members
 from titan.master.peers import original
 from titan.master.process.config import MasterConfig
+from titan.master.process.public_url import PublicUrl
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
@@ -84,12 +85,18 @@ class MasterStatus:
         """The version that this master lets the cluster go to."""
         return self.replica.state.version if self.config.holds_version else commands.VERSION
 
+    def own_url(self) -> str:
+        """Return the URL of this master's dashboard without a proxy, or "" if it serves none."""
+        is_open = self.credentials is None or self.config.is_lenient
+        return self.http_address and f"{'http' if is_open else 'https'}://{self.http_address}/"
+
     def _own_info(self) -> MasterInfo:
         status, round_trips_s = self.member.raft.status, self.member.transport.round_trips_s()
         return MasterInfo(
             id=self.member.identity.member_id,
             address=self.config.listen,
             http=self.http_address,
+            dashboard=str(PublicUrl.parse(self.config.public_url)) or self.own_url(),
             role=str(status.role),
             troubles=self.troubles(),
             unready={address: reason.words for address, reason in status.unready.items()},

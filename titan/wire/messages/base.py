@@ -93,6 +93,7 @@ class MasterInfo(Message, frozen=True, kw_only=True, tag="master"):
     service_errors: tuple[str, ...] = ()  # of leader services that fail unexpectedly
     round_trips_ms: dict[str, int] = {}  # to other masters by address, as measured
     rtt_budget_ms: int = 0  # in effect; older masters do not say
+    dashboard: str = ""  # the URL that people open; older masters do not say
 
 
 class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
