@@ -12,6 +12,7 @@
     │   ├── NotLeader        ask the leader instead
     │   ├── ConnectionLost   the peer disconnected before responding
     │   ├── TimedOut         the deadline passed
+    │   ├── FileLost         no master has a good copy of a file
     │   ├── StillVerifying   the masters are reading their files before a removal
     │   └── DiskFull         the master is read-only until space is freed
     ├── UnknownOutcome       it may or may not have happened; retry with the same ids; exit 75
@@ -149,6 +150,13 @@ class StillVerifying(Unavailable):
     detail: ClassVar[str] = "verifying"  # It inherits its code, so that older clients retry too.
 
 
+class FileLost(Unavailable):
+    """No master has a good copy of a file, so a retry cannot succeed."""
+
+    retryable = False
+    detail: ClassVar[str] = "lost"  # It inherits its code, which older clients know for this case.
+
+
 class DiskFull(Unavailable):
     """This master's disk is too full to accept writes; reads still work."""
 
@@ -222,6 +230,8 @@ def from_wire(code: str, message: str, *, hint: str = "", detail: str = "") -> T
         return NotLeader(message, hint=hint, leader=detail or None)
     if kind is Unavailable and detail == StillVerifying.detail:
         return StillVerifying(message, hint=hint)
+    if kind is Unavailable and detail == FileLost.detail:
+        return FileLost(message, hint=hint)
     if kind is Conflict:
         return Conflict(message, hint=hint, reason=detail)
     if kind is AccessDenied:
@@ -235,7 +245,7 @@ def wire_detail(error: TitanError) -> str:
         return error.leader or ""
     if isinstance(error, Conflict | AccessDenied):
         return error.reason
-    if isinstance(error, StillVerifying):
+    if isinstance(error, StillVerifying | FileLost):
         return error.detail
     return ""
 

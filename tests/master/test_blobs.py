@@ -218,7 +218,9 @@ async def test_a_master_without_space_does_not_blame_the_holders(
     keeper = BlobKeeper(
         store, Replica(), peers, address="m:1", publish=nobody, storage=roomy(), objects=nobody
     )
-    monkeypatch.setattr(keeper, "_published", lambda _: SimpleNamespace(holders=(), size=len(DATA)))
+    monkeypatch.setattr(
+        keeper, "_published", lambda _: SimpleNamespace(stored=None, holders=(), size=len(DATA))
+    )
     monkeypatch.setattr(keeper, "_fetch_from", fetch_from)
     monkeypatch.setattr(blob_store, "DISK_RESERVE_BYTES", 2**62)
     with pytest.raises(Unavailable, match="this master has no disk space"):

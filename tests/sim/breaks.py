@@ -201,6 +201,7 @@ def unsynced_packs() -> None:
 def files_once() -> None:
     """Masters that fetch a file when they hear of it, and never again."""
     BlobKeeper._want_everything = lambda self: None  # type: ignore[method-assign]
+    BlobKeeper._replace = lambda self, digest: None  # type: ignore[method-assign]
 
 
 def unfenced_writes() -> None:

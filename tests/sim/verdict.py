@@ -64,6 +64,8 @@ def unsettled(world: World) -> str:
             if blob.holders and not master.master.blobs.store.has(digest)
         ]:
             return f"{master.name} has not got the blobs {lacking}"
+        if unhealed := world.faults.blobs.unhealed(master):
+            return f"{master.name} has not healed the blobs {unhealed}"
     if state.attempts:
         live_ones = [_about(state, number) for number in state.attempts]
         return f"attempts are live: {live_ones}; {_workers(world, state)}"

@@ -253,6 +253,13 @@ class World:
     def _is_excused(self, life: Life) -> bool:
         return any(master.name == life.host and master.fails_disk for master in self.masters)
 
+    def _is_spoiled(self, life: Life | None, record: logging.LogRecord) -> bool:
+        """A master may blame its disk only for what a fault did to it, and never call a file lost."""
+        spoiled = self.faults.blobs.spoiled
+        if record.funcName == "note_fault":
+            return life is not None and (life.host, record.args[0]) in spoiled
+        return record.name.endswith(".packs") and record.args[0].is_symlink()
+
     def on_log(self, record: logging.LogRecord) -> None:
         """The product logged an error: nothing that is injected here deserves one, but disks."""
         life = self.loop.current
@@ -262,6 +269,8 @@ class World:
             return  # `SimWarden` refuses a process now and then
         if record.name == "titan.exec.volumes.store" and "is missing from" in record.getMessage():
             return  # its folder was emptied, or the worker is a copy
+        if record.name.startswith("titan.master.blobs.") and self._is_spoiled(life, record):
+            return
         error = record.exc_info[1] if record.exc_info else None
         if record.levelno >= logging.CRITICAL and "this master is stopping" in record.getMessage():
             return

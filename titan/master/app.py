@@ -130,6 +130,7 @@ async def _open(master: Master, stack: AsyncExitStack) -> dict[str, Coroutine[An
         "leadership": master.leadership.run(),
         "confirmation": master.forwarding.run(),
         "blobs": master.blobs.run(),
+        "scrub": master.blobs.scrub.run(),
         "history": master.history.run(),
         "storage": master.storage.run(),
         "lag": member.lag.run(),

@@ -55,6 +55,7 @@ from titan.master.leader.bundle_archives import BundleArchives
 from titan.master.leader.clock import LeaderClock
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.leader.leadership import Leadership
+from titan.master.leader.lost_blobs import LostBlobWatch
 from titan.master.leader.problems import ClusterProblems, ProblemWatch
 from titan.master.leader.route_publisher import RoutePublisher
 from titan.master.leader.services import LeaderService
@@ -179,10 +180,10 @@ class Master:
         )
         raft.on_status(lambda status: leadership.masters_changed(status.voters))
 
-        self.ledger = BlobLedger(replica, leadership)
         store = BlobStore(
             config.data_dir / "blobs", may_pack=lambda: replica.state.version >= Since.BLOB_PACKS
         )
+        self.ledger = BlobLedger(replica, leadership, lost=store.health.lost)
         self.storage = storage = StorageMonitor(
             replica, memory_bytes=runtime.memory_bytes, free_disk_bytes=store.free_bytes
         )
@@ -201,6 +202,7 @@ class Master:
                 now_ms=clock.now_ms,
             ),
             is_current=member.is_current,
+            catch_up=forwarding.catch_up,
         )
         self.files = files = BlobAccess(replica, catch_up=forwarding.catch_up)
         self.history = SegmentStore(
@@ -251,6 +253,7 @@ class Master:
             credentials=security.credentials if security else None,
             now_ms=runtime.now_ms,
             is_real=is_real,
+            files=store.health,
         )
         if security is not None:
             self._connect(security)
@@ -303,6 +306,7 @@ class Master:
         archiver = Archiver(term, self._segments, now_ms)
         term.attention.failed_calls = partial(recent_failures, self.history)
         term.attention.advise = partial(with_inputs_first, self.history)
+        lost_blobs = LostBlobWatch(term, self.blobs.store.health.lost, now_ms)
         term.attention.cluster = problems = ClusterProblems(
             original=original.holding,
             address=config.listen,
@@ -316,6 +320,7 @@ class Master:
             service_errors=self.leadership.service_errors,
             is_overloaded=self.member.lag.is_overloaded,
             is_refusing=lambda: self.admission.is_refusing,
+            lost_blobs=lost_blobs,
             captured=term.sessions.captured,
             history=lambda: (("", archiver.problem), *self.history.problems()),
         )
@@ -331,6 +336,7 @@ class Master:
             DateTriggers(term, self.clock.time_of_day_ms),
             FileTriggers(term, self.secrets, original.holds),
             Notifier(term, self.secrets, now_ms, self._carriers, pages, config.listen),
+            lost_blobs,
             ProblemWatch(term, peers, problems),
             AlertMonitor(term, problems, partial(backlog_alerts, self.history)),
             DeadlockMonitor(term, now_ms),

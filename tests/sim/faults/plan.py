@@ -8,6 +8,7 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final
 
 from tests.sim.faults.base import Hurting, Kind
+from tests.sim.faults.blobs import Blobs
 from tests.sim.faults.damage import Damage
 from tests.sim.faults.disks import Disks
 from tests.sim.faults.links import Links
@@ -37,10 +38,12 @@ class Faults:
         self.is_over = False
         self.members = Members(world, rng)
         self.damage = Damage(world, rng, self.members)
+        self.blobs = Blobs(world, rng)
         groups: tuple[Hurting, ...] = (
             Masters(world, rng),
             Disks(world, rng),
             self.damage,
+            self.blobs,
             self.members,
             Links(world, rng),
             Rivals(world, rng),

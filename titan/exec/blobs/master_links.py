@@ -23,6 +23,7 @@ from titan.common.backoff import Backoff
 from titan.errors import (
     Conflict,
     DiskFull,
+    FileLost,
     NotFound,
     NotLeader,
     ProtocolError,
@@ -126,6 +127,8 @@ class MasterLinks:
                 if len(unknown) >= len(self._masters()):
                     raise
                 continue
+            except FileLost as error:  # That master has asked all the others.
+                raise NotFound(str(error)) from None
             except StoreOutage as error:
                 self._outage = str(error)[:NOTICE_CHARS_MAX], time.monotonic()
                 raise

@@ -9,10 +9,11 @@ cached results of archived runs; each calls `hold` and `release`. The counts are
 
 from __future__ import annotations
 
+import enum
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import chain
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -26,8 +27,33 @@ from titan.ids import DEFAULT_NAMESPACE, Digest
 from titan.limits import BLOB_UPLOADERS_MAX
 from titan.spec.manifest import Manifest
 from titan.spec.model import BlobRef
-from titan.spec.namespaces import namespace_of
+from titan.spec.namespaces import namespace_of, plain
 from titan.spec.version_gates import Since
+
+
+class OwnerKind(enum.StrEnum):
+    """What refers to blobs, in the words that come before its name."""
+
+    RUN = "run"
+    PIPELINE = "pipeline"
+    ARTIFACT = "artifact"
+    VOLUME = "snapshots of volume"
+    ARCHIVED = "archived runs of"
+    HISTORY = "history"
+    CACHE = "cached results"
+    AUDIT = "audit log"
+    LOGS = "logs"
+
+
+class Owner(NamedTuple):
+    """Something that refers to blobs. `name` may have the prefix of its namespace."""
+
+    namespace: str
+    kind: OwnerKind
+    name: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.kind} {plain(self.name)}".rstrip()
 
 
 class _CallOf(msgspec.Struct, gc=False):
@@ -149,7 +175,7 @@ def of_segment(segment: Segment) -> Iterator[Digest]:
 def all_references(state: State) -> dict[Digest, int]:
     """Every count afresh, from the records."""
     refs: dict[Digest, int] = {}
-    direct = (digests for _, digests in _direct(state, with_logs=True))
+    direct = (digests for _, digests in by_owner(state, with_logs=True))
     parts = (blob.parts for blob in state.blobs.values())
     for digest in chain.from_iterable(chain(direct, parts)):
         refs[digest] = refs.get(digest, 0) + 1
@@ -180,8 +206,8 @@ def by_namespace(state: State, *, with_logs: bool = True) -> Iterator[tuple[str,
     The state may change between batches.
     """
     seen: defaultdict[str, set[Digest]] = defaultdict(set)
-    for namespace, digests in _direct(state, with_logs=with_logs):
-        yield namespace, with_parts(state, digests, seen=seen[namespace])
+    for owner, digests in by_owner(state, with_logs=with_logs):
+        yield owner.namespace, with_parts(state, digests, seen=seen[owner.namespace])
 
 
 def with_parts(
@@ -199,32 +225,36 @@ def with_parts(
                 waiting.append(blob.parts)
 
 
-def _direct(state: State, *, with_logs: bool) -> Iterator[tuple[str, Iterable[Digest]]]:
+def by_owner(state: State, *, with_logs: bool) -> Iterator[tuple[Owner, Iterable[Digest]]]:
+    """Every direct reference, in small batches. The state may change between them."""
     for run in (*reversed(state.runs.values()), *(stage.run for stage in state.stages.values())):
+        owner = Owner(run.namespace, OwnerKind.RUN, run.id)
         for digests in batches_of(state, run):
-            yield run.namespace, digests
+            yield owner, digests
     for name, saved in list(state.pipelines.items()):
         for version in list(saved.versions.values()):
-            yield namespace_of(name), version.digests
+            yield Owner(namespace_of(name), OwnerKind.PIPELINE, name), version.digests
     for name, key in list(state.artifact_keys.items()):
-        yield namespace_of(name), (key.digest,)
+        yield Owner(namespace_of(name), OwnerKind.ARTIFACT, name), (key.digest,)
     for name, volume in list(state.volumes.items()):
-        yield namespace_of(name), [one.digest for one in volume.snapshots]
+        owner = Owner(namespace_of(name), OwnerKind.VOLUME, name)
+        yield owner, [one.digest for one in volume.snapshots]
     for segment in reversed(list(state.segments.values())):
-        for files in segment.files.values():
-            yield segment.namespace, files.held if with_logs else files.digests
+        for name, files in segment.files.items():
+            owner = Owner(segment.namespace, OwnerKind.ARCHIVED, name)
+            yield owner, files.held if with_logs else files.digests
         if with_logs:  # only the masters read these
-            yield segment.namespace, (segment.digest,)
+            yield Owner(segment.namespace, OwnerKind.HISTORY), (segment.digest,)
     for name, known in list(state.results.items()) if state.segments else ():
         if known.archived is not None and known.archived.result.manifest is not None:
-            yield namespace_of(name), known.archived.result.digests
+            yield Owner(namespace_of(name), OwnerKind.CACHE), known.archived.result.digests
     if not with_logs:
         return
     for entries in list(state.audit_segments.values()):
-        yield namespace_of(entries.kind), (entries.digest,)
+        yield Owner(namespace_of(entries.kind), OwnerKind.AUDIT), (entries.digest,)
     for pack in list(state.log_packs.values()):  # one with several runs counts for the first
         owners = (state.runs[name].namespace for name in pack.runs if name in state.runs)
-        yield next(owners, DEFAULT_NAMESPACE), (pack.digest,)
+        yield Owner(next(owners, DEFAULT_NAMESPACE), OwnerKind.LOGS), (pack.digest,)
 
 
 def first_unknown(state: State, manifest: Manifest) -> Digest | None:

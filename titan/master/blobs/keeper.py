@@ -3,6 +3,7 @@
 `BlobKeeper` takes uploads on any master, has other masters copy them while they come, and lets the leader
 publish them in the log; it serves what is here, fetches what this master lacks, and deletes what the
 state machine has forgotten. The files are `store.py`'s, unfinished ones `uploads.py`'s.
+`scrub.py` looks for bad copies, and `health.py` records what is wrong.
 Blobs in a bucket are read through `titan/master/objects`.
 """
 
@@ -29,6 +30,7 @@ from titan.errors import (
     Conflict,
     ConnectionLost,
     DiskFull,
+    FileLost,
     NotFound,
     ProtocolError,
     TitanError,
@@ -53,7 +55,9 @@ from titan.limits import (
     METADATA_BYTES_MAX,
 )
 from titan.master.access.blobs import verify_content
-from titan.master.blobs.store import BlobDamaged, BlobStore
+from titan.master.blobs.health import MISSING
+from titan.master.blobs.scrub import Scrub
+from titan.master.blobs.store import BlobStore
 from titan.master.blobs.uploads import Growth, Uploads
 from titan.master.blobs.verification import Verification
 from titan.master.objects.storage import ObjectStorage
@@ -93,6 +97,10 @@ class _NobodyHasIt(Unavailable):
     """No reachable master has the blob, but one that is down may."""
 
 
+async def _is_caught_up() -> None:
+    """A master without others has nothing to wait for."""
+
+
 class BlobKeeper:
     """See the module. `publish` commits that masters hold a blob, wherever the leader is."""
 
@@ -107,10 +115,12 @@ class BlobKeeper:
         storage: StorageMonitor,
         objects: ObjectStorage,
         is_current: Callable[[], bool] = lambda: True,
+        catch_up: Callable[[], Awaitable[None]] = _is_caught_up,
     ) -> None:
         self.store = store
         self.uploads = Uploads(store)
         self.verification = Verification(store)
+        self.scrub = Scrub(store, due=self._due, on_absent=self._replace)
         self.objects = objects
         self.packs_in_place = asyncio.Lock()  # held while the process of a backup reads them
         self._replica = replica
@@ -119,6 +129,7 @@ class BlobKeeper:
         self._publish = publish
         self._storage = storage
         self._is_current = is_current  # whether this master's state is what the cluster's is now
+        self._catch_up = catch_up
         self._fetching: dict[Digest, asyncio.Task[None]] = {}
         self._slots = asyncio.Semaphore(BLOBS_FETCHED_AT_ONCE)
         self._wanted: dict[Digest, None] = {}  # to be looked at: at most what the state has named
@@ -277,7 +288,7 @@ class BlobKeeper:
             async with aclosing(asked) as pieces:
                 async for piece in pieces:
                     await channel.send(piece)
-        except _NobodyHasIt as error:
+        except (_NobodyHasIt, FileLost) as error:
             if message.gives_up:
                 raise Conflict(str(error), reason="unknown_blob") from None
             raise
@@ -293,14 +304,16 @@ class BlobKeeper:
         end = offset + length
         for again in range(_REFETCHES_MAX + 1):
             if may_fetch and not self.store.has(digest) and not self._in_bucket(digest):
+                self._notice(digest)
                 await self.fetch(digest)
             left = end - offset if length else 0
             blob = self._in_bucket(digest) if may_fetch else None
             stored = blob and blob.stored
+            size = known.size if (known := self._published(digest)) else None
             source = (
                 self.objects.read(blob, offset=offset, length=left)
                 if blob is not None
-                else self.store.read(digest, offset=offset, length=left)
+                else self.store.read(digest, offset=offset, length=left, stored_size=size)
             )
             try:
                 async with aclosing(source) as pieces:
@@ -311,11 +324,13 @@ class BlobKeeper:
                 now = self._published(digest)  # it may have moved meanwhile
                 if now is None or now.stored == stored or again == _REFETCHES_MAX:
                     raise
-            except BlobDamaged:
-                self._want(digest)
+            except NotFound:
+                self._notice(digest)
                 if not may_fetch or again == _REFETCHES_MAX:
                     raise
             else:
+                if digest in self.store.health.lost:  # An operator has brought its file.
+                    self.store.health.clear(digest)
                 return
 
     # --- fetching -----------------------------------------------------------------------------
@@ -352,23 +367,60 @@ class BlobKeeper:
             raise NotFound(f"blob {digest[:12]}… not found", hint=hint * has_archive)
         await self.uploads.wait_idle(digest)  # its copy from the upload may still be arriving
         if self.store.has(digest):
+            self.store.health.clear(digest)
             return
         holders = [one for one in blob.holders if one in self._peers.addresses]
         others = [one for one in self._peers.addresses if one not in holders]
-        problems: list[str] = []
+        problems: dict[str, TitanError] = {}
         async with self._slots:
             for address in (*holders, *others):
                 try:
                     await self._fetch_from(address, digest, blob.size)
                     return
                 except DiskFull:  # ours: sending needs no space
+                    self._note_lacking(digest, "this master has no disk space for them")
                     raise Unavailable(
                         f"this master has no disk space for its copy of blob {digest[:12]}…",
                         hint="free space in its data directory",
                     ) from None
                 except TitanError as error:
-                    problems.append(f"{address}: {error}")
-        raise _NobodyHasIt(f"no master could provide blob {digest[:12]}…: " + "; ".join(problems))
+                    problems[address] = error
+                except OSError as error:
+                    self._note_lacking(digest, f"this master cannot store them: {error.strerror}")
+                    raise Unavailable(
+                        f"this master cannot store blob {digest[:12]}…: {error.strerror}"
+                    ) from None
+        with contextlib.suppress(OSError):  # Its permissions may have been corrected.
+            is_here = digest in self.store.health.unreadable
+            if is_here and await asyncio.to_thread(self.store.verify, digest):
+                return
+        raise await self._failure(digest, problems)
+
+    async def _failure(self, digest: Digest, problems: Mapping[str, TitanError]) -> Unavailable:
+        """A blob is lost only if every master denies having it, and an up-to-date state needs it."""
+        health = self.store.health
+        denied = {address for address, error in problems.items() if isinstance(error, NotFound)}
+        with contextlib.suppress(TitanError):
+            if len(denied) == len(problems) and digest not in health.lost:
+                await self._catch_up()
+            is_needed = self._belongs_here(digest) and not self.store.has(digest)
+            if is_needed and len(denied) == len(problems) and denied >= set(self._peers.addresses):
+                health.note_lost(digest)
+                return FileLost(
+                    f"blob {digest[:12]}… is missing, damaged or unreadable on every master",
+                    hint="`titan status` names what needs it; copy it from a backup, or upload it again",
+                )
+        silent = ", ".join(address for address in problems if address not in denied)
+        self._note_lacking(digest, f"this master cannot get them from {silent or 'the others'}")
+        said = "; ".join(f"{address}: {error}" for address, error in problems.items())
+        return _NobodyHasIt(f"no master could provide blob {digest[:12]}…: {said}")
+
+    def _note_lacking(self, digest: Digest, obstacle: str) -> None:
+        """A master that is cut off or behind cannot tell what it should have."""
+        if self._belongs_here(digest):
+            self._wanted[digest] = None
+            if self._is_current():
+                self.store.health.note_lacking(digest, obstacle)
 
     async def _fetch_from(self, address: str, digest: Digest, size: int) -> None:
         connection = await self._peers.connect(address)
@@ -397,14 +449,34 @@ class BlobKeeper:
     async def lacking(self, index: int) -> LackingFiles:
         """Return the blobs of which this master has no good copy at `index`, and fetch them."""
         await self._replica.wait_applied(index, timeout_s=_APPLY_TIMEOUT_S)
-        due: list[Digest] = []
-        async for blobs in in_slices(list(self._replica.state.blobs.values()), size=BLOBS_PER_TURN):
-            due += filter(self._belongs_here, (one.digest for one in blobs if one.holders))
-        found = await self.verification.check(due)
+        found = await self.verification.check(await self._due())
         async for digests in in_slices(found.lacking, size=BLOBS_PER_TURN):
             for digest in digests:
                 self._want(digest)
         return LackingFiles.of(found.lacking, is_cut=not found.is_complete)
+
+    async def _due(self) -> list[Digest]:
+        due: list[Digest] = []
+        async for blobs in in_slices(list(self._replica.state.blobs.values()), size=BLOBS_PER_TURN):
+            due += filter(self._belongs_here, (one.digest for one in blobs if one.holders))
+        return due
+
+    def _replace(self, digest: Digest) -> None:
+        """Fetch a blob of which this master has no good copy, even if that has failed before."""
+        self._notice(digest)
+        if self._belongs_here(digest):
+            self._want(digest)
+
+    def _notice(self, digest: Digest) -> None:
+        """If this master had a blob and has no good copy now, blame its disk and fetch another.
+
+        A blob that is awaited is left alone, or two masters that lack it would ask each other for ever.
+        """
+        health = self.store.health
+        is_awaited = any(digest in one for one in (self._wanted, self._fetching, health.lost))
+        if not is_awaited and self._belongs_here(digest) and not self.store.has(digest):
+            health.note_fault(digest, self.store.path(digest), MISSING)
+            self._want(digest)
 
     def _want_everything(self) -> None:
         """Look for missing blobs after a start or a snapshot, because what was published before is only in
@@ -454,6 +526,10 @@ class BlobKeeper:
                     await asyncio.to_thread(self.store.delete, digest)
             elif not self.store.has(digest) and not self._in_bucket(digest):
                 await self.fetch(digest)
+            else:
+                self.store.health.clear(digest)
+        except FileLost:
+            pass  # Reads, sweeps and the scrub ask for it again.
         except TitanError as error:
             log.warning("%s; will retry", error)
             return False
@@ -468,7 +544,14 @@ class BlobKeeper:
         """
         if not self._is_current():
             return
-        self._want_everything()
+        for digest in await asyncio.to_thread(self.store.packs.in_vanished_packs):
+            with contextlib.suppress(NotFound, OSError):
+                await self.store.read_packed(digest)
+        async for digests in in_slices(await self.absent(await self._due()), size=BLOBS_PER_TURN):
+            for digest in digests:
+                self._replace(digest)
+        for digest in self.store.health.lost.copy():  # An operator may have brought its file.
+            self._want(digest)
         old_s = time.time() - BLOB_LEASE_MS / 1000
         found = await asyncio.to_thread(lambda: list(self.store.all_older_than(old_s)))
         for digest in found:

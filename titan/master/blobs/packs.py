@@ -18,7 +18,7 @@ import os
 import struct
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -59,7 +59,14 @@ class _Pack:
 class Packs:
     """The packs below a store's `folder`. Any thread may call any method."""
 
-    def __init__(self, folder: Path, *, is_read_only: bool = False) -> None:
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        is_read_only: bool = False,
+        on_damage: Callable[[Digest, Path], None] = lambda _digest, _path: None,
+    ) -> None:
+        self._on_damage = on_damage
         self._folder = folder / "packs"
         self._pack_of: dict[Digest, _Pack] = {}
         self._wasteful: dict[_Pack, None] = {}  # with unused bytes, the longest waiting first
@@ -100,6 +107,12 @@ class Packs:
         """Return the blobs whose packs were last written before `at_s`."""
         return [digest for digest, pack in self._pack_of.copy().items() if pack.written_s < at_s]
 
+    def in_vanished_packs(self) -> list[Digest]:
+        """Return the blobs whose packs cannot be opened any more. Blocks."""
+        packs = dict.fromkeys(self._pack_of.copy().values())
+        gone = (pack for pack in packs if not os.access(pack.path, os.R_OK))
+        return [digest for pack in gone for digest in pack.records.copy()]
+
     def _find(self, digest: Digest) -> tuple[_Pack, _Record] | None:
         with self._tables:
             pack = self._pack_of.get(digest)
@@ -111,9 +124,10 @@ class Packs:
             if (content := _read_record(*found)) is not None:
                 return content
             with self._tables:
-                if self._find(digest) == found:  # Otherwise compaction has just moved it.
-                    log.error("blob %s is damaged in %s", digest, found[0].path)
-                    self.drop(digest)
+                if self._find(digest) != found:  # Compaction has just moved it.
+                    continue
+                self.drop(digest)
+            self._on_damage(digest, found[0].path)
         return None
 
     def read_cached(self, digest: Digest) -> bytes | None:
@@ -137,8 +151,9 @@ class Packs:
     def append(self, blobs: Mapping[Digest, bytes], *, are_moved: bool = False) -> None:
         """Make the blobs durable, and only then visible. Blocks. Raises `OSError`."""
         with self._writing:
-            pack = self._current or self._create()
-            self._current = None
+            pack, self._current = self._current, None
+            if pack is None or not os.access(pack.path, os.R_OK | os.W_OK):
+                pack = self._create()
             parts, records, end = [], {}, pack.size
             for digest, content in blobs.items():
                 parts += [_HEADER.pack(_MAGIC, bytes.fromhex(digest), len(content)), content]

@@ -2,9 +2,9 @@
 
 Nothing leaves this module that is not what its digest says: each block is checked against its CRC-32 as
 it is read, and when one differs, the SHA-256 of the whole file decides. A damaged file is put aside and
-counts as missing from then on. The receiver checks the SHA-256 once more. Missing checksums are made on
-the first read. The smallest blobs are in `packs.py`, or in files without checksums if the cluster could
-still be rolled back when they came.
+counts as missing from then on. An unreadable one counts as missing too, but stays until it is replaced.
+The receiver checks the SHA-256 once more. Missing checksums are made on the first read. The smallest blobs
+are in `packs.py`, or in files without checksums if the cluster could still be rolled back when they came.
 """
 
 from __future__ import annotations
@@ -12,11 +12,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import logging
 import os
 import struct
 import threading
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -35,10 +34,9 @@ from titan.limits import (
     QUARANTINE_FILES_MAX,
 )
 from titan.master.blobs.direct_io import write_at
+from titan.master.blobs.health import DAMAGED, MISSING, FileHealth
 from titan.master.blobs.packs import Packs
 from titan.wire.in_threads import undisturbed
-
-log = logging.getLogger(__name__)
 
 _SUM: Final = struct.Struct("<I")
 _SUMS_SUFFIX: Final = ".sums"
@@ -47,7 +45,7 @@ _BLOCKS_AT_ONCE: Final = BLOB_BATCH_BYTES // BLOB_BLOCK_BYTES  # that a thread r
 
 
 class BlobDamaged(NotFound):
-    """This master's copy of the blob is damaged and has been put aside."""
+    """This master's copy of the blob is damaged or unreadable, and counts as missing."""
 
 
 class Received(NamedTuple):
@@ -64,7 +62,8 @@ class BlobStore:
     """The files: `blobs/ab/abcdef…` and its checksums in `blobs/ab/abcdef….sums`."""
 
     def __init__(self, folder: Path, *, may_pack: Callable[[], bool] = lambda: False) -> None:
-        self.packs = Packs(folder)
+        self.health = FileHealth(folder)
+        self.packs = Packs(folder, on_damage=self._note_bad_record)
         self._may_pack = may_pack
         self.folder = self._folder = folder
         self.partials = folder / "partial"  # uploads that are not complete
@@ -89,6 +88,8 @@ class BlobStore:
 
     def has(self, digest: Digest) -> bool:
         """Whether this master believes that it holds the blob. Only `verify` looks at the content."""
+        if digest in self.health.unreadable:
+            return False
         if self.packs.size_of(digest) is not None:
             return True
         return os.path.isfile(self._name(digest))  # noqa: PTH113 - hot path: no `Path` objects
@@ -123,7 +124,13 @@ class BlobStore:
         except OSError as error:
             failure = error
         errors = iter(self._settle_files([blob for blob in blobs if blob.digest not in small]))
-        return [failure if blob.digest in small else next(errors) for blob in blobs]
+        results = [failure if blob.digest in small else next(errors) for blob in blobs]
+        for blob, result in zip(blobs, results, strict=True):
+            if result is None:
+                if blob.digest not in small and blob.digest in self.health.unreadable:
+                    self.packs.drop(blob.digest)
+                self.health.clear(blob.digest)
+        return results
 
     def _settle_files(self, blobs: Sequence[Received]) -> list[OSError | None]:
         """Give each blob a file of its own.
@@ -179,6 +186,7 @@ class BlobStore:
         """Remove a blob, if it is there. Blocks a little."""
         path = self.path(digest)
         self.packs.drop(digest)
+        self.health.clear(digest)
         path.unlink(missing_ok=True)
         _sums_of(path).unlink(missing_ok=True)
 
@@ -186,17 +194,19 @@ class BlobStore:
         """Blobs whose files were last written before `at_s`. Blocks; for a thread."""
         yield from self.packs.older_than(at_s)
         for folder in self._folder.iterdir():
-            if len(folder.name) == 2 and folder.is_dir():
-                for path in folder.iterdir():
-                    if is_digest(path.name) and path.stat().st_mtime < at_s:
+            with contextlib.suppress(OSError):  # One bad folder must not stop the master.
+                for path in folder.iterdir() if len(folder.name) == 2 else ():
+                    if is_digest(path.name) and path.lstat().st_mtime < at_s:
                         yield Digest(path.name)
 
     # --- reading ------------------------------------------------------------------------------
 
     async def read(
-        self, digest: Digest, *, offset: int = 0, length: int = 0
+        self, digest: Digest, *, offset: int = 0, length: int = 0, stored_size: int | None = None
     ) -> AsyncGenerator[bytes, None]:
         """Checked bytes from `offset`, `length` of them or all, in chunks.
+
+        Only `stored_size` shows that a file was cut off at the end of a block, or emptied.
 
         Raises `NotFound`, and `BlobDamaged` in front of the first byte that is not as it was stored.
         """
@@ -210,8 +220,12 @@ class BlobStore:
             fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except FileNotFoundError:
             raise NotFound(f"this master does not hold the blob {digest[:12]}…") from None
+        except OSError as error:
+            raise self._unreadable(digest, error) from None
         try:
             size = os.fstat(fd).st_size
+            if stored_size not in (None, size):
+                await asyncio.to_thread(self._doubt, path, digest, 0)
             end = min(size, offset + length) if length else size
             at, sums, ahead = max(offset, 0), b"", list[bytes | None]()
             if 0 < size <= BLOB_CACHED_BYTES_MAX:
@@ -234,6 +248,8 @@ class BlobStore:
                     self.sent_bytes += len(piece)
                     yield piece
                 at = start + len(block)
+        except OSError as error:
+            raise self._unreadable(digest, error) from None
         finally:
             os.close(fd)
 
@@ -241,39 +257,70 @@ class BlobStore:
         """Return the verified content of a blob, or None if it is in no pack. Raises `BlobDamaged`."""
         if self.packs.size_of(digest) is None:
             return None
-        content = self.packs.read_cached(digest) or await undisturbed(self.packs.read, digest)
+        try:
+            content = self.packs.read_cached(digest) or await undisturbed(self.packs.read, digest)
+        except OSError as error:
+            raise self._unreadable(digest, error) from None
         if content is None:
             raise BlobDamaged(f"this master's copy of the blob {digest[:12]}… is damaged")
         return content
 
-    def verify(self, digest: Digest, *, cancelled: threading.Event) -> bool:
-        """Read a blob, and return whether it is whole. A damaged one is missing from then on.
+    def verify(self, digest: Digest, *, cancelled: threading.Event | None = None) -> bool:
+        """Do all of `verifying`. Raises `InterruptedError` once `cancelled` is set."""
+        with contextlib.closing(self.verifying(digest)) as steps:
+            while not (cancelled and cancelled.is_set()):
+                try:
+                    next(steps)
+                except StopIteration as end:
+                    return bool(end.value)
+        raise InterruptedError
 
-        Blocks. Raises `OSError` if it cannot be read, and `InterruptedError` once `cancelled` is set.
+    def verifying(self, digest: Digest) -> Generator[int, None, bool]:
+        """Read a blob, and return whether it is whole. A bad copy counts as missing from then on.
+
+        Blocks, and yields the size of each read. Raises `OSError` if the process lacks resources.
         """
-        if cancelled.is_set():
-            raise InterruptedError
-        if self.packs.read(digest) is not None:
-            return True
         path, found = self.path(digest), hashlib.sha256()
         try:
+            # An operator may have brought a file for a blob whose pack cannot be read.
+            is_replaced = digest in self.health.unreadable and path.is_file()
+            if not is_replaced and (content := self.packs.read(digest)) is not None:
+                self.health.clear(digest)
+                yield len(content)
+                return True
             with path.open("rb", buffering=0) as file:
                 while block := file.read(BLOB_BLOCK_BYTES):
-                    if cancelled.is_set():
-                        raise InterruptedError
                     found.update(block)
+                    yield len(block)
                 uncache(file.fileno())
+                if not os.path.samestat(os.fstat(file.fileno()), path.stat()):
+                    return self.has(digest)  # A verified copy has replaced it meanwhile.
         except FileNotFoundError:
+            return False
+        except OSError as error:
+            self._unreadable(digest, error)
             return False
         if found.hexdigest() != digest:
             self._put_aside(path, digest)
             return False
+        if is_replaced:
+            self.packs.drop(digest)
+        self.health.clear(digest)
         return True
+
+    def _unreadable(self, digest: Digest, error: OSError) -> BlobDamaged:
+        path = self.packs.path_of(digest) or self.path(digest)
+        if not isinstance(error, FileNotFoundError):  # It was deleted or put aside during the read.
+            self.health.note_unreadable(digest, path, error)
+        return BlobDamaged(f"this master cannot read the blob {digest[:12]}…: {error.strerror}")
+
+    def _note_bad_record(self, digest: Digest, pack: Path) -> None:
+        self.health.note_fault(digest, pack, DAMAGED if os.path.lexists(pack) else MISSING)
 
     def _sums(self, path: Path) -> bytes:
         try:
             return _sums_of(path).read_bytes()
-        except FileNotFoundError:
+        except OSError:  # The digest decides then.
             return b""
 
     def _doubt(self, path: Path, digest: Digest, number: int) -> tuple[bytes, bytes]:
@@ -293,16 +340,18 @@ class BlobStore:
 
     def _put_aside(self, path: Path, digest: Digest) -> BlobDamaged:
         aside = self._folder / _QUARANTINE
-        aside.mkdir(exist_ok=True)
-        kept = sorted(aside.iterdir(), key=lambda one: one.stat().st_mtime)
-        for old in kept[: max(0, len(kept) - QUARANTINE_FILES_MAX + 1)]:
-            old.unlink(missing_ok=True)
+        self.health.note_fault(digest, path, DAMAGED)
+        with contextlib.suppress(OSError):
+            aside.mkdir(exist_ok=True)
+            kept = sorted(aside.iterdir(), key=lambda one: one.stat().st_mtime)
+            for old in kept[: max(0, len(kept) - QUARANTINE_FILES_MAX + 1)]:
+                old.unlink(missing_ok=True)
         try:
+            _sums_of(path).unlink(missing_ok=True)
             path.rename(aside / digest)
-        except FileNotFoundError:
-            pass  # another reader was faster
-        _sums_of(path).unlink(missing_ok=True)
-        log.error("blob %s is damaged on this disk; moved to %s", digest, aside)
+        except OSError:
+            if os.path.lexists(path):  # Otherwise another reader was faster.
+                self.health.unreadable.add(digest)
         return BlobDamaged(f"this master's copy of the blob {digest[:12]}… is damaged")
 
 

@@ -140,10 +140,11 @@ class Uploads:
 
     def offset(self, digest: Digest) -> int:
         """How many bytes of the blob are here."""
-        if (size := self._store.packs.size_of(digest)) is not None:
+        is_readable = digest not in self._store.health.unreadable
+        if is_readable and (size := self._store.packs.size_of(digest)) is not None:
             return size
-        for path in (self._store.path(digest), self.path(digest)):
-            with contextlib.suppress(FileNotFoundError):
+        for path in [self._store.path(digest)] * is_readable + [self.path(digest)]:
+            with contextlib.suppress(OSError):
                 return path.stat().st_size
         return 0
 

@@ -8,13 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import functools
 import logging
 import threading
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from titan.ids import Digest
 from titan.limits import BLOB_VERIFIED_S, BLOB_VERIFY_WAIT_S
@@ -22,7 +21,6 @@ from titan.master.blobs.store import BlobStore
 
 log = logging.getLogger(__name__)
 
-_SHORTAGES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # These say nothing about a file.
 _FileVersion = tuple[int, ...]
 
 
@@ -63,6 +61,8 @@ class Verification:
         lacking, unread = [], {}
         version_of_pack = functools.cache(_version_of)
         for digest in digests:
+            if digest in self._store.health.unreadable:
+                self._whole.pop(digest, None)
             pack = self._store.packs.path_of(digest)
             version = version_of_pack(pack) if pack else _version_of(self._store.path(digest))
             if not (pack or version) or self._unreadable.get(digest) == version:
@@ -90,11 +90,10 @@ class Verification:
             except InterruptedError:
                 return Findings(lacking, is_complete=False)
             except OSError as error:
-                path = self._store.packs.path_of(digest) or self._store.path(digest)
-                log.error("cannot read blob %s in %s: %s", digest, path, error.strerror)
-                if error.errno in _SHORTAGES:
-                    return Findings(lacking, is_complete=False)
-                self._unreadable[digest] = version  # It stays, since it may be the only copy.
+                log.error("cannot verify blob %s: %s", digest, error)
+                return Findings(lacking, is_complete=False)
+            if digest in self._store.health.unreadable:
+                self._unreadable[digest] = version
             lacking.append(digest)
         return Findings(lacking, is_complete=True)
 

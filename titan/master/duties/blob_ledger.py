@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
 from typing import Final
 
 import msgspec
@@ -26,7 +27,10 @@ _RENEWED_AT_ONCE: Final = ENTRY_BYTES_MAX // 128  # a digest takes 66 bytes
 class BlobLedger:
     """Serves requests about blob records on the leader, to which the gateway routes them."""
 
-    def __init__(self, replica: Replica, leadership: CurrentLeadership) -> None:
+    def __init__(
+        self, replica: Replica, leadership: CurrentLeadership, *, lost: Container[Digest] = ()
+    ) -> None:
+        self._lost = lost
         self._replica = replica
         self._leadership = leadership
 
@@ -51,11 +55,13 @@ class BlobLedger:
         return Ok()
 
     async def missing(self, message: BlobMissing) -> BlobList:
-        """Return the unpublished or damaged blobs. The others are safe for at least half a lease: a caller
-        does not upload a blob that is present, so it must not expire before it is used."""
+        """Return the unpublished, damaged or lost blobs. The others are safe for at least half a lease: a
+        caller does not upload a blob that is present, so it must not expire before it is used."""
         state = self._replica.state
         missing = [
-            one for one in message.digests if one not in state.blobs or state.blobs[one].is_damaged
+            one
+            for one in message.digests
+            if one not in state.blobs or state.blobs[one].is_damaged or one in self._lost
         ]
         if state.version < Since.BLOB_LEASES:
             return BlobList(digests=tuple(missing))

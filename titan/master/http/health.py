@@ -150,7 +150,7 @@ class Operations:
 
     def _own_rows(self) -> dict[str, float]:
         """What is true of this master without a quorum too."""
-        status = self.raft.status
+        status, health = self.raft.status, self.blobs.store.health
         return {
             "titan_raft_term": status.term,
             "titan_raft_commit_index": status.commit_index,
@@ -163,6 +163,10 @@ class Operations:
             "titan_spans_dropped_total": self.traces.dropped,
             "titan_commands_proposed_total": self.proposer.commands_total,
             "titan_entries_proposed_total": self.proposer.entries_total,
+            "titan_blobs_lost": len(self.replica.state.blob_refs.keys() & health.lost.copy()),
+            "titan_blobs_lacking": len(health.lacking),
+            "titan_blob_faults_total": health.faults_total,
+            "titan_scrub_rounds_total": self.blobs.scrub.rounds_total,
             "titan_blob_bytes_sent_total": self.blobs.store.sent_bytes,
             "titan_blob_bytes_received_total": self.blobs.uploads.received_bytes,
             "titan_object_bytes_read_total": self.blobs.objects.read_bytes,

@@ -15,19 +15,22 @@ from typing import Final, NamedTuple
 
 from titan.api.attention import HISTORY, RESTORED_COPY, SPLIT, AttentionKind
 from titan.api.fleet import WorkerHealth
+from titan.api.rules import counted
 from titan.api.storage import WHOLE_CLUSTER, StorageView, nearly_full, subject_of, usage_text
 from titan.consensus.api import RaftStatus, Unready
 from titan.fsm.activity.attention import EVERY_NAMESPACE, Details, Finding
 from titan.fsm.backups.restore_counters import age_of
 from titan.fsm.channels.telling import key_of
 from titan.fsm.state.model import State
-from titan.ids import WorkerId
+from titan.ids import DEFAULT_NAMESPACE, WorkerId
 from titan.limits import NOTICE_CHARS_MAX
+from titan.master.leader.lost_blobs import LostBlobWatch
 from titan.master.leader.services import LeaderService
 from titan.master.peers.connections import Peers
 from titan.master.peers.original import rival
 from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, PROBLEM, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble, Welcome
+from titan.wire.own_troubles import FILES
 
 CAPTURED_WORDS: Final = (
     "has served a restored copy of this cluster and no longer obeys this one; stop one of the two "
@@ -95,6 +98,7 @@ class ClusterProblems:
     original: Callable[[], str] = str  # the address of the original that this copy holds runs for
     is_overloaded: Callable[[], bool] = bool
     is_refusing: Callable[[], bool] = bool
+    lost_blobs: LostBlobWatch | None = None
     masters: list[MasterInfo] | None = None  # until they have been asked
     rival: Welcome | None = None  # a master on the other side of a split
     _since_ms: dict[tuple[AttentionKind, str], int] = field(default_factory=dict)
@@ -108,6 +112,7 @@ class ClusterProblems:
             *self._of_workers(),
             *self._budgets(),
             *self._of_history(),
+            *self._of_lost_blobs(),
             *(_with_remedy(one, status) for one in self._disks(status)),
         ]
         unique, now_ms = {(one.kind, one.subject): one for one in found}, self.now_ms()
@@ -116,7 +121,8 @@ class ClusterProblems:
 
     def findings(self) -> list[Finding]:
         """For the attention list, each since a leader first saw it."""
-        return [_finding(one, since_ms=self._began_ms(one)) for one in self.look()]
+        found = [_finding(one, since_ms=self._began_ms(one)) for one in self.look()]
+        return found + (self.lost_blobs.findings if self.lost_blobs else [])
 
     def machines(self, *, only_troubled: bool = False) -> dict[str, tuple[OwnTrouble, ...]]:
         """The current masters and the online workers, each with what it reports."""
@@ -243,6 +249,22 @@ class ClusterProblems:
             subject = f"{HISTORY} of {name}" if name else HISTORY
             yield Problem(AttentionKind.STORAGE, subject, causes, _STORAGE, namespace=name)
 
+    def _of_lost_blobs(self) -> Iterator[Problem]:
+        """The total raises one alert. Like backups, it belongs to the default namespace."""
+        if self.lost_blobs and (count := self.lost_blobs.count):
+            cause = (
+                f"no master has a good copy of {counted(count, 'file')}; copy from a backup's files/ "
+                "to a master's blobs/, or upload the content again"
+            )
+            yield Problem(
+                AttentionKind.DISK,
+                "of every master",
+                cause,
+                ("status",),
+                PROBLEM,
+                DEFAULT_NAMESPACE,
+            )
+
     def _budgets(self) -> Iterator[Problem]:
         for view in self.storage():
             namespace = EVERY_NAMESPACE if view.name == WHOLE_CLUSTER else view.name
@@ -312,6 +334,8 @@ def _of_machine(troubles: Iterable[OwnTrouble]) -> Iterator[Problem]:
     for one in troubles:
         if one.kind == DISK_FULL:
             yield Problem(AttentionKind.DISK, one.about, one.what, _STORAGE, DISK_FULL)
+        elif one.kind == FILES:
+            yield Problem(AttentionKind.DISK, one.about, one.what, _STATUS)
         elif one.kind == CERTIFICATE:
             yield Problem(AttentionKind.CERTIFICATE, one.about, one.what, _CA, CERTIFICATE)
         else:

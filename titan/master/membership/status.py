@@ -11,6 +11,7 @@ import msgspec
 
 from titan.api import commands
 from titan.master.access.gateway import Caller, Reply
+from titan.master.blobs.health import FileHealth
 from titan.master.leader.elections import CurrentLeadership
 from titan.master.membership.local import LocalMember
 from titan.master.membership.members import Members
@@ -46,6 +47,7 @@ class MasterStatus:
     credentials: Credentials | None
     now_ms: Callable[[], int]
     is_real: bool
+    files: FileHealth
 
     def __post_init__(self) -> None:
         self.http_address = self.config.http  # with the real port once it is bound
@@ -114,8 +116,9 @@ class MasterStatus:
         )
 
     def troubles(self) -> tuple[OwnTrouble, ...]:
-        """A full disk, or certificates that expire soon."""
-        return self._troubles.look() if self.is_real else ()
+        """A full disk, bad files, or certificates that expire soon."""
+        of_machine = self._troubles.look() if self.is_real else ()
+        return (*of_machine, *self.files.troubles(self.config.listen))
 
     def _certificates(self) -> Iterator[tuple[str, Validity]]:
         if self.credentials is not None and self.credentials.exist:

@@ -462,6 +462,10 @@ Operations:
   BACKUP_PLACES_MAX: Scheduled backup destinations
   BACKUP_OPTIONS_MAX: Options per destination
   BACKUP_EVERY_MS_MIN: Shortest backup interval
+  BACKUP_VERIFY_ROUNDS: Backups that together verify all the files that they share
+  BACKUP_VERIFY_BYTES_MIN: Least amount of shared files that one backup verifies
+  BACKUP_VERIFY_FILE_BYTES: Bytes that this counts for each file in addition to its size
+  BACKUP_LOSSES_NAMED_MAX: Runs, artifacts and pipelines that are printed for an incomplete backup
   BACKUP_STILL_S: Timeout of a stalled backup
   BACKUP_RETRY_MS_FIRST: First backoff after a failed backup
   BACKUP_RETRY_MS_LAST: Longest backup backoff
@@ -801,6 +805,16 @@ Master internals:
   LACKING_FILES_MAX: Missing files that a master lists before another master is removed
   BLOB_VERIFY_WAIT_S: Time for which one try to remove a master waits while the masters read their files
   BLOB_VERIFIED_S: Time after that reading for which unchanged files are not read again
+  BLOB_LACKING_GRACE_S: Time for which a master fails to fetch files before it reports too few copies
+  BLOB_FAULT_REPORTED_S: Time for which a master's disk needs attention after its last bad file
+  LOST_BLOBS_SEARCH_PERIOD_S: Interval at which the leader looks up what needs the lost files
+  SCRUB_BYTES_PER_S: Rate at which a master's scrub reads its files
+  SCRUB_FILE_BYTES: Bytes that the scrub counts for each file in addition to its size
+  SCRUB_STEP_BYTES: Bytes that the scrub reads between two pauses
+  SCRUB_SAVE_PERIOD_S: Interval at which the scrub saves its position
+  SCRUB_REST_FACTOR: Rest after a round of the scrub, as a multiple of the round's duration
+  SCRUB_REST_S_MIN: Shortest rest of the scrub, and its delay after a start
+  SCRUB_REST_S_MAX: Longest rest of the scrub
   BLOBS_PER_TURN: Files that a master lists in one turn of its event loop
   BLOB_SWEEP_PERIOD_S: File garbage collection interval
   BLOBS_RECLAIMED_AT_ONCE: Deleted files removed per log entry on a nearly full disk

@@ -1,0 +1,61 @@
+"""On one master at a time, files are deleted, become unreadable and are damaged. Nobody reads them."""
+
+import functools
+from pathlib import Path
+
+from chaos.application.site import MASTERS, until
+from chaos.application.trial import Trial
+from titan.limits import BLOB_CACHED_BYTES_MAX
+from titan.master.blobs.packs import Packs
+
+
+def happen(trial: Trial) -> None:
+    for name in trial.random.sample(MASTERS, trial.size(short=1, full=len(MASTERS))):
+        _spoil_and_await_healing(trial, name)
+
+
+def _spoil_and_await_healing(trial: Trial, name: str) -> None:
+    large = [_publish(trial, f"invoices-{n}", BLOB_CACHED_BYTES_MAX + 1) for n in range(3)]
+    contents = dict([*large, _publish(trial, "receipt", 100)])
+    folders = [trial.site.home / one / "blobs" for one in MASTERS]
+
+    def is_whole() -> bool:
+        return all(_copy(at, one) == contents[one] for at in folders for one in contents)
+
+    def is_reported() -> bool:
+        items = trial.client.get_attention().items
+        return f"of master {trial.site.masters[name]}" in (one.subject for one in items)
+
+    until(is_whole, what="three copies of the files", every_s=1)
+    blobs = trial.site.home / name / "blobs"
+    deleted, unreadable, damaged, packed = map(functools.partial(_file, blobs), contents)
+    deleted.unlink()
+    link = unreadable.with_suffix(".link")
+    link.symlink_to(unreadable.name)  # Permissions do not stop root, but a link to itself does.
+    link.replace(unreadable)
+    damaged.write_bytes(damaged.read_bytes()[::-1])
+    packed.unlink()
+    trial.say(f"  spoiled files of {name}")
+    until(is_whole, what=f"{name} to heal its files", every_s=1)
+    until(is_reported, what=f"the report of the disk of {name}", every_s=1)
+    lost = [one.subject for one in trial.client.get_attention().items if one.kind == "lost_files"]
+    trial.expect(lost, [], what="what has lost files")
+    trial.kill(name)  # A restart ends the report, and fetches the rest of the deleted pack.
+
+
+def _publish(trial: Trial, key: str, size: int) -> tuple[str, bytes]:
+    content, file = trial.random.randbytes(size), trial.site.home / key
+    file.write_bytes(content)
+    return trial.client.publish_artifact(key, file), content
+
+
+def _file(blobs: Path, digest: str) -> Path:
+    return Packs(blobs, is_read_only=True).path_of(digest) or blobs / digest[:2] / digest
+
+
+def _copy(blobs: Path, digest: str) -> bytes | None:
+    try:
+        packed = Packs(blobs, is_read_only=True).read(digest)
+        return packed or (blobs / digest[:2] / digest).read_bytes()
+    except OSError:
+        return None
