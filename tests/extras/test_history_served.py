@@ -221,7 +221,7 @@ async def a_lost_segment_is_named(old: Path, *, address: str, run: str) -> None:
         assert (code, segment[:16] in err) == (69, True)
     restoring = ("cluster", "restore", place, "--data", str(old.with_name("last")))
     code, out, _ = await titan(*restoring, timeout_s=120)
-    assert (code, segment[:16] in out) == (0, True)
+    assert (code, segment[:16] in out) == (69, True)
 
 
 async def whole_history(master: OneMaster) -> list[Any]:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import asyncio
 import shlex
 import tempfile
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final
 
 import click
+import msgspec
 
+from titan.api.rules import counted
 from titan.cli import ask, output
 from titan.cli.operate import recovery_key, takeover
 from titan.cli.operate.scheduled_backups import volumes_lacking
@@ -19,14 +22,14 @@ from titan.common.atomic_files import replacing
 from titan.config import DEFAULT_LISTEN, split_address
 from titan.errors import Conflict, ConnectionLost, NotFound, Unavailable, UserError
 from titan.files import text_files
-from titan.limits import MIB
+from titan.limits import BACKUP_LOSSES_NAMED_MAX, MIB
 from titan.spec.byte_sizes import format_size
 from titan.wire.messages import GetSnapshot, SnapshotTaken, TakeSnapshot
 
 if TYPE_CHECKING:
     from titan.ids import Digest
     from titan.master.backups.place import BackupPlace
-    from titan.master.backups.restoring import Restored
+    from titan.master.backups.restoring import Loss, Restored
     from titan.sdk import AsyncClient
 
 SNAPSHOT_TIMEOUT_S: Final = 150.0
@@ -83,6 +86,55 @@ def snapshots(*, place: str) -> None:
 
 
 @click.command()
+@click.argument("where", metavar="DIR|URL")
+@click.option("--backup", "name", default="", help="The backup to verify.  [default: the latest]")
+@json_option()
+def verify(*, where: str, name: str) -> None:
+    """Verify a backup's state and all its files.
+
+    Works offline. If files are missing or damaged, it names what needs them and exits with 69.
+    The next backup replaces those that the cluster still has.
+
+    \b
+    Examples:
+      titan cluster backups verify /mnt/backups
+    """
+    from titan.master.backups.place import BackupPlace
+    from titan.master.backups.restoring import losses_of, state_of
+    from titan.master.backups.verifying import bad_files
+
+    place = BackupPlace(where)
+    chosen = place.find(name)
+    with tempfile.TemporaryDirectory(prefix="titan-verify-") as folder:
+        place.get_state(chosen, Path(folder) / "state")
+        state = state_of(Path(folder) / "state")
+    needed = [digest for digest in state.blobs if digest in state.blob_refs]
+    losses = losses_of(state, bad_files(place, needed))
+    if output.wants_json():
+        lost = msgspec.to_builtins(losses)
+        output.print_json({"name": chosen.name, "files": len(needed), "lost": lost})
+    elif losses:
+        _print_losses(losses)
+    else:
+        output.say(f"{chosen.name} is whole: verified its state and {counted(len(needed), 'file')}")
+    if losses:
+        count = len({digest for one in losses for digest in one.files})
+        raise Unavailable(
+            f"backup {chosen.name} is incomplete: it has no good copy of {counted(count, 'file')}",
+            hint="back up again, which replaces those that the cluster still has",
+        )
+
+
+def _print_losses(losses: Sequence[Loss]) -> None:
+    for one in losses[:BACKUP_LOSSES_NAMED_MAX]:
+        first = ", ".join(digest[:12] for digest in one.files[:3]) + " …" * (len(one.files) > 3)
+        files = counted(len(one.files), "file")
+        output.say(f"{one.name} in the namespace {one.namespace} lacks {files}: {first}")
+    if len(losses) > BACKUP_LOSSES_NAMED_MAX:
+        output.say(f"and {len(losses) - BACKUP_LOSSES_NAMED_MAX} more")
+
+
+@click.command()
 @click.argument("backup")
 @click.option(
     "--backup",
@@ -123,7 +175,8 @@ def restore(
     """Restore a cluster from a backup.
 
     Works offline and creates the data directory of a new single-master cluster, which other
-    masters can then join.
+    masters can then join. If files are missing or damaged, it restores the rest, names what needs
+    them and exits with 69.
 
     BACKUP is a backup folder or URL, a file from `titan cluster snapshot --output`, or the data
     directory of a stopped master if the quorum is permanently lost.
@@ -188,14 +241,7 @@ def restore(
             "restored all of this master's data; writes committed while it was down or "
             "disconnected are missing"
         )
-    if made.files_missing:
-        output.say(
-            f"{made.files_missing} files (bundles, artifacts, logs) are missing: copy "
-            f"blobs/ from an old master into {data}, or redeploy the pipelines that need "
-            "them"
-        )
-    for words in made.segments_missing:
-        output.say(f"missing: {words}")
+    _report_files(made, data)
     if made.buckets:
         output.say(
             f"{made.objects} files are still read from {', '.join(made.buckets)}; new files go to "
@@ -221,10 +267,25 @@ def restore(
     start = f"titan master --listen {listen} --data {shlex.quote(str(data))}"
     if made.wants_keys and allow_missing_keys:
         start += " --tls"
-    elif made.wants_keys or (made.keys_missing and not allow_missing_keys):
-        output.say(f"once it has its keys, start it: {start}")
-        return
-    output.say(f"start it: {start}")
+    lacks_keys = (made.wants_keys or made.keys_missing) and not allow_missing_keys
+    output.say(f"{'once it has its keys, ' if lacks_keys else ''}start it: {start}")
+    if made.files_missing and (made.is_whole or is_place(backup)):  # A snapshot never has files.
+        raise Unavailable(
+            f"the restore is incomplete: it found no good copy of {counted(made.files_missing, 'file')}",
+            hint="everything else is restored, and the master can be started",
+        )
+
+
+def _report_files(made: Restored, data: Path) -> None:
+    if made.files_missing:
+        output.say(
+            f"{made.files_missing} files (bundles, artifacts, logs) are missing: copy "
+            f"blobs/ from an old master into {data}, or redeploy the pipelines that need "
+            "them"
+        )
+    _print_losses(made.losses)
+    for words in made.segments_missing:
+        output.say(f"missing: {words}")
 
 
 def _report_keys(made: Restored, data: Path) -> None:
@@ -247,6 +308,7 @@ async def _back_up(where: str, *, keep: int | None, adopt: bool, yes: bool) -> N
     """The state first, then what it names and the place lacks; the backup counts when all is there."""
     from titan.master.backups.place import BackupPlace, name_of
     from titan.master.backups.restoring import read
+    from titan.master.backups.verifying import files_to_copy
 
     place = BackupPlace(where)
     with tempfile.TemporaryDirectory(prefix="titan-backup-") as folder:
@@ -261,8 +323,7 @@ async def _back_up(where: str, *, keep: int | None, adopt: bool, yes: bool) -> N
             if is_new:
                 takeover.confirm_takeover(takeover.BACKUPS, original=info.original, yes=yes)
             await asyncio.to_thread(place.note_fork, age)
-        known = await asyncio.to_thread(place.files)
-        wanted = [one for one, size in contents.files.items() if known.get(one) != size]
+        wanted = await asyncio.to_thread(files_to_copy, place, contents.files)
         lost = await ask.with_client(lambda client: _copy(client, place, wanted, Path(folder)))
         name = name_of(written_ms=contents.now_ms, index=contents.index)
         await asyncio.to_thread(

@@ -478,6 +478,7 @@ for _command in (
     cluster.add_command(_command)
 scheduled_backups.backups.add_command(backup.snapshots, "list")
 scheduled_backups.backups.add_command(backup.create)
+scheduled_backups.backups.add_command(backup.verify)
 
 
 @click.command()

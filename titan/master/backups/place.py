@@ -2,7 +2,8 @@
 
 `states/` has one file for each backup, the snapshot, and beside it the digests that it names; `files/` has
 what they stand for, each once, however many backups name it. A state comes last, so a backup that was cut
-off is none. Everything here blocks: it is for a thread, or for a command.
+off is none. `verified` is the record of `verifying.py`. Everything here blocks, so it is for a thread or
+a command.
 
 A restored cluster keeps its id, so it puts its age (`titan/fsm/backups/restore_counters.py`) beside each
 of its backups, in the name of a file that lists its ancestors. Nobody deletes backups of another age.
@@ -11,9 +12,10 @@ of its backups, in the name of a file that lists its ancestors. Nobody deletes b
 from __future__ import annotations
 
 import datetime
+import hashlib
 import shutil
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import nullcontext, suppress
 from pathlib import Path
 from types import MappingProxyType
@@ -25,6 +27,8 @@ from titan.common.atomic_files import make_folder_durably, move_durably, replace
 from titan.errors import Conflict, NotFound, UserError
 from titan.fsm.backups.restore_counters import restored_ms
 from titan.ids import Digest, is_digest
+from titan.limits import BLOB_BLOCK_BYTES
+from titan.master.blobs.health import SHORTAGES
 from titan.master.state.stores import SFTP, open_store, reached
 from titan.spec.backups import ADOPT_HINT
 from titan.spec.stores import redacted
@@ -34,6 +38,7 @@ _NAMES: Final = ".files"
 _AGE: Final = ".age-"
 _FORK: Final = "fork-"  # with the age of a copy that wrote here while its original served
 _CLUSTER: Final = "cluster"
+_VERIFIED: Final = "verified"
 _WHEN: Final = "%Y-%m-%dT%H%M%SZ"
 _LEFT: Final = datetime.timedelta(
     days=1
@@ -318,10 +323,42 @@ class BackupPlace:
             self._files.get_file(f"{self._root}/states/{backup.name}{_STATE}", str(to))
 
     def get_file(self, digest: Digest, to: Path) -> bool:
-        """Copy a file; whether it is there."""
+        """Copy a file; whether it is there and can be read."""
         with reached(self.where):
             try:
                 self._files.get_file(f"{self._root}/files/{digest[:2]}/{digest}", str(to))
             except FileNotFoundError:
                 return False
+            except OSError:
+                if self._is_folder and not self.is_whole(digest):  # Otherwise `to` is at fault.
+                    return False
+                raise
         return True
+
+    def is_whole(self, digest: Digest, *, on_progress: Callable[[], object] = bool) -> bool:
+        """Read a file, and return whether it matches its digest. A store's outage raises instead."""
+        found, path = hashlib.sha256(), f"{self._root}/files/{digest[:2]}/{digest}"
+        with self._connection if self._is_file_server else nullcontext(), reached(self.where):
+            try:
+                with self._files.open(path, "rb") as file:
+                    while block := file.read(BLOB_BLOCK_BYTES):
+                        found.update(block)
+                        on_progress()
+            except FileNotFoundError:
+                return False
+            except OSError as error:
+                if self._is_folder and error.errno not in SHORTAGES:
+                    return False
+                raise
+        return found.hexdigest() == digest
+
+    def verified(self) -> bytes:
+        """Return what `note_verified` has stored, or nothing."""
+        with reached(self.where), suppress(OSError):
+            return bytes(self._files.cat_file(f"{self._root}/{_VERIFIED}"))
+        return b""
+
+    def note_verified(self, record: bytes) -> None:
+        """Store how far the verification of files has come."""
+        with reached(self.where):
+            self._write(_VERIFIED, record)

@@ -22,6 +22,7 @@ import msgspec
 from titan.errors import TitanError
 from titan.ids import Digest
 from titan.master.backups.place import BackupPlace
+from titan.master.backups.verifying import files_to_copy
 from titan.master.blobs.packs import Packs
 from titan.master.objects.bucket import Bucket, Credentials, ambient_credentials
 from titan.spec.objects import BucketSettings, StoredObject
@@ -71,8 +72,7 @@ def back_up(order: Order) -> Answer:
     done = [one for one in place.backups() if one.age == order.age]
     if done and done[-1].at.timestamp() >= order.due_ms // 1000:
         return Answer(name=done[-1].name)
-    known = place.files()
-    wanted = [digest for digest, size in order.files.items() if known.get(digest) != size]
+    wanted = files_to_copy(place, order.files, on_progress=lambda: _say(BROUGHT))
     connections = Connections()
     packs = Packs(Path(order.blobs), is_read_only=True)
 
@@ -85,7 +85,7 @@ def back_up(order: Order) -> Answer:
                 return False
         elif _is_sound(file, digest):
             place.add_file(digest, file)
-        elif (content := packs.read(digest)) is not None:
+        elif (content := _packed(packs, digest)) is not None:
             place.add_stream(digest, [content])
         else:
             return False
@@ -122,8 +122,15 @@ def _is_sound(file: Path, digest: Digest) -> bool:
     try:
         with file.open("rb") as content:
             return hashlib.file_digest(content, "sha256").hexdigest() == digest
-    except FileNotFoundError:
+    except OSError:  # The master then replaces its copy.
         return False
+
+
+def _packed(packs: Packs, digest: Digest) -> bytes | None:
+    try:
+        return packs.read(digest)
+    except OSError:
+        return None
 
 
 def _say(line: bytes) -> None:

@@ -6,11 +6,12 @@ made is never started. Nothing of it runs meanwhile.
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import os
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import msgspec
@@ -22,15 +23,27 @@ from titan.consensus.disk import OsDisk
 from titan.errors import UserError
 from titan.files.data_folders import KEYRING
 from titan.fsm.backups import restore_counters
+from titan.fsm.files.blob_refs import OwnerKind
+from titan.fsm.files.owners import all_owners_of
+from titan.fsm.state.model import State
 from titan.fsm.volumes.views import backup_gaps
-from titan.ids import Digest
+from titan.ids import Digest, RunId
 from titan.master.backups.restored_keys import KeySources, restore_keys
-from titan.master.blobs.packs import PACK_FILES, Packs
+from titan.master.blobs.packs import PACK_FILES
+from titan.master.blobs.store import BlobStore
 from titan.master.history.segments import all_described
 from titan.master.peers.identity import IDENTITY_FILE, load_identity, save_identity
 from titan.master.state.replica import Replica
 
 Bring = Callable[[Digest, Path], bool]
+
+
+class Loss(msgspec.Struct, frozen=True, kw_only=True):
+    """A run, an artifact, a pipeline or the like, with the files that it has lost."""
+
+    namespace: str
+    name: str
+    files: tuple[Digest, ...]
 
 
 class Restored(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,7 +53,8 @@ class Restored(msgspec.Struct, frozen=True, kw_only=True):
     now_ms: int  # when that was written
     runs: int
     files: int  # that came along
-    files_missing: int  # that the state names and nobody brought
+    files_missing: int  # that something needs and nobody brought
+    losses: tuple[Loss, ...]
     segments_missing: tuple[str, ...]  # those of the history among them, in words
     objects: int  # blobs that it still reads from object storage
     buckets: tuple[str, ...]  # that the original cluster used
@@ -67,12 +81,28 @@ class Contents(msgspec.Struct, frozen=True, kw_only=True):
     volume_gaps: tuple[VolumeGap, ...]
 
 
-def read(backup: Path) -> Contents:
-    """Look into a file of `titan cluster snapshot`. Raises `UserError` when it is damaged."""
+def state_of(backup: Path) -> State:
+    """Load a file of `titan cluster snapshot`. Raises `UserError` when it is damaged."""
     replica = Replica()
     with tempfile.TemporaryDirectory(dir=backup.parent) as scratch:
         consensus.read_backup(OsDisk(), backup, machine=replica, scratch=Path(scratch))
-    state = replica.state
+    return replica.state
+
+
+def losses_of(state: State, lost: Iterable[Digest]) -> tuple[Loss, ...]:
+    """Name what needs these files. Runs, of which there may be many, come last."""
+    found = all_owners_of(state, lost)
+    losses = []
+    for owner in sorted(found, key=lambda one: (one.kind is OwnerKind.RUN, one)):
+        run = state.runs.get(RunId(owner.name)) if owner.kind is OwnerKind.RUN else None
+        name = f"{owner} ({run.name})" if run else str(owner)
+        losses.append(Loss(namespace=owner.namespace, name=name, files=tuple(sorted(found[owner]))))
+    return tuple(losses)
+
+
+def read(backup: Path) -> Contents:
+    """Describe a file of `titan cluster snapshot`. Raises like `state_of`."""
+    state = state_of(backup)
     return Contents(
         cluster_id=state.cluster_id,
         age=restore_counters.age_of(state),
@@ -137,14 +167,16 @@ def restore(
             backup_index=backup_index,
         )
         files = _take_files(source / "blobs", data / "blobs") if is_whole else 0
-        packs = Packs(data / "blobs")
-        files += len(packs)
+        store, missing = BlobStore(data / "blobs"), set[Digest]()
+        files += len(store.packs)
         for digest, blob in sorted(replica.state.blobs.items()):
             is_left = leaves_objects and blob.stored is not None and not blob.is_damaged
             if bring is not None and not is_left and _brought(bring, digest, data / "blobs"):
                 files += 1
                 if blob.stored is not None:
                     blob.stored, blob.is_damaged, blob.holders = None, False, (address,)
+            elif blob.stored is None and not store.verify(digest):
+                missing.add(digest)
         consensus.found(
             disk,
             replica,
@@ -163,18 +195,14 @@ def restore(
     if address in roster.addresses:
         identity.original = tuple(one for one in roster.addresses if one != address)
     save_identity(data, identity)
-    missing = {
-        digest
-        for digest, blob in replica.state.blobs.items()
-        if not (blob.stored or (data / "blobs" / digest[:2] / digest).is_file())
-        and packs.size_of(digest) is None
-    }
+    losses = losses_of(replica.state, missing)
     return Restored(
         index=index,
         now_ms=written_ms,
         runs=len(replica.state.runs) + sum(one.runs for one in replica.state.segments.values()),
         files=files,
-        files_missing=len(missing),
+        files_missing=len({digest for one in losses for digest in one.files}),
+        losses=losses,
         segments_missing=tuple(
             words for one, words in all_described(replica.state).items() if one in missing
         ),
@@ -213,6 +241,11 @@ def _take_files(source: Path, target: Path) -> int:
         try:
             os.link(path, place)
         except OSError:
-            shutil.copy2(path, place)
+            try:
+                shutil.copy2(path, place)
+            except OSError as error:  # The blobs of an unreadable file are reported as missing.
+                if error.errno in (errno.ENOSPC, errno.EDQUOT):
+                    raise
+                continue
         count += path.suffix == ""
     return count
