@@ -69,7 +69,7 @@ def test_status_names_a_silent_master_that_the_leader_does_not_list(
     masters = MasterInfo(id="a", address="m1", role="leader"), MasterInfo(id="", address="m2")
     cluster = ClusterInfo(cluster_id="c", leader="m1", masters=masters)
     attention = SimpleNamespace(items=[SimpleNamespace(subject=listed)])
-    monkeypatch.setattr(ask, "look", lambda _: (attention, cluster, [], [], mock.Mock()))
+    monkeypatch.setattr(ask, "look", lambda _: (attention, cluster, [], [], [], mock.Mock()))
     monkeypatch.setattr("titan.cli.monitor.jobs.print_attention", mock.Mock())
     _overview()
     assert capsys.readouterr().out.count("m2") == mentions

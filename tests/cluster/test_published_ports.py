@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import signal
 import socket
 import sys
@@ -76,6 +77,8 @@ async def test_a_service_lends_its_slots_while_it_sleeps_and_wakes_for_clients_a
     await client.deploy_services(file)
     await until("sleeping")
     assert [one.action for one in await client.plan_services(file)] == ["keep"]
+    _, overview, _ = await titan("status", "--json", "--masters", shared.addresses[0])
+    assert json.loads(overview)["sleeping"] == ["web"]
     batch = await client.submit_job(TitanJob("batch", command="sleep 100", resources=everything))
     await wait_until(lambda: client.get_job("batch"), lambda job: job.attempts, timeout_s=30)
     answer = asyncio.create_task(get(port))

@@ -14,6 +14,7 @@ from titan.api.origins import given_words, origin_words, quoted
 from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
 from titan.api.runs import RunView
+from titan.api.services import ListServices, ServiceView
 from titan.api.shown import shown_amount, shown_name
 from titan.api.states import SUSPENDED, AttemptRecord
 from titan.api.steps import StepView
@@ -144,7 +145,11 @@ async def _read_overview(client: ReadingClient) -> list[Any]:
     try:
         with omissions.said_once(with_deleted=False) as lacks:
             found = await together(
-                read_attention(), client.cluster_info(), client.list_runs(10), client.list_workers()
+                read_attention(),
+                client.cluster_info(),
+                client.list_runs(10),
+                client.list_workers(),
+                client._read(ListServices(), list[ServiceView]),
             )
     except Unavailable as error:
         is_explained = isinstance(error, NotLeader) and error.hint
@@ -160,13 +165,13 @@ async def _read_overview(client: ReadingClient) -> list[Any]:
 
 
 def _overview() -> None:
-    attention, cluster, latest, workers, lacks = ask.look(_read_overview)
+    attention, cluster, latest, workers, services, lacks = ask.look(_read_overview)
+    asleep = sorted({one.service for one in services if one.health == "sleeping"})
     online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
     if output.wants_json():
         summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}
-        output.print_json(
-            {**summary, "runs": [as_printed(run) for run in latest], "attention": attention}
-        )
+        runs = [as_printed(run) for run in latest]
+        output.print_json({**summary, "runs": runs, "attention": attention, "sleeping": asleep})
         return
     up = sum(master.role != "down" for master in cluster.masters)
     busy = sum(worker.running for worker in workers)
@@ -185,6 +190,8 @@ def _overview() -> None:
             )
     load = f"{output.counted(busy, 'job')} on {output.counted(slots, 'slot')}"
     output.say(f"{output.counted(online, 'worker')}, {load}")
+    if asleep:
+        output.say(f"sleeping until a connection arrives: {', '.join(asleep)}")
     output.print_table(
         ("run", "name", "state", "age", "jobs"),
         [
