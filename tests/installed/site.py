@@ -29,6 +29,12 @@ def as_user(name):
     return {"user": name, "group": pwd.getpwnam(name).pw_gid, "extra_groups": []}
 
 
+def index_settings():
+    """Return the variables that lead installers to this machine's package index."""
+    starts = ("SSL_CERT_", "UV_INDEX", "UV_DEFAULT_INDEX", "PIP_INDEX", "PIP_CERT")
+    return {name: value for name, value in os.environ.items() if name.startswith(starts)}
+
+
 def folder_of(user, path):
     path.mkdir(parents=True, exist_ok=True)
     shutil.chown(path, user)
@@ -55,10 +61,9 @@ class Site:
         self._reader = reader
         self.folder = folder_of("root", folder)
         self.master, self.http = (f"127.0.0.1:{port}" for port in quiet_ports(1)[0])
-        index_settings = ("SSL_CERT_", "UV_INDEX", "UV_DEFAULT_INDEX", "PIP_INDEX", "PIP_CERT")
         self.env = {
             **CALM,
-            **{name: os.environ[name] for name in os.environ if name.startswith(index_settings)},
+            **index_settings(),
             "PATH": f"{installation}/bin:/usr/local/bin:/usr/bin:/bin",
             "LANG": "C.UTF-8",
             "TITAN_MASTERS": self.master,

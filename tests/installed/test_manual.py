@@ -1,8 +1,15 @@
 """The README and the guides work as written with the installed wheel, TLS and `--run-as`."""
 
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 
-from tests.examples.manual import GUIDES, blocks, followed
+from tests.examples.manual import GUIDES, ROOT, blocks, followed, shows
+from tests.installed.site import CLIENT_USER, as_user, folder_of, index_settings
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
@@ -36,10 +43,45 @@ with TitanClient() as client:
         with suppress(Conflict):  # The run has ended.
             client.cancel(run.id)
 """
+# Brings up the loopback interface of a new network namespace, and runs its arguments as a user.
+ENTER = """
+import fcntl, socket, struct, subprocess, sys
+
+SIOCSIFFLAGS, IFF_UP = 0x8914, 1
+fcntl.ioctl(socket.socket(), SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", IFF_UP))
+sys.exit(subprocess.call(sys.argv[1:], **{user}))
+"""
 
 
 def test_jobs_run_as_the_job_user(shared_site):
     assert shared_site.reader("user").run("titan run -- id -un") == (0, "nobody\n")
+
+
+def test_the_readme_works_as_typed_in_a_new_clone_and_an_empty_home(open_folder):
+    home, clone = (folder_of(CLIENT_USER, open_folder / name) for name in ("empty", "clone"))
+    copy = "git ls-files -z --cached --others --exclude-standard"
+    copy += f" | tar -c --ignore-failed-read --null -T - | tar -x -C {clone}"
+    subprocess.run(f"{copy} && chown -R {CLIENT_USER} {clone}", shell=True, cwd=ROOT, check=True)
+    lines = []
+    for block in blocks("../README.md"):
+        assert block.file or block.language == "sh", f"README.md:{block.line} cannot be typed"
+        saved = f"printf %s {shlex.quote(block.text)} > {block.file}"
+        lines += [saved] if block.file else [line for line, _ in block.commands()]
+    demo, tests, *rest = lines
+    assert tests.split("#")[0].split() == ["make", "test"]  # CI runs that by itself.
+    python = Path(sys.executable).resolve()
+    env = {**index_settings(), "HOME": str(home), "PATH": os.defpath, "PYTHON": str(python)}
+    shell = ["bash", "-e", "-o", "pipefail", "-c"]
+    options = {"cwd": clone, "env": env, "text": True, "stdin": subprocess.DEVNULL}
+    subprocess.run([*shell, demo], check=True, **options, **as_user(CLIENT_USER))
+
+    # The rest gets the default ports in a network of its own, and no process outlives it.
+    script = "\n".join(rest)
+    apart = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, "-c"]
+    enter = ENTER.format(user=as_user(CLIENT_USER))
+    printed = subprocess.check_output([*apart, enter, *shell, script], **options)
+    shown = "…\n…8 lines\n…\n[0, 1, 4, 9, 16]\nhttp://127.0.0.1:9080/\nthe cluster has stopped…"
+    assert shows(shown, printed), printed
 
 
 def test_the_examples_of_the_readme_work(shared_site):
