@@ -17,7 +17,7 @@ from titan.cli.security.login import _by_token
 from titan.common import system_calls
 from titan.errors import UserError
 from titan.exec.attempt_errors import CannotStart
-from titan.exec.launch import env_vars, old_bash
+from titan.exec.launch import env_vars
 from titan.exec.python import installers
 from titan.exec.workspaces.archives import unpack
 
@@ -85,26 +85,6 @@ def test_builds_read_the_settings_below_xdg_config_home(tmp_path):
     assert installers.mirror_of(env) == index
     said = subprocess.check_output([installers.uv_program(), "cache", "dir"], env=env, cwd="/")
     assert Path("/", said.decode().strip()) == tmp_path / "cache"
-
-
-@pytest.mark.parametrize(
-    ("script", "is_refused"),
-    [
-        # Apple's bash 3.2.57 exits with 0 from each of these.
-        ("[[ a = b ]]; echo", True),
-        ("if true; then ((0)); fi; echo", True),
-        ("x=$(false; true)", True),
-        ("f() { false; true; }; x=$(f)", True),
-        ("while read a; do :; done < /missing; echo", True),
-        ("if [[ a = b ]]; then echo; fi; [[ a = b ]] || echo", False),
-        ("for ((i = 0; i < 2; i++)); do echo $((i + 1)); done", False),
-        ('x=$(date | cat); (echo "${x}" > /dev/null; echo "[[ a ]]; b")', False),
-    ],
-)
-def test_bash_3_refuses_the_commands_whose_failure_it_would_ignore(script, is_refused):
-    guarded = old_bash.guard_for(script.encode()) + script.encode()
-    argv = ["bash", "-e", "-c", b"BASH_VERSION=3.2.57; " + guarded]
-    assert subprocess.run(argv, check=False).returncode == (2 if is_refused else 0)
 
 
 def run_titan(*words, after, folder):

@@ -189,8 +189,9 @@ def _by_its_first_line(spec: JobSpec, *, python: str) -> list[bytes]:
         by = _shell_for(asked, name="its command")
         if spec.strict and asked.program not in (b"", b"sh", b"bash"):
             return [*by, b"-e", b"-c", _pipefail_for(spec.shell) + _script(spec), b"titan"]
-        guard = old_bash.guard_for(spec.shell) if spec.strict and not HAS_PROC else b""
-        return [*by, *options, b"-c", guard + _script(spec), b"titan"]
+        script, may_be_old = _script(spec), spec.strict and not HAS_PROC
+        guard = old_bash.guard_for(script, written=spec.shell) if may_be_old else b""
+        return [*by, *options, b"-c", guard + script, b"titan"]
     if asked.program.startswith(_PYTHONS):
         return [*_python_for(asked, python=python), b"-c", spec.shell]
     if asked.program in _TAKE_TEXT:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
 from titan.limits import COMMAND_NESTING_MAX
@@ -91,6 +92,8 @@ class Script:
     associative: set[str] = field(default_factory=set)  # arrays whose subscripts are text
     reads_arguments: bool = False  # $1, $@ and the like
     end: int | None = None  # where its last command takes another argument, if it can
+    # Where the redirections of a compound command start and end, if they end a statement without a pipe.
+    block_redirections: list[tuple[int, int]] = field(default_factory=list)
 
 
 class _HereDocument(NamedTuple):
@@ -107,6 +110,9 @@ class _Sequence:
     tokens: list[Token] = field(default_factory=list)
     in_pattern: bool = False  # of `case`, where `)` closes nothing
     opened: list[int] = field(default_factory=list)  # where open compound commands begin
+    piped: list[bool] = field(default_factory=list)  # whether each of them follows a `|`
+    block: Command | None = None  # the end of the last one that does not
+    redirections: tuple[int, int] | None = None  # of that, until its statement ends
 
 
 def parse(code: Word, *, depth: int = 0) -> Script:
@@ -124,6 +130,7 @@ class _Parser:
         self._text, self._slots = code.text, code.slots
         self._marks = [found.start() for found in re.finditer(MARK, code.text)]
         self._script, self._depth = script, depth
+        self._is_outermost = not depth  # and not in backticks or a here-document
         self._at = 0
         self._name_end = -1  # of the last `$name`
         self._documents: list[_HereDocument] = []
@@ -166,6 +173,8 @@ class _Parser:
                     now.command, now.in_pattern = Command(), False
                 elif found := self._match(_REDIRECTION):
                     self._redirection(now.command, found[1])
+                    if now.command is now.block and self._is_outermost:
+                        now.redirections = (now.redirections or found.span())[0], self._at
                 elif found := self._match(_OPERATOR):
                     self._operator(now, found[0])
                 elif self._take("("):
@@ -173,6 +182,7 @@ class _Parser:
                 else:
                     self._command_word(now)
         self._script.commands.append(now.command)
+        self._script.block_redirections += filter(None, [now.redirections])
         return now.tokens
 
     def _skip_blanks(self) -> bool:
@@ -185,6 +195,9 @@ class _Parser:
 
     def _operator(self, now: _Sequence, operator: str) -> None:
         command = now.command
+        if now.redirections and operator[0] in ";\n":
+            self._script.block_redirections.append(now.redirections)
+        now.redirections = None
         if not now.in_pattern:
             now.tokens.append(operator)
         if operator == "\n":
@@ -248,9 +261,12 @@ class _Parser:
             now.tokens.append(keyword)
         if keyword in _OPENING:
             now.opened.append(count)
+            earlier = (one for one in islice(reversed(now.tokens), 1, None) if one != "\n")
+            now.piped.append(next(earlier, "") in ("|", "|&"))
         if keyword in _CLOSING:
             now.in_pattern = False
             now.command.body = range(now.opened.pop() if now.opened else count, count)
+            now.block = now.command if now.piped and not now.piped.pop() else None
         return keyword in _CLOSING or keyword in _BEFORE_COMMAND
 
     def _word_list(self, end: str, *, array: str = "") -> list[Word]:
