@@ -82,14 +82,20 @@ class OpenRuns:
 
     async def _send(self, host: str) -> None:
         rng = self._rng
+        cluster = self._world.client()._cluster
         sending = sender.Sender(
-            self._world.client()._cluster,
+            cluster,
             "open",
             labels={},
             calls_max=rng.choice((None, 2)),
             keeps_files=False,
         )
-        serving = asyncio.create_task(sending.serve())
+
+        async def serve() -> None:
+            async with contextlib.aclosing(cluster):
+                await sending.serve()
+
+        serving = asyncio.create_task(serve())
         names = []
         for _ in range(rng.choice((2, 4, 8))):
             call = self._call()

@@ -154,6 +154,12 @@ class ClientCluster(Cluster):
     def files(self) -> JobFiles:
         return self._client
 
+    async def start_over(self) -> None:
+        """The next attempt may have no right to the projects that this one has uploaded."""
+        await super().start_over()
+        self._stored.clear()
+        self._travelled.clear()
+
     async def aclose(self) -> None:
         await super().aclose()
         await self._client._transport.close()

@@ -122,12 +122,22 @@ class Cluster(ABC):
 
     async def aclose(self) -> None:
         """End the session and its side tasks."""
+        await self._end_side_tasks()
+
+    # --- what all implementations share -----------------------------------------------------------
+
+    async def start_over(self) -> None:
+        """End the side tasks, and forget the waits and warnings, but stay connected."""
+        while self._side_tasks:  # A wait that ends can start another loan.
+            await self._end_side_tasks()
+        self.warned, self._waits = set(), Waits(self)
+
+    async def _end_side_tasks(self) -> None:
         tasks = tuple(self._side_tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-
-    # --- what all implementations share -----------------------------------------------------------
+        self._side_tasks.difference_update(tasks)
 
     @property
     def attempt(self) -> AttemptId:

@@ -46,6 +46,7 @@ class _ProcessRun(OpenRun):
     _is_implicit = True
 
     def __init__(self) -> None:
+        self._settings = _key()
         super().__init__(_name(), keep_files=True)
         self.reader = reader()
         if behavior().tolerates_caught_errors and not attempt_id(os.environ):

@@ -19,6 +19,7 @@ from titan.limits import CALL_UPLOADS_AT_ONCE, CLIENT_DEADLINE_S
 from titan.sdk.open_runs.edges import CallFuture, Source, error_of, until_ended
 from titan.sdk.results import Results
 from titan.sdk.task.call_order import current_order
+from titan.sdk.task.context import identity
 from titan.wire.messages import WatchRun
 
 if TYPE_CHECKING:
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from titan.sdk.graph.node import Node
     from titan.sdk.open_runs.echo import Echo
     from titan.sdk.open_runs.files import CallFiles
+    from titan.sdk.task.waiting import Waiting
 
 _log = UserLog(__name__)
 _decode_results = msgspec.msgpack.Decoder(list[ResultView]).decode
@@ -64,6 +66,8 @@ class RunResults:
         self._on_done = on_done
         self._files = files
         self._order = current_order()
+        # What an earlier attempt of a task has left may run again, which a follower may not know yet.
+        self._is_retry = bool(cluster.attempt) and identity().number > 1
         self._unconfirmed: set[str] = set()  # the cluster may not know them yet
         self._missed: set[str] = set()  # of those, the ones whose end may not be pushed
         self._watching: asyncio.Task[None] | None = None
@@ -89,7 +93,7 @@ class RunResults:
             self._watching = self._cluster.beside(self._watch(), name=f"results of {self.run}")
         else:  # an earlier attempt of a task may have left them finished
             with self._failing():
-                await self._ask(names if self._cluster.attempt else missed)
+                await self._ask(names if self._is_retry else missed)
 
     def stop(self) -> None:
         """Nothing is pending, and nothing will be added."""
@@ -104,9 +108,9 @@ class RunResults:
             while jobs := [JobId(one) for one in self.pending if one not in self._unconfirmed]:
                 waiting = self._cluster.waits.unrecorded(Wait(run=self.run, jobs=(jobs[-1],)))
                 async with waiting.lending():
-                    await self._follow()
+                    await self._follow(waiting)
 
-    async def _follow(self) -> None:
+    async def _follow(self, waiting: Waiting) -> None:
         """Ends when an old master closes the watch, and in a task when it needs its slot back."""
         request = WatchRun(run=self.run, jobs=False, finished=True)
         is_task = bool(self._cluster.attempt)
@@ -114,21 +118,26 @@ class RunResults:
             async for update in updates:
                 views = _decode_results(update.results) if update.results else []
                 if not update.is_gapless:
-                    await self._ask(self.pending)
-                elif is_task:  # a follower may push how an earlier attempt's call ended
+                    if await self._ask(self.pending) and self._order is not None:
+                        self._order.blocking.then(waiting.lend_now)
+                elif self._is_retry:
                     await self._ask([view.id for view in views])
                 else:
                     await self._resolve(views)
                 if is_task and not self.pending:
                     return
 
-    async def _ask(self, names: Iterable[str]) -> None:
+    async def _ask(self, names: Iterable[str]) -> bool:
+        """Resolve the futures of those that have ended. Returns whether one has not started yet."""
+        is_queued = False
         wanted = [name for name in names if name in self.pending]
         self._missed.update(self._unconfirmed.intersection(wanted))
         asked = [name for name in wanted if name not in self._unconfirmed]
         async with contextlib.aclosing(self._cluster.result_pages(self.run, asked)) as pages:
             async for page in pages:
+                is_queued = is_queued or any(view.state == "PENDING" for view in page)
                 await self._resolve(page)
+        return is_queued
 
     async def _resolve(self, views: list[ResultView]) -> None:
         if self._echo is not None:

@@ -10,7 +10,7 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -35,6 +35,7 @@ from titan.sdk.graph.pipeline import Revise, numbered_call
 from titan.sdk.graph.project_layout import ProjectLayout, layout_for, session_layout, settle_in
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.graph.values import Snapshots
+from titan.sdk.open_runs.carrier import Carrier, carrier_for
 from titan.sdk.open_runs.edges import CallFuture, Edges, NestedFuture
 from titan.sdk.open_runs.files import Sent
 from titan.sdk.open_runs.sender import Queued, Sender, Uploaded
@@ -73,6 +74,7 @@ class OpenRun:
     """
 
     _is_implicit = False  # see `Sender`
+    _settings: Hashable = None  # Runs with equal ones may use one connection in turn.
 
     def __init__(
         self,
@@ -90,8 +92,9 @@ class OpenRun:
             raise UserError("labels: the calls would join this task's own run")
         main_guard.refuse_while_importing()
         connect = partial(runtime().connect, client)
+        carrier = carrier_for(self._settings, connect=connect)
         self._sender = Sender(
-            connect(),
+            carrier.cluster,
             name,
             labels=labels_of(labels),
             calls_max=calls_max,
@@ -101,7 +104,7 @@ class OpenRun:
         self._connect = connect
         self._root = Path.cwd()  # of the last call's project
         self._projects = CallProjects(connect)
-        self._thread = _SenderThread(self._sender)
+        self._thread = _SenderThread(self._sender, carrier)
         self._project = CallerProject(project)
         self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)
         self._serializing = threading.RLock()
@@ -257,13 +260,12 @@ class OpenRun:
 class _SenderThread:
     """Has its own loop and connection, so that callbacks of futures may use the caller's client."""
 
-    def __init__(self, sender: Sender) -> None:
-        self._sender = sender
+    def __init__(self, sender: Sender, carrier: Carrier) -> None:
+        self._sender, self._carrier = sender, carrier
         self.is_implicit = sender.is_implicit
         self._pid = os.getpid()
         self._lock = threading.RLock()  # the garbage collector may close it in any thread
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._thread: threading.Thread | None = None
+        self._await_end: Callable[[], object] | None = None  # from the first call on
         _AT_EXIT.threads.add(self)
 
     def check(self) -> None:
@@ -277,12 +279,8 @@ class _SenderThread:
             self.check()
             self._sender.note_context()
             self._sender.queue.append(call)
-            if self._thread is None:
-                self._loop = _SenderLoop()
-                self._thread = threading.Thread(
-                    target=for_thread(self._run), name="titan-open-run", daemon=True
-                )
-                self._thread.start()
+            if self._await_end is None:
+                self._await_end = self._carrier.start(self._sender, new_loop=_SenderLoop)
                 self._sender.has_begun.wait()  # as in a pool, the first call starts at once
             elif len(self._sender.queue) == 1:  # behind others, it is sent when they are
                 self._wake()
@@ -291,6 +289,8 @@ class _SenderThread:
         if os.getpid() != self._pid:
             return
         with self._lock:
+            if self._await_end is None and not self._sender.is_closing:
+                self._carrier.give_back()
             self._sender.is_closing = True
         if cancels_queued:
             for call in self._sender.queue.copy():
@@ -302,22 +302,16 @@ class _SenderThread:
         """Have a call cancelled that was sent. Returns whether this thread can wait for that."""
         self._sender.cancelling.append(future)
         self._wake()
-        return self._thread is not threading.current_thread()
+        return self._carrier.thread is not threading.current_thread()
 
     def join(self) -> None:
-        if self._thread is not None and self._thread is not threading.current_thread():
-            self._thread.join()
+        if self._await_end is not None and self._carrier.thread is not threading.current_thread():
+            self._await_end()
 
     def _wake(self) -> None:
-        if self._loop is not None:
+        if (loop := self._carrier.loop) is not None:
             with contextlib.suppress(RuntimeError):  # it has ended
-                self._loop.call_soon_threadsafe(self._sender.wake.set)
-
-    def _run(self) -> None:
-        loop: Any = self._loop
-        # `threading` ignores `SystemExit` too. The futures say that the thread has stopped.
-        with contextlib.suppress(SystemExit), asyncio.Runner(loop_factory=lambda: loop) as runner:
-            runner.run(self._sender.serve())
+                loop.call_soon_threadsafe(self._sender.wake.set)
 
 
 class _SenderLoop(BackgroundLoop):

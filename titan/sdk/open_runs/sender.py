@@ -120,7 +120,7 @@ class Sender:
             self._echo.context = contextvars.copy_context()
 
     async def serve(self) -> None:
-        """Until it is closed and every future is resolved."""
+        """Until it is closed and every future is resolved. The caller ends the session's side tasks."""
         try:
             await self._serve()
         except BaseException:  # such as `SystemExit` from a future's callback
@@ -144,26 +144,25 @@ class Sender:
                 one.set_exception(BrokenExecutor("the thread that sends calls has stopped"))
 
     async def _serve(self) -> None:
-        async with contextlib.aclosing(self._cluster):
-            self._cluster.beside(self._maintain(), name=f"lease of {self._name}")
-            if self._echo is not None:
-                self._cluster.beside(self._show_output(self._echo), name=f"output of {self._name}")
-            has_cancelled = False
-            while not (self.is_closing and not self.queue and not self._in_flight()):
-                if self.is_cancelled and not has_cancelled:
-                    has_cancelled = True
-                    await self._cancel()
-                elif self.cancelling:
-                    await self._cancel_call(self.cancelling.popleft())
-                elif batch := self._take():
-                    self._sending = [call.future for call in batch]
-                    await self._send(batch)
-                    self._sending = []
-                    del batch  # so that futures and arguments can be freed while it waits
-                elif not self.is_closing or self._in_flight():
-                    await self.wake.wait()
-                    self.wake.clear()
-            await self._close_run()
+        self._cluster.beside(self._maintain(), name=f"lease of {self._name}")
+        if self._echo is not None:
+            self._cluster.beside(self._show_output(self._echo), name=f"output of {self._name}")
+        has_cancelled = False
+        while not (self.is_closing and not self.queue and not self._in_flight()):
+            if self.is_cancelled and not has_cancelled:
+                has_cancelled = True
+                await self._cancel()
+            elif self.cancelling:
+                await self._cancel_call(self.cancelling.popleft())
+            elif batch := self._take():
+                self._sending = [call.future for call in batch]
+                await self._send(batch)
+                self._sending = []
+                del batch  # so that futures and arguments can be freed while it waits
+            elif not self.is_closing or self._in_flight():
+                await self.wake.wait()
+                self.wake.clear()
+        await self._close_run()
 
     def _in_flight(self) -> int:
         for results in [one for one in self._runs if not one.pending and one is not self._current]:

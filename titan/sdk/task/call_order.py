@@ -46,6 +46,7 @@ from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.sdk.edition import behavior
 from titan.sdk.runtime import default_link
+from titan.sdk.task.blocking import Blocking
 from titan.sdk.task.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.sdk.task.history import UNDONE, History, error_chain
@@ -75,6 +76,7 @@ class CallOrder:
         self._number, self._shared = identity().number, shared_by(identity().attempt)
         self._lock = threading.RLock()
         self.history = self._history_class()
+        self.blocking = Blocking()
         self._watches_exit = False
         self._flushes = 0  # under way
         self.looks: Counter[str] = Counter()  # equal ones so far: see `looks.py`

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import logging
 import math
+import os
 import sys
 import time
 from itertools import islice
@@ -29,6 +30,7 @@ from titan.limits import (
 )
 from titan.sdk.task.context import shared_by
 from titan.sdk.task.foreground import is_foreground
+from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
@@ -50,6 +52,8 @@ class Lender:
         self._task: asyncio.Task[None] | None = None
         self._turn = asyncio.Lock()  # a recall must not overtake a loan that is on its way
         self._is_lent = False
+        self._is_in_grace = False  # `_task` has not asked the cluster for anything yet
+        self._was_refused = False
         self._stays = False  # it is never suspended
         self._finds_deadlocks = False  # the cluster, when last asked
 
@@ -73,9 +77,18 @@ class Lender:
             finally:
                 self._start()
 
-    def _start(self) -> None:
+    def skip_grace(self, waiting: Waiting) -> None:
+        """Lend the slot without watching first whether the task is idle."""
+        if waiting in self._waits and self._task is not None and self._is_in_grace:
+            self._task.cancel()
+            self._task = None
+            self._start(is_idle=True)
+
+    def _start(self, *, is_idle: bool = False) -> None:
         if self._task is None and self._waits:
-            self._task = self._cluster.beside(self._lend(), name=f"loan of {self.attempt}")
+            self._is_in_grace = not is_idle
+            lending = self._lend(is_idle=is_idle)
+            self._task = self._cluster.beside(lending, name=f"loan of {self.attempt}")
 
     async def _recall(self) -> None:
         with contextlib.suppress(Conflict):  # superseded: its next write says so
@@ -90,23 +103,31 @@ class Lender:
                 if count is None or count >= times:
                     return
 
-    async def _lend(self) -> None:
+    async def _lend(self, *, is_idle: bool) -> None:
         """Never gives up: a slot that stays taken may be the one that ends the wait."""
         retries = 0
         while self._waits:
-            if not await _is_idle_for(min(one.grace_s for one in self._waits)):
+            if not (is_idle or await _is_idle_for(min(one.grace_s for one in self._waits))):
                 continue
+            is_idle = self._is_in_grace = False
             try:
                 if await self._may_lend():
                     await self._lend_once()
                     continue
             except TitanError as error:
+                self._was_refused = True
                 _log.debug("the task keeps its slot while waiting: %s", error)
             await asyncio.sleep(Backoff(LEND_AGAIN_S, cap=LEND_AGAIN_LAST_S).delay(retries))
             retries += 1
 
     async def _may_lend(self) -> bool:
-        """Asked first: a write that masters cannot read yet would be repeated until its deadline."""
+        """Asked first: a write that masters cannot read yet would be repeated until its deadline.
+
+        For a function's call the version tells, unless the cluster has refused a loan before.
+        """
+        is_call = FOLDER_VARIABLE in os.environ and not self._was_refused
+        if is_call and await self._cluster.has_version(LendSlot.since):
+            return True
         query = CountReturns(attempt=self.attempt)
         return await self._cluster.read(query, int | None) is not None  # type: ignore[arg-type]
 

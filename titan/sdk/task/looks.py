@@ -61,6 +61,8 @@ class AskedFuture(Future[R]):
         self._note_used()
         if self._order is not None:
             self._order.history.turns.skip_time()
+            if timeout is None:
+                self._order.blocking.begin(self)
         if timeout is not None and not self._look(has_ended):
             if self._order is not None:
                 self._order.note_overdue(self._job_ids())

@@ -72,6 +72,11 @@ class Waiting:
             return LEND_AFTER_JOBS_S
         return LEND_AFTER_LOCK_S if self.what.lock else LEND_AFTER_S
 
+    def lend_now(self) -> None:
+        """The task is blocked, and what it waits for has no slot."""
+        if self._lender is not None:
+            self._lender.skip_grace(self)
+
     def got_lock(self, claim: str) -> None:
         """A background thread can release its lock while the task waits, so that is no deadlock."""
         if self._lender is not None and not self.blocks_task:
