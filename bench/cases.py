@@ -102,6 +102,23 @@ _OF_WORKFLOWS = (
     Figure(key="cpu_us", title="CPU time per call", unit="µs", digits=0),
 )
 _TOOK = Figure(key="took_s", title="to the last result", unit="s")
+_FLOOR = Side(name="floor", system=TITAN, program="bench.peers.tls_floor", case="shapes")
+
+
+def _shaped(name: str, work: str, target: str, *more: Side, **sizes: Any) -> Case:
+    """Return a case of `bench/titan/work/shapes.py`, with TLS and `--run-as`."""
+    return Case(
+        name=name,
+        work=work,
+        target=target,
+        figures=(_TOOK, Figure(key="cpu_s", title="CPU time of all processes", unit="s")),
+        sizes=sizes,
+        quick=sizes | {"count": sizes["count"] // 5},
+        sides=(*_sides("shapes", "installed", "ray"), *more),
+        note="The floor sends the same bytes over TLS into three synced files." * bool(more),
+    )
+
+
 _RATE = (Figure(key="per_s", title="jobs", unit="/s", is_rate=True, digits=0),)
 _HOP = (Figure(key="ms_per_hop", title="hop", unit="ms"),)
 _LATENCY = (
@@ -319,6 +336,19 @@ CASES = (
             "runs them in the handlers' process without a limit on concurrency."
         ),
     ),
+    _shaped(
+        "D1-transient",
+        "40 chains that pass transient frames of 5 MB",
+        "≥ 0.8× Ray",
+        shape="frames",
+        count=40,
+        transient=True,
+    ),
+    _shaped("D1-durable", "the same, stored", "≥ 0.7× the floor", _FLOOR, shape="frames", count=40),
+    _shaped("D2", "500 arguments of 100 kB", "≥ 0.4× Ray", _FLOOR, shape="arguments", count=500),
+    _shaped("D3", "30 calls that each wait for ten", "≥ 0.6× Ray", shape="nested", count=30),
+    _shaped("D4", "200 calls, one at a time", "≥ 0.5× Ray", shape="one_at_a_time", count=200),
+    _shaped("D4-loop", "5,000 calls from a loop", "≥ 0.7× Ray", shape="in_a_loop", count=5000),
     Case(
         name="A1",
         work="detached calls of many kinds of task, whose module imports pandas",

@@ -16,7 +16,7 @@ import ray
 
 from bench import graphs, program, sites
 from bench.peers import ray_sites
-from bench.titan.work import arrays, everyday, trees
+from bench.titan.work import arrays, everyday, shapes, trees
 
 SLOTS = 2
 
@@ -63,6 +63,19 @@ def scripts(sizes: Mapping[str, Any]) -> program.Figures:
 def functions(sizes: Mapping[str, Any]) -> program.Figures:
     items = iter(range(sizes["jobs"]))
     return {"per_s": _rate(sizes["jobs"], lambda: same.remote(next(items)))}
+
+
+def shaped(sizes: Mapping[str, Any]) -> program.Figures:
+    plain = (shapes.load, shapes.double, shapes.length, shapes.same)
+    remote = {one.__name__: ray.remote(one) for one in plain}
+    child = remote["same"]
+
+    def parent(first: int) -> int:
+        return shapes.sum_below(shapes.System(lambda _, item: child.remote(item), ray.get), first)
+
+    remote["parent"] = ray.remote(parent)
+    system = shapes.System(lambda name, *arguments: remote[name].remote(*arguments), ray.get)
+    return shapes.figures(system, sizes, cpu_s=program.family_cpu_s)
 
 
 def everyday_calls(sizes: Mapping[str, Any]) -> program.Figures:
@@ -171,6 +184,7 @@ if __name__ == "__main__":
             "B2": _warm(scripts),
             "B3": _warm(functions),
             "everyday": _warm(everyday_calls),
+            "shapes": _warm(shaped),
             "tree": _warm(tree),
             "B4-functions": _warm(chain),
             "B4-true": _warm(process_chain),

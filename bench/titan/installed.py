@@ -23,6 +23,20 @@ from titan.sdk.futures import session
 
 PATIENCE_S = 600
 _DETACHED = "from titan.sdk import task\nbackground = task(detach=True)\n"
+_SHAPED = """
+from titan.sdk import task
+
+load, double = task(transient={transient})(load), task(transient={transient})(double)
+length, same = task(length), task(same)
+SYSTEM = System(
+    lambda name, *arguments: globals()[name].submit(*arguments),
+    lambda futures: [one.result() for one in futures],
+)
+
+@task
+def parent(first):
+    return sum_below(SYSTEM, first)
+"""
 Sizes = Mapping[str, Any]
 
 
@@ -78,6 +92,13 @@ def warm_submit(sizes: Sizes) -> program.Figures:
     }
 
 
+def shaped(sizes: Sizes) -> program.Figures:
+    source = (Path(__file__).with_name("work") / "shapes.py").read_text()
+    source += _SHAPED.format(transient=sizes.get("transient", False))
+    with project_with("shapes", source) as work:
+        return dict(work.figures(work.SYSTEM, sizes, cpu_s=program.family_cpu_s))
+
+
 def shell_jobs(sizes: Sizes) -> program.Figures:
     with TitanClient() as client:
         for count in (20, sizes["jobs"]):
@@ -113,6 +134,7 @@ if __name__ == "__main__":
             "A1": _installed(many_kinds),
             "A3": _installed(warm_submit),
             "everyday": _installed(calls),
+            "shapes": _installed(shaped),
             "shell": _installed(shell_jobs),
         },
         versions=versions,
