@@ -44,6 +44,7 @@ class Holder:
             SimpleNamespace(transient=folder / "transient", worker="holder"),
             cache=self.cache,
             leader=SimpleNamespace(send=self.told.append),
+            links=None,
             credentials=credentials,
         )
 

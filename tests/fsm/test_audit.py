@@ -131,7 +131,7 @@ def test_every_order_of_a_client_is_either_told_or_left_out_on_purpose() -> None
         "volume.report", "volume.finish_snapshot", "volume.forget_folders",  # sent by workers
         "volume.report_idle",
         "attempt.lend", "attempt.recall", "attempt.suspend",
-        "attempt.emit", "run.keep_open",
+        "attempt.emit", "run.keep_open", "transient.release", "transient.store",
     }  # fmt: skip
     silent = {kind.__struct_config__.tag for kind in CLIENT_KINDS if not kind.rules.audit}
     assert silent == left_out

@@ -15,9 +15,12 @@ from titan.api.files import PublishBlob
 from titan.api.gates import DecideGate
 from titan.api.jobs import FinishAttempt
 from titan.api.mutations import MutateRun, RerunFailed
-from titan.api.transient import DropResults
+from titan.api.runs import CancelRun
+from titan.api.transient import DropResults, RecordStoredResult, ReleaseResults, StoreResult
 from titan.api.workers import ExpireWorker
+from titan.fsm.archive.segments import family_of
 from titan.fsm.state.model import is_ready
+from titan.fsm.transient.reasons import why_stored
 from titan.limits import LAST_INPUT_BYTES_MIN
 from titan.master.dispatch.last_inputs import with_last_inputs
 from titan.master.dispatch.orders import run_message
@@ -329,3 +332,66 @@ def test_a_failed_or_differing_recomputation_is_not_tolerated(exit_code: int) ->
     assert not case.start("c")
     case.finish("a", files("new"), exit_code=exit_code)
     assert (case["a"].state, case.machine.run(case.run).tolerated) == ("FAILED", {})
+
+
+def future_call(name: str, *inputs: str) -> JobSpec:
+    spec = call(name, *inputs, has_future=True)
+    return replace(spec, call=replace(spec.call, keeps_files=True))
+
+
+def store(case: Case, name: str, *, attempt: int) -> None:
+    digest = value("its SHA-256").output
+    case.machine.do(PublishBlob(digest=digest, size=100_000, holders=("m1",)))
+    case.machine.do(RecordStoredResult(run=case.run, job=name, attempt=attempt, digest=digest))
+
+
+def test_only_a_client_that_can_read_it_leaves_a_result_on_the_worker() -> None:
+    case = Case(future_call("new"), replace(future_call("old"), has_future=False), call("b", "old"))
+    assert [name for name in case.machine.states(case.run) if case.stays(name)] == ["new"]
+
+
+async def test_a_result_is_freed_only_after_its_future_and_is_stored_without_a_consumer() -> None:
+    case = Case(future_call("a"), call("b", "a"), future_call("final"))
+    for name, made in (("a", value("a")), ("b", None), ("final", value("final"))):
+        case.finish(name, made)
+    state, run = case.machine.state, case.machine.run(case.run)
+    collector = ResultCollector(SimpleNamespace(state=state))
+    assert not (await collector._unneeded(run)).results
+    case.machine.do(ReleaseResults(run=case.run, jobs=("a", "final")))
+    assert list((await collector._unneeded(run)).results) == ["a"]
+    assert family_of(state, case.run) is None
+    store(case, "final", attempt=state.held_results[case.run]["final"].attempt)
+    assert why_stored(state, run, case["final"]) == "no job consumed the result"
+    assert family_of(state, case.run) is not None
+
+
+def test_storing_a_result_changes_no_input_and_ignores_an_earlier_attempt() -> None:
+    case = Case(future_call("a"), call("b", "a"))
+    case.finish("a", value("a"))
+    state, output = case.machine.state, case["a"].output
+    attempt = state.held_results[case.run]["a"].attempt
+    store(case, "a", attempt=attempt - 1)
+    assert state.artifacts[case.run]["a"].transient
+    store(case, "a", attempt=attempt)
+    stored = state.artifacts[case.run]["a"]
+    assert (stored.transient, stored.output) == (False, value("its SHA-256").output)
+    assert (case["a"].output, stored.output_reference) == (output, output)
+    assert stored.fingerprint == value("a").fingerprint
+
+
+def test_a_reader_never_gets_another_value_than_a_finished_consumer() -> None:
+    case = Case(future_call("a"), call("b", "a", transient=False))
+    case.finish("a", value("a"))
+    case.finish("b", output=b"1")
+    case.drop("a")
+    case.machine.do(StoreResult(run=case.run, job="a"))
+    case.finish("a", value("other"))
+    assert (case["a"].state.value, case["a"].history[-1].cause) == ("FAILED", "result_changed")
+
+
+def test_a_cancelled_run_recomputes_nothing_for_a_reader() -> None:
+    case = Case(future_call("a"), call("b", "a"))
+    case.finish("a", value("a"))
+    case.machine.do(CancelRun(run=case.run))
+    case.drop("a")
+    assert case.machine.apply(StoreResult(run=case.run, job="a")).code == "result_gone"

@@ -33,6 +33,7 @@ UNDECLARED = {
     "tells_stderr",
     "console",
     "program",
+    "has_future",
     "interactive",
     "result_from",
 }  # drawn from files, other jobs, texts and the command line, never written

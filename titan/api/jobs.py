@@ -150,6 +150,7 @@ class JobView(msgspec.Struct, frozen=True, kw_only=True):
     description: str = ""  # of `GetJob` alone
     tolerated: bool = False  # it has failed, and `allow_failure` permits that
     mark: Mark | None = None  # a person has decided its state
+    why_stored: str = ""  # why `transient` has not kept its result off the masters
 
 
 class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -166,6 +167,7 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     notes: bytes = b""  # of the output: see `titan/calls/notes.py`
     finding: tuple[str, ...] = ()  # of its last attempt: see `titan/wire/attempt_details.py`
     has_log: bool = False  # one of its attempts has printed something
+    has_future: bool = False  # It is `transient`, but `StoreResult` makes it readable.
 
 
 def newest_attempt(job: JobView) -> AttemptId:

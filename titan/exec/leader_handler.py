@@ -46,7 +46,7 @@ from titan.wire.messages import (
     SlotsLent,
 )
 from titan.wire.messages.discovery import ServiceRoutes
-from titan.wire.messages.transient import DropCopies, FetchResult, KeepResults
+from titan.wire.messages.transient import DropCopies, FetchResult, KeepResults, UploadResult
 from titan.wire.messages.volumes import VolumeTasks
 from titan.wire.messages.worker import WorkerCounts
 from titan.wire.own_troubles import OwnTroubles, Validity
@@ -255,6 +255,8 @@ class LeaderHandler:
             return await self._parts.sessions.serve(message, channel, attempts=self._core)
         if isinstance(message, FetchResult):
             return await self._parts.transient.serve(message, channel)
+        if isinstance(message, UploadResult):
+            return await self._parts.transient.upload(message)
         if isinstance(message, FetchLeftFiles):
             return await self._parts.left_files.serve(message, channel)
         if isinstance(message, AskEnvironments):

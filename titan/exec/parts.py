@@ -168,7 +168,12 @@ class WorkerParts:
         self._bundles = BundleCache(data.bundles, source=links, bytes_max=config.bundles_bytes_max)
         self._cache = FileCache(data.files, source=links, bytes_max=config.files_bytes_max)
         self.transient = TransientResults(
-            config, data, cache=self._cache, leader=self.session, credentials=self.credentials
+            config,
+            data,
+            cache=self._cache,
+            leader=self.session,
+            links=links,
+            credentials=self.credentials,
         )
         self.left_files = LeftFiles(data.left)
         self.volumes = VolumeStore(

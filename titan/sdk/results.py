@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import time
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing, suppress
 from itertools import islice
@@ -19,14 +20,17 @@ import msgspec
 from titan.api.calls import CallView, GetCall
 from titan.api.jobs import ResultView
 from titan.api.states import CHILD_KILLED, SETUP_KILLED
-from titan.api.transient import unreadable
+from titan.api.transient import RESULT_GONE, StoreResult, unreadable
 from titan.api.waits import Wait
 from titan.calls.exceptions import read_error
+from titan.common.polling import Poll
 from titan.common.user_log import warn
 from titan.errors import (
+    Conflict,
     NotFound,
     TimedOut,
     TitanError,
+    TransientResult,
     UserError,
 )
 from titan.ids import Digest, JobId, RunId, is_digest
@@ -34,6 +38,7 @@ from titan.limits import (
     CALL_WAIT_S,
     LIST_PAGE_MAX,
     RESULTS_WATCHED_MAX,
+    TRANSIENT_STORE_WAIT_S,
     WAIT_JOBS_MAX,
 )
 from titan.sdk.call_failed import CallFailed, call_failed
@@ -66,6 +71,8 @@ if TYPE_CHECKING:
 _has_warned_of_output = False
 _UPSTREAM_MAX: Final = 32
 _UPSTREAM_S: Final = 2.0
+_STORED_POLL_S: Final = 0.03
+_STORE_AGAIN_S: Final = 1.0  # The result may be lost before it is stored.
 _ANCESTORS_MAX: Final = 50  # looked at to say why a call was never made
 _ENDED: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 
@@ -211,10 +218,8 @@ class Results:
                 job = wanted[view.id]
                 if view.has_log and isinstance(job, Node) and not attempt_id(os.environ):
                     self.warn_of_output(run, [view])
-                if not (view.transient and view.blob is not None):
+                if not (view.transient and view.blob is not None and found.skips_transient):
                     found[view.id] = await self.value(run, view, job)
-                elif not found.skips_transient:
-                    raise unreadable(view.id)
                 del wanted[view.id]  # Only now, since the time may end during the download.
 
     async def call(self, query: GetCall, *, wait_s: float = 0) -> CallView:
@@ -250,19 +255,50 @@ class Results:
             return view.reason
         return f"{view.reason}; first {job.id} was {job.state}: {job.reason}"
 
-    async def content(self, view: ResultView) -> bytes | bytearray:
+    async def content(self, run: str, view: ResultView) -> bytes | bytearray:
+        if view.has_future:
+            view = await self._stored(run, view)
         if view.blob is None:
             return view.output
         if view.transient:
             raise unreadable(view.id)
         return await self.cluster.fetch_value(view.blob)
 
+    async def _stored(self, run: str, view: ResultView) -> ResultView:
+        """Have a future's transient result stored, and wait for that. A lost one is recomputed."""
+        store = StoreResult(run=RunId(run), job=view.id)
+        poll, ask_at_s = Poll(_STORED_POLL_S, timeout_s=TRANSIENT_STORE_WAIT_S), 0.0
+        while True:
+            (view,) = await self.cluster.result_page(run, [view.id], stale=False)
+            if not view.over:
+                waiting = self.cluster.waits.unrecorded(Wait(run=store.run, jobs=(view.id,)))
+                async with waiting.lending():  # The recomputation may need this task's slot.
+                    view = await self.until_over(run, view.id)
+                poll, ask_at_s = Poll(_STORED_POLL_S, timeout_s=TRANSIENT_STORE_WAIT_S), 0.0
+            if view.state != "COMPLETED":
+                raise await self.failure(run, view, view.id)
+            if not view.has_future:
+                return view
+            if time.monotonic() >= ask_at_s:
+                await self._ask_to_store(store)
+                ask_at_s = time.monotonic() + _STORE_AGAIN_S
+            if not await poll.again():
+                raise TimedOut(f"the transient result of {view.id} could not be stored in time")
+
+    async def _ask_to_store(self, command: StoreResult) -> None:
+        try:
+            await self.cluster.write(command)
+        except Conflict as error:
+            if error.reason != RESULT_GONE:
+                raise
+            raise TransientResult(str(error)) from None
+
     async def value(self, run: str, view: ResultView, job: Any) -> Any:
         """What a job that has completed has put out."""
         from titan.calls.arrival import unannotated
 
         self.warn_of_findings(view)
-        data = await self.content(view)
+        data = await self.content(run, view)
         if isinstance(job, Node):
             return job.task.typed_result(data, view.notes)
         await has_notes(self.cluster)  # this client need not have submitted it

@@ -20,7 +20,6 @@ from titan.api.jobs import GetOutput, GetResults, ResultView
 from titan.api.pipeline_commands import run_command
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.submission import addition
-from titan.api.transient import unreadable
 from titan.common.concurrently import together
 from titan.common.user_log import is_silenced, warn_caller
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
@@ -422,16 +421,20 @@ class RunsApi(LogsApi, ArtifactsApi, SignalsApi, GatesApi):
             except NotFound:
                 view = await self.get_job(query.job, query.run or None)
                 outputs = await self._read(GetOutputs(run=view.run, job=view.id), list[OutputsView])
-                if any(one.manifest.transient for one in outputs):
-                    raise unreadable(view.id) from None
+                manifests = [one.manifest for one in outputs if not one.expired]
+                if any(one.transient or one.held_output for one in manifests):
+                    (result,) = await self._cluster.result_page(view.run, [view.id], stale=False)
+                    data = bytes(await self._results.content(view.run, result))
+                    return await self._plain_output(query, data)
                 if any(one.expired for one in outputs):
                     why = (
                         f"the output of job {view.id} has expired with the files of run {view.run}"
                     )
                     raise NotFound(why) from None
                 raise
-        if data is None:
-            return None
+        return None if data is None else await self._plain_output(query, data)
+
+    async def _plain_output(self, query: GetOutput, data: bytes) -> Any:
         if data.startswith((b"[", b"{", b"\xc1m")) and await self._has_version(Since.VALUE_NOTES):
             data = await self._plain_result(query, data)
         return plain_value(data)

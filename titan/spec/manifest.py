@@ -18,7 +18,7 @@ from titan.ids import Digest, is_digest
 from titan.limits import MANIFEST_BYTES_MAX, MANIFEST_FILES_MAX, REPLACES_LISTED_MAX
 from titan.spec.messages import msg
 from titan.spec.portable import quoted
-from titan.spec.versions import Since7, Since8, Since9
+from titan.spec.versions import Since7, Since8, Since9, Since11
 
 _PATH_BYTES_MAX = 4096
 
@@ -63,6 +63,9 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     transient_fingerprint: Since7[str] = ""  # its `fingerprint` before fast digests were replaced
     clashes: Since8[tuple[str, ...]] = ()  # paths to which ranks wrote different contents
     replaces: Since8[tuple[str, ...]] = ()  # some files of the project that it changes or removes
+    # The name that `output` had on its worker, before it was stored on request. It remains the result's
+    # identity, so that reading a result changes the inputs of no job.
+    held_output: Since11[Digest] = Digest("")
 
     @property
     def content(self) -> tuple[object, ...]:
@@ -73,7 +76,7 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
             self.pack,
             self.count,
             self.size,
-            self.output,
+            self.held_output or self.output,
             self.output_size,
         )
 
@@ -86,7 +89,9 @@ class Manifest(msgspec.Struct, frozen=True, array_like=True, gc=False):
     @property
     def output_reference(self) -> bytes:
         """What stands for such an output in the state, and for people who look there: JSON."""
-        return msgspec.json.encode({"$blob": self.output, "size": self.output_size})
+        return msgspec.json.encode(
+            {"$blob": self.held_output or self.output, "size": self.output_size}
+        )
 
     @property
     def digests(self) -> Iterator[Digest]:

@@ -186,9 +186,14 @@ class Call(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     # the types and shared objects that `args` leaves out: see `titan/calls/notes.py`
     notes: Annotated[Since8[bytes], IsInput(ALL)] = b""
     # the files that it writes in its folder become artifacts, and a finding names them
-    keeps_files: Annotated[Since8[bool], IsInput(ALL & ~Fast.LOCAL_RESULT, old_workers=True)] = (
-        False
-    )
+    keeps_files: Annotated[
+        Since8[bool],
+        IsInput(
+            ALL & ~Fast.LOCAL_RESULT,
+            also={Fast.LOCAL_RESULT: lambda job: job.has_future},
+            old_workers=True,
+        ),
+    ] = False
     # the exception classes that are retried, as `module:qualname`; empty: all
     retry_on: Annotated[Since8[tuple[str, ...]], IsInput(ALL)] = ()
     # its arguments are the run's parameters, which the leader sends as `args`
@@ -442,6 +447,8 @@ class JobSpec(
     cache_ignores: Annotated[Since10[tuple[str, ...]], IsInput(ALL, old_workers=True)] = ()
     # one process, on one slot, makes up to this many such calls at the same time
     calls_per_process: Annotated[Since10[int], NoInput(ALL & ~(Fast.LOOKAHEAD | Fast.PREFILL))] = 1
+    # of a `transient` call: a future may read its result, or pass it to later calls
+    has_future: Annotated[Since11[bool], NoInput(ALL, old_workers=True)] = False
     # services: the port that workers open for it while it is deployed
     publish: Annotated[Since11[int], IsInput(ALL, old_workers=True)] = 0
     # of a call that `takes_parameters`: texts in place of some of those

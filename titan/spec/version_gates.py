@@ -212,6 +212,7 @@ class Since:
     INHERITANCE: Final = 11  # a repair can keep steps, and give new code to suspended tasks
     CLEANUPS: Final = 11  # a cancelled attempt records its compensations
     APPROVAL_REQUESTS: Final = 11  # a task can ask people through a gate that belongs to it
+    TRANSIENT_FUTURES: Final = 11  # the result of a future can stay on its worker until it is read
     STEP_MESSAGES: Final = 11  # a step can hold its part of a conversation
 
 

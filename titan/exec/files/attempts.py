@@ -594,7 +594,8 @@ class AttemptFiles:
 
 
 async def _finished(ending: Ending, writer: ResultWriter) -> Ending:
-    manifest = await writer.finish(ending.artifacts)
+    # A finding names files that a call has written, which a recomputation would write again.
+    manifest = await writer.finish(ending.artifacts, may_stay=not ending.finding)
     return ending._replace(artifacts=manifest, store_ms=writer.store_ms, carried=writer.carried)
 
 

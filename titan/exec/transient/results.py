@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from titan.errors import NotFound
+from titan.errors import Conflict, NotFound, Unavailable
 from titan.exec.attempt_errors import about
 from titan.exec.blobs.cache import FileCache
+from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.config import WorkerConfig
 from titan.exec.datadir import DataDir
 from titan.exec.transient.fetching import HeldSource, InputLost
@@ -34,7 +35,9 @@ from titan.wire.messages.transient import (
     KeepResults,
     ResultLost,
     ResultsFound,
+    ResultUploaded,
     ServesResults,
+    UploadResult,
 )
 
 if TYPE_CHECKING:
@@ -54,12 +57,14 @@ class TransientResults:
         *,
         cache: FileCache,
         leader: LeaderSession,
+        links: MasterLinks,
         credentials: Credentials | None,
     ) -> None:
         self.holdings = Holdings(data.transient, cache=cache, bytes_max=config.files_bytes_max // 2)
         self.cache = cache
         self._config = config
         self._leader = leader
+        self._links = links
         self._server = PeerServer(self.serve, worker=data.worker, credentials=credentials)
         self._peers = PeerLinks(worker=data.worker, credentials=credentials)
         self._serves: ServesResults | None = None
@@ -117,14 +122,32 @@ class TransientResults:
     async def serve(self, message: FetchResult, channel: Channel) -> Message:
         """Send a blob to a caller that is authorized for the run. Raises `NotFound`."""
         digest = message.digest
-        if not self.holdings.serves(digest, run=message.run) or not await self.cache.has(digest):
-            raise NotFound(f"this worker does not hold blob {digest[:12]}…")
+        await self._require(digest, run=message.run)
         async with self.cache.use(digest) as path:
             with path.open("rb", buffering=0) as file:
                 file.seek(max(0, message.offset))
                 while piece := await asyncio.to_thread(file.read, CHUNK_BYTES):
                     await channel.send(piece)
         return Ok()
+
+    async def upload(self, message: UploadResult) -> ResultUploaded:
+        """Store a blob on the masters, for a reader. Raises `NotFound`, `Unavailable`, `DiskFull`."""
+        digest = message.digest
+        await self._require(digest, run=message.run)
+        try:
+            async with self.cache.use(digest) as path:
+                if is_fast_digest(digest):
+                    digest = await asyncio.to_thread(_sha256_of, path, fast=digest)
+                await self._links.upload(digest, path, waits_for_space=False)
+                await self.cache.adopt(digest, path)  # Later consumers ask for it by this name.
+        except (OSError, Conflict) as error:
+            self.cache.distrust(message.digest)
+            raise Unavailable(f"cannot read blob {message.digest[:12]}…: {error}") from None
+        return ResultUploaded(digest=digest)
+
+    async def _require(self, digest: Digest, *, run: str) -> None:
+        if not self.holdings.serves(digest, run=run) or not await self.cache.has(digest):
+            raise NotFound(f"this worker does not hold blob {digest[:12]}…")
 
     @contextlib.contextmanager
     def inputs_of(self, order: RunAttempt) -> Iterator[None]:
@@ -186,13 +209,13 @@ class ResultWriter:
             log.info("no room for a transient result; storing it", extra=about(order.attempt))
         await self._store(digest, path)
 
-    async def finish(self, manifest: Manifest | None) -> Manifest | None:
+    async def finish(self, manifest: Manifest | None, *, may_stay: bool = True) -> Manifest | None:
         """Return the manifest, marked if its files stay here. If not, upload those that were kept."""
         attempt, holdings = self._order.attempt, self._results.holdings
         kept = holdings.digests(attempt)
         if manifest is None:
             return None
-        if kept and self._stays:
+        if kept and self._stays and may_stay:
             return msgspec.structs.replace(manifest, transient=True)
         for digest in kept:
             async with self._results.cache.use(digest) as path:

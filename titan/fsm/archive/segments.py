@@ -41,6 +41,8 @@ def family_of(state: State, root: RunId) -> list[Run] | None:
         return None
     if any(one in state.kin or one in state.unsettled or one in state.deploys for one in names):
         return None
+    if any(one.may_be_read for name in names for one in state.held_results.get(name, {}).values()):
+        return None  # The leader is storing them.
     runs = read_only(state.runs)
     jobs = (job for name in names for job in read_only(runs[name].jobs).values() if job.history)
     if state.cleanups and any(job.history[-1].attempt in state.cleanups for job in jobs):

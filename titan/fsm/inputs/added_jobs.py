@@ -315,6 +315,8 @@ def _digest(spec: JobSpec, *, version: int) -> bytes:
         spec = msgspec.structs.replace(spec, call=call)
     if spec.call is not None and spec.bundle:
         spec = msgspec.structs.replace(spec, bundle=Digest(""))
+    if spec.has_future:  # An attempt before the upgrade did not say so.
+        spec = msgspec.structs.replace(spec, has_future=False)
     if spec.bundle_times or spec.console or spec.program:
         spec = msgspec.structs.replace(spec, bundle_times=Digest(""), console=b"", program="")
     return hashlib.sha256(_encoder.encode(spec)).digest()[:_DIGEST_BYTES]

@@ -16,7 +16,7 @@ from titan.api.dependencies import AdoptDependencies, SourceOutcome, SupplyInput
 from titan.api.states import JobState
 from titan.fsm.files import artifacts
 from titan.fsm.graph import dependents, propagation
-from titan.fsm.jobs import attempts, lifecycle
+from titan.fsm.jobs import attempts, lifecycle, recompute
 from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
@@ -26,6 +26,7 @@ from titan.fsm.state.dependencies import AWAITING_MS, Dependents
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.watched import read_only
+from titan.fsm.transient.held import is_of_future
 from titan.ids import JobId, RunId
 from titan.spec.dependencies import Source, is_dependency, source_of
 from titan.spec.manifest import Manifest
@@ -44,12 +45,24 @@ def look(turn: Turn, run: Run, job: Job) -> None:
         state.archived_inputs[run.id, job.id] = None
     elif other is None or found is None or _is_newer(run, created_ms=other.created_ms):
         _resolve(turn, run, job, source=source, outcome=None)
+    elif found.state is JobState.COMPLETED and _is_being_stored(turn, other, found):
+        lifecycle.ask_soon(turn, run, job, delay_ms=limits.TRANSIENT_LOOK_AGAIN_MS)
     elif found.state.is_over:
         manifest = state.artifacts.get(other.id, {}).get(found.id)
         _resolve(turn, run, job, source=source, outcome=outcome_of(other, found, manifest=manifest))
     else:
         awaited = state.dependents.setdefault(other.id, {})
         awaited.setdefault(found.id, Dependents()).waiting[run.id, job.id] = None
+
+
+def _is_being_stored(turn: Turn, run: Run, job: Job) -> bool:
+    """The transient result of a future leaves its run as a stored one."""
+    if not is_of_future(turn.state, run, job):
+        return False
+    if propagation.why_not_now(turn.state, run):
+        return True
+    run = turn.state.runs[run.id]  # The caller's is read-only.
+    return not recompute.make_readable(turn, run, run.jobs[job.id])
 
 
 def run_of_source(state: State, run: Run, source: Source) -> Run | None:
@@ -215,4 +228,5 @@ def _copy_result(turn: Turn, run: Run, job: Job, outcome: SourceOutcome) -> None
     job.output, job.output_notes = outcome.output, outcome.notes
     if outcome.blob is not None:
         manifest = Manifest(output=outcome.blob.digest, output_size=outcome.blob.size)
+        job.output = manifest.output_reference  # The source's may name its `held_output`.
         artifacts.keep_outputs(turn, run, job, manifest=manifest)

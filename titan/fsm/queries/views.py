@@ -142,6 +142,7 @@ from titan.fsm.tasks import call_records
 from titan.fsm.tasks.loans import count_returns
 from titan.fsm.tasks.steps import get_step_values, list_steps
 from titan.fsm.transient import held
+from titan.fsm.transient.reasons import why_stored
 from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger
 from titan.fsm.volumes.views import list_volumes
 from titan.fsm.workers import lost_after
@@ -258,6 +259,7 @@ def job_view(run: Run, job: Job, *, reasons: Reasons) -> JobView:
         item=item,
         tolerated=job.id in run.tolerated,
         mark=run.marks.get(job.id),
+        why_stored=why_stored(reasons.state, run, job),
         **service_words(reasons.state, run, job),
     )
 
@@ -457,6 +459,7 @@ def _get_results(state: State, query: GetResults) -> list[ResultView]:
                 raised=call_records.raised_by(job),
                 notes=job.output_notes,
                 finding=job.history[-1].finding if job.history else cached.get(job.id, ()),
+                has_future=run.has_transient and held.is_of_future(state, run, job),
                 has_log=any(one.log_bytes for one in job.history),
             )
         )

@@ -7,16 +7,19 @@ demand.
 
 from __future__ import annotations
 
-from titan.api.transient import DropResults
+from msgspec.structs import replace
+
+from titan.api.transient import DropResults, RecordStoredResult, ReleaseResults
 from titan.fsm.files import artifacts
 from titan.fsm.inputs import sources
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
-from titan.fsm.kernel.outcomes import Outcome
+from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Attempt, Job, Run, State, Worker
 from titan.fsm.state.transient import HeldResult
-from titan.fsm.transient.consumers import inputs
+from titan.fsm.transient.consumers import inputs, is_intermediate
 from titan.ids import JobId
-from titan.limits import STORING_HINT_MS_MIN
+from titan.limits import STORING_HINT_MS_MIN, TRANSIENT_RELEASED_AT_ONCE
 
 
 def is_transient(state: State, run: Run, job: JobId) -> bool:
@@ -53,7 +56,43 @@ def may_hold(worker: Worker) -> bool:
 def record(state: State, run: Run, attempt: Attempt) -> None:
     """The attempt has succeeded and its worker holds the result."""
     run.has_transient = True
-    state.held_results.setdefault(run.id, {})[attempt.job] = HeldResult(attempt.worker, attempt.id)
+    has_future = decode_spec(run.jobs[attempt.job]).has_future
+    held = HeldResult(attempt.worker, attempt.id, has_future=has_future)
+    state.held_results.setdefault(run.id, {})[attempt.job] = held
+
+
+def is_of_future(state: State, run: Run, job: Job) -> bool:
+    """Return whether the job has a transient result that is stored on request."""
+    return is_transient(state, run, job.id) and decode_spec(job).has_future
+
+
+@handles(ReleaseResults)
+def release_results(state: State, cmd: ReleaseResults, at: Stamp) -> Outcome:
+    """A result that no job consumes is final, and so is stored."""
+    rows = state.held_results.get(cmd.run, {})
+    if len(cmd.jobs) > TRANSIENT_RELEASED_AT_ONCE:
+        return Rejected("invalid", f"at most {TRANSIENT_RELEASED_AT_ONCE} results can be released")
+    for name in cmd.jobs:
+        if (held := rows.get(name)) is not None and held.has_future:
+            run = state.runs[cmd.run]
+            is_wanted = held.is_wanted or not is_intermediate(run, run.jobs[name])
+            rows[name] = replace(held, has_future=False, is_wanted=is_wanted)
+    return Turn(state, at).done()
+
+
+@handles(RecordStoredResult)
+def record_stored_result(state: State, cmd: RecordStoredResult, at: Stamp) -> Outcome:
+    """Make it an ordinary result, unless the job has run again. It can never be recomputed then, so
+    its reader and its consumers have the same value."""
+    turn, held = Turn(state, at), state.held_results.get(cmd.run, {}).get(cmd.job)
+    if held is None or held.attempt != cmd.attempt:
+        return turn.done()
+    old, run = state.artifacts[cmd.run][cmd.job], state.runs[cmd.run]
+    stored = replace(old, transient=False, output=cmd.digest, held_output=old.output)
+    if problem := artifacts.why_not_outputs(state, stored):
+        return Rejected("invalid", problem)
+    artifacts.keep_outputs(turn, run, run.jobs[cmd.job], manifest=stored)
+    return turn.done()
 
 
 @handles(DropResults)

@@ -30,7 +30,8 @@ def with_last_inputs(state: State, order: RunAttempt) -> RunAttempt:
         sizes = {one.digest: one.size for one in manifest.files}
         sizes[manifest.output] = manifest.output_size
         large = [digest for digest, size in sizes.items() if size >= LAST_INPUT_BYTES_MIN]
-        if large and _is_last_consumer(run, job, source=name):
+        held = state.held_results.get(run.id, {}).get(name)
+        if large and not (held and held.may_be_read) and _is_last_consumer(run, job, source=name):
             last += large
     return msgspec.structs.replace(order, last_inputs=tuple(last)) if last else order
 

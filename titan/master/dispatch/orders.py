@@ -143,7 +143,7 @@ def _for_workers(declared: JobSpec, attempt: Attempt) -> JobSpec:
     if declared.uses:  # the order has their routes
         declared = msgspec.structs.replace(declared, uses=())
     if declared.transient:  # the leader decides for each attempt
-        declared = msgspec.structs.replace(declared, transient=False)
+        declared = msgspec.structs.replace(declared, transient=False, has_future=False)
     return declared
 
 

@@ -7,6 +7,7 @@ repeat them to each new leader.
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
@@ -14,11 +15,13 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from titan.api.states import JobState
-from titan.api.transient import DropResults
-from titan.errors import AccessDenied, NotFound, Unavailable
+from titan.api.transient import DropResults, RecordStoredResult
+from titan.errors import AccessDenied, NotFound, ProtocolError, TitanError, Unavailable
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Job, Run, State
 from titan.fsm.state.records import instance_id
+from titan.fsm.state.transient import HeldResult
 from titan.fsm.transient import consumers, held
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.limits import (
@@ -27,8 +30,10 @@ from titan.limits import (
     TRANSIENT_FREE_PERIOD_S,
     TRANSIENT_FREED_AT_ONCE,
     TRANSIENT_SCAN_JOBS,
+    TRANSIENT_STORE_WAIT_S,
+    TRANSIENT_STORED_AT_ONCE,
 )
-from titan.master.leader.services import LeaderService
+from titan.master.leader.services import RETRY_S, LeaderService
 from titan.master.peers.forwarding import pass_on
 from titan.spec import fast_paths
 from titan.spec.version_gates import Since
@@ -40,11 +45,15 @@ from titan.wire.messages.transient import (
     HeldInputs,
     KeepResults,
     ResultsFound,
+    ResultUploaded,
+    UploadResult,
     ticket_for,
 )
 
 if TYPE_CHECKING:
     from titan.master.leader.worker_sessions import WorkerSession, WorkerSessions
+
+log = logging.getLogger(__name__)
 
 _QUIET_PERIOD_S: Final = 0.2
 _PERIOD_S_MAX: Final = 5.0
@@ -63,6 +72,7 @@ def with_transient(
         may_stay(run, job)
         and held.may_hold(state.workers[session.worker])
         and all(one.reads >= Since.TRANSIENT_RESULTS for one in sessions)
+        and (session.reads >= Since.TRANSIENT_FUTURES or not decode_spec(job).has_future)
     ):
         order = msgspec.structs.replace(order, is_transient=True)
     if not run.has_transient:
@@ -91,13 +101,14 @@ def with_transient(
 
 def may_stay(run: Run, job: Job) -> bool:
     """Return whether the job's result may stay on its worker. Final and cached results are stored, and
-    so is that of a job with many attempts, which guarantees progress where results keep getting lost."""
+    so is that of a job with many attempts, which guarantees progress where results keep getting lost.
+    The consumers of a future may still come."""
     return (
         bool(job.features & Feature.TRANSIENT)
         and job.nodes == 1  # an expression may have set it
         and fast_paths.LOCAL_RESULT.allows_encoded(job.spec)
         and job.attempts <= TRANSIENT_ATTEMPTS_MAX
-        and consumers.is_intermediate(run, job)
+        and (consumers.is_intermediate(run, job) or decode_spec(job).has_future)
     )
 
 
@@ -149,7 +160,8 @@ async def relay(
 
 @dataclass
 class ResultCollector(LeaderService):
-    """Drops the results that have no consumers left, and tells workers what to keep."""
+    """Drops the results that have no consumers left, has those stored that readers want, and tells
+    workers what to keep."""
 
     _seen: dict[RunId, tuple[object, ...]] = field(default_factory=dict, init=False)
     _told: dict[WorkerSession, KeepResults] = field(default_factory=dict, init=False)
@@ -166,6 +178,7 @@ class ResultCollector(LeaderService):
         began_s = time.monotonic()
         state = self.term.state
         self._seen = {name: self._seen.get(name, ()) for name in state.held_results}
+        self._store_wanted(state)
         drops = [await self._unneeded(run) for run in self._changed(state)]
         took_s = time.monotonic() - began_s
         await asyncio.gather(*(self.term.propose(one) for one in drops if one.results))
@@ -173,17 +186,67 @@ class ResultCollector(LeaderService):
         self._tell_workers()
         self._drop_copies()
         took_s += time.monotonic() - began_s
-        if drops:
+        if drops or self.tasks:
             self._changed_s = began_s
         is_busy = began_s < self._changed_s + _BUSY_S
         least_s = TRANSIENT_FREE_PERIOD_S if is_busy else _QUIET_PERIOD_S
         self.period_s = min(max(least_s, _IDLE_FACTOR * took_s), _PERIOD_S_MAX)
 
+    def _store_wanted(self, state: State) -> None:
+        """A future that was not released when its run ended may be read at any later time."""
+        for name, rows in state.held_results.items():
+            run = state.runs[name]
+            for job, one in rows.items():
+                if len(self.tasks) >= TRANSIENT_STORED_AT_ONCE:
+                    return
+                is_due = one.is_wanted or (one.has_future and run.ended_ms)
+                if is_due and one.attempt not in self.tasks and self._can_store(run, job):
+                    output = state.artifacts[name][job].output
+                    is_held = held.holder(state, run, job) is not None
+                    lost = DropResults(run=name, results={job: one.attempt})
+                    work = self._store(name, job, one, output) if is_held else self.commit(lost)
+                    self.spawn(one.attempt, work)
+
+    def _can_store(self, run: Run, job: JobId) -> bool:
+        """A worker that is only disconnected must not hold up the results of others."""
+        holder = held.holder(self.term.state, run, job)
+        there = None if holder is None else self.term.sessions.get(holder.worker)
+        return holder is None or (there is not None and there.is_open)
+
+    async def _store(self, run: RunId, job: JobId, one: HeldResult, output: Digest) -> None:
+        try:
+            try:
+                digest = await self._upload(one.worker, UploadResult(run=run, digest=output))
+            except NotFound:
+                await self.term.propose(DropResults(run=run, results={job: one.attempt}))
+                return
+            stored = RecordStoredResult(run=run, job=job, attempt=one.attempt, digest=digest)
+            await self.term.propose(stored)
+        except TitanError as error:
+            log.warning("the transient result of %s/%s is not stored yet: %s", run, job, error)
+            await asyncio.sleep(RETRY_S)
+
+    async def _upload(self, worker: WorkerId, message: UploadResult) -> Digest:
+        there = self.term.sessions.get(worker)
+        if there is None or there.connection is None:
+            raise Unavailable(f"worker {worker} is not connected")
+        if there.reads < Since.TRANSIENT_FUTURES:
+            raise NotFound(f"worker {worker} was rolled back")
+        channel = there.connection.open(message)
+        try:
+            reply = await channel.result(TRANSIENT_STORE_WAIT_S)
+        finally:
+            channel.cancel()
+        if not isinstance(reply, ResultUploaded):
+            raise ProtocolError(f"expected ResultUploaded, got {type(reply).__name__}")
+        return reply.digest
+
     def _changed(self, state: State) -> list[Run]:
         changed = []
         for name, rows in state.held_results.items():
             run = state.runs[name]
-            looks = (len(rows), dict(run.counts), run.revision, _keeps_failed(run))
+            futures = sum(one.has_future for one in rows.values())
+            looks = (len(rows), futures, dict(run.counts), run.revision, _keeps_failed(run))
             if looks != self._seen[name]:
                 self._seen[name] = looks
                 changed.append(run)
@@ -203,7 +266,8 @@ class ResultCollector(LeaderService):
         unneeded = {
             name: one.attempt
             for name, one in rows.items()
-            if not any(known in needed for known in consumers.names_of(run, name))
+            if not one.may_be_read
+            and not any(known in needed for known in consumers.names_of(run, name))
         }
         return DropResults(run=run.id, results=unneeded)
 

@@ -39,7 +39,7 @@ class EarlierMap(NamedTuple):
             for view in link.call(results.cluster.result_views(me.run, jobs)):
                 node = Node(view.id, reader, ())
                 if view.state == "COMPLETED":
-                    data = link.call(results.content(view))
+                    data = link.call(results.content(me.run, view))
                     found.append(reader.typed_result(data, view.notes))
                 else:
                     failed = link.call(results.failure(me.run, view, node))

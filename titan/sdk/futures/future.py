@@ -371,6 +371,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         """See `TaskFuture.id`."""
         if not self.run_id:
             self._await_success()  # It raises why the call was never sent.
+        self._keep_result()
         return f"{self.run_id}/{self.job_id}"
 
     def state(self) -> str:
@@ -480,7 +481,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         if (ahead := self._downloaded) is not None:
             data, self._downloaded = bytearray(ahead), None
         elif view.blob is not None:
-            data = self._link.call(Results(self._link.cluster).content(view))
+            data = self._link.call(Results(self._link.cluster).content(self._run, view))
         return self._made_by.typed_result(data, view.notes)
 
     def _needs_small_download(self) -> bool:
@@ -490,7 +491,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         return view.blob is not None and view.blob.size <= BLOB_CACHED_BYTES_MAX
 
     async def _download(self, results: Results) -> None:
-        self._downloaded = await results.content(self._view())
+        self._downloaded = await results.content(self._run, self._view())
 
     def _is_at_hand(self) -> bool:
         return bool(self._loaded) or self._failure() is not None or self._view().blob is None

@@ -71,7 +71,7 @@ async def _read(cluster: Cluster, run: RunId, module: str) -> StoredCall:
         raise NotFound(f"run {run} is not a call of {module}")
     result = None
     if view.state == "COMPLETED":
-        data = await results.content(view)
+        data = await results.content(run, view)
         result = without_task(data, view.notes, where=f"the result of {run}", unpickles=False)
     raised = read_error(view.raised) if view.raised else None
     argument = await _argument(cluster, spec.call)

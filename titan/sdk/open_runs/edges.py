@@ -13,7 +13,7 @@ import os
 import threading
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeVar, cast
 
 import msgspec
 
@@ -32,6 +32,7 @@ from titan.spec.model import Call, JobSpec
 
 if TYPE_CHECKING:
     from titan.sdk.call_failed import CallFailed
+    from titan.sdk.open_runs.sender import Sender
 
 R = TypeVar("R")
 _NAME_CHARS: Final = 100
@@ -63,6 +64,11 @@ class CallFuture(Future[R], Pending):
             self._run = run
             if self._is_run_known is not None:
                 self._is_run_known.set()
+
+    def _keep_result(self) -> None:
+        """Something outside its run may read a transient result after this future is gone."""
+        if self._sender is not None:
+            cast("Sender", self._sender).held.keep(self.job_id)
 
     def _failure(self) -> BaseException | None:
         """Why it has no result, if that is known. Nobody counts as having seen the error."""
@@ -146,6 +152,8 @@ class Edges:
         if isinstance(given, CallFuture):
             source, job = given, given.job_id
             run = "" if given._sender is self._sender else given._await_run()
+            if run:
+                given._keep_result()
         elif isinstance(getattr(given, "node", None), Node):
             source = run, job = Elsewhere(str(given), given.node.id)
         else:
@@ -199,4 +207,4 @@ async def _raw_result(results: Results, run: str, job: str) -> Noted:
     view = await results.end_of(run, job, None)
     if view.state != "COMPLETED":
         raise await results.failure(run, view, job)
-    return Noted(bytes(await results.content(view)), view.notes)
+    return Noted(bytes(await results.content(run, view)), view.notes)

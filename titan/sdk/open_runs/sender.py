@@ -37,6 +37,7 @@ from titan.sdk.caller import execution, owner
 from titan.sdk.open_runs.echo import Echo
 from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
 from titan.sdk.open_runs.files import CallFiles
+from titan.sdk.open_runs.held import HeldResults
 from titan.sdk.open_runs.results import Awaited, RunResults
 from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import identity, shared_by
@@ -90,6 +91,7 @@ class Sender:
     ) -> None:
         self.is_implicit = is_implicit
         self.files = CallFiles(has_executor=not is_implicit)
+        self.held = HeldResults(cluster)
         self.cancelling: deque[CallFuture[Any]] = deque()
         self._echo = Echo(cluster) if is_implicit and not cluster.attempt else None
         self._keeps_files = keeps_files
@@ -162,6 +164,7 @@ class Sender:
             elif not self.is_closing or self._in_flight():
                 await self.wake.wait()
                 self.wake.clear()
+        await self.held.release_all()
         await self._close_run()
 
     def _in_flight(self) -> int:
@@ -224,6 +227,7 @@ class Sender:
         elif self._keeps_files:
             self.files.note_unknown("this cluster's upgrade is not finished")
             cluster.warned.add("dropped")  # that would repeat it
+        specs = await self._with_futures(specs)
         if self.is_implicit:
             specs = await self._with_console(specs)
         goes_by_run = self._keeps_files and all(it.call and it.call.serializer for it in specs)
@@ -271,11 +275,23 @@ class Sender:
             self._runs.append(results)
             self.run_ids.append(results.run)
         results.copied.update(one.id for one in copies)
-        for call in batch:
-            call.future._accept(results.run)
+        self._accept(batch, specs[len(copies) :], run=results.run)
         await results.confirm(list(calls))
         if self._has_lapsed:  # not before: a run that was cancelled has to refuse the calls
             await self._close_run()
+
+    def _accept(self, batch: list[Queued], specs: list[JobSpec], *, run: RunId) -> None:
+        for call, spec in zip(batch, specs, strict=True):
+            call.future._accept(run)
+            if spec.has_future and self.is_implicit:  # Other runs read every result at once.
+                self.held.watch(call.future)
+
+    async def _with_futures(self, specs: list[JobSpec]) -> list[JobSpec]:
+        """Let transient results stay on their workers. Declared artifacts remain downloadable."""
+        names = {one.id for one in specs if one.transient and not one.artifacts_out}
+        if not names or not await self._cluster.has_version(Since.TRANSIENT_FUTURES):
+            return specs
+        return [replace(one, has_future=one.id in names) for one in specs]
 
     async def _add(
         self, run: RunId, specs: list[JobSpec], batch: list[Queued], *, is_for_caller: bool

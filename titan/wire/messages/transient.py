@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from typing import ClassVar
 
 import msgspec
 
@@ -45,6 +46,21 @@ class FetchResult(Message, frozen=True, kw_only=True, tag="transient.fetch"):
     digest: Digest
     offset: int = 0
     ticket: bytes = b""  # only for a direct connection
+
+
+class UploadResult(Message, frozen=True, kw_only=True, tag="transient.upload"):
+    """Channel → `ResultUploaded`. The leader asks the holder to store a blob on the masters."""
+
+    since: ClassVar[int] = 11
+    run: RunId
+    digest: Digest
+
+
+class ResultUploaded(Message, frozen=True, kw_only=True, tag="transient.uploaded"):
+    """`digest` is the blob's SHA-256."""
+
+    since: ClassVar[int] = 11
+    digest: Digest
 
 
 class ResultLost(Message, frozen=True, kw_only=True, tag="transient.lost"):

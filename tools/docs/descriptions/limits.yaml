@@ -150,6 +150,7 @@ Files and outputs:
   TRANSIENT_ORDER_DEPTH_MAX: Levels of consumers that decide when a transient job runs
   TRANSIENT_SEARCH_JOBS_MAX: Descendants searched for a consumer of a transient result
   TRANSIENT_FETCH_WAIT_S: Wait for an unreachable worker before its transient result is recomputed
+  TRANSIENT_STORE_WAIT_S: Wait of a reader until the transient result of a future is stored
   TRANSIENT_FAILED_KEEP_MS: Transient inputs of failed jobs are kept after the run ends
   STORING_HINT_MS_MIN: Time spent storing intermediate results before a run suggests `transient`
 Keys, locks and signals:
@@ -845,10 +846,14 @@ Master internals:
   PROVIDER_QUESTIONS_MAX: Concurrent identity provider requests
   TRANSIENT_FREE_PERIOD_S: Interval between searches for transient results to free
   TRANSIENT_SCAN_JOBS: Jobs per step of that search
+  TRANSIENT_STORED_AT_ONCE: Transient results that are stored for their readers at the same time
+  TRANSIENT_LOOK_AGAIN_MS: Interval at which another run looks whether such a result is stored
 Worker and SDK internals:
   HASH_PIECE_BYTES: Part of a result that a thread hashes while it is written
   FAST_DIGEST_BYTES_MIN: Size from which a transient file is hashed with BLAKE3 instead of SHA-256
   FAST_DIGEST_THREADS_MAX: Threads that hash one transient file
+  TRANSIENT_RELEASED_AT_ONCE: Dropped futures of transient results that a client reports in one request
+  TRANSIENT_RELEASE_PERIOD_S: Interval between those requests
   TRANSIENT_FREED_AT_ONCE: Transient results that a worker deletes per step
   PEER_CONNECTIONS_MAX: Connections from a worker to other workers
   PEER_DIAL_TIMEOUT_S: Timeout for connecting to another worker
