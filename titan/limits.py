@@ -338,6 +338,11 @@ SHARED_ANSWER_S: Final = (
 )
 SHARED_ANSWER_ROWS: Final = 40_000  # with more runs and schedules, that time grows in proportion
 SHARED_ANSWERS_MAX: Final = 256  # a few for each namespace that somebody watches
+UNPACKED_RUNS_MAX: Final = 1000  # live ones; with more, waiting calls are packed: about 5 MB
+PACKED_FORMS_MAX: Final = 4096  # kinds of packed calls, about 8 kB each; further kinds stay whole
+PACKED_SPEC_BYTES_MAX: Final = 16 * 1024  # a larger call gains little, and is slow to pack
+QUEUED_PACKED_MAX: Final = 10_000  # packed calls that the planner queues; the others follow in turn
+QUEUED_PACKED_MIN: Final = 8  # of each form, however many forms there are
 RUNS_PER_TURN: Final = 1000  # read in one turn of the event loop: up to 4 ms
 ROWS_PER_SLICE: Final = 100  # that a long handler visits between two possible pauses
 SLICES_AT_ONCE: Final = 8  # of a long entry, before consensus looks at its clock again

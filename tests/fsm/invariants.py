@@ -48,6 +48,7 @@ from titan.fsm.snapshot.codec import decode_rows
 from titan.fsm.snapshot.freeze import Frozen
 from titan.fsm.state.features import UNKNOWN, features_of
 from titan.fsm.state.model import Job, Run, State, Timer, Worker, is_ready
+from titan.fsm.state.packed import packed
 from titan.fsm.state.propagation import CancellingJob
 from titan.fsm.state.records import AWAITED, JOINED, LAUNCH_STATES
 from titan.fsm.state.security import ANYBODY
@@ -66,7 +67,7 @@ def validate(state: State) -> None:
     """Raise `AssertionError` unless everything in the state agrees with everything else."""
     counted = {
         (timer.kind, timer.key): timer.due_ms
-        for timer in state.timers
+        for timer in _all_timers(state)
         if timers.counts(state, timer)
     }
     parked = [one.parked for one in state.unsettled.values()]
@@ -79,8 +80,10 @@ def validate(state: State) -> None:
             if timers.counts(state, Timer(*row)):
                 counted[row[2], row[3]] = row[0]
     _validate_timers(state)
+    table_invariants.validate_backlog(state)
     _validate_unsettled(state)
-    for run in (*state.runs.values(), *(stage.run for stage in state.stages.values())):
+    for row in (*state.runs.values(), *(stage.run for stage in state.stages.values())):
+        run = call.unpack() if (call := packed(row)) else row
         _validate_run(run)
         _validate_orphans(counted, run)
         _validate_edges(run)
@@ -536,11 +539,15 @@ def _validate_secrets(state: State) -> None:
         assert bool(secret.used_ms) == bool(secret.used_by), f"the secret {name} was used by nobody"
 
 
+def _all_timers(state: State) -> list[Timer]:
+    return [*state.timers, *map(timers.timer_of, state.backlog.timed)]
+
+
 def _validate_timers(state: State) -> None:
     heap = state.timers
     for place in range(1, len(heap)):
         assert heap[(place - 1) // 2] <= heap[place], f"timer {heap[place]} is out of heap order"
-    seqs = [timer.seq for timer in heap]
+    seqs = [timer.seq for timer in _all_timers(state)]
     assert len(dict.fromkeys(seqs)) == len(seqs), "two timers share a number"
     drawn = [seq & timers.IN_TURN for seq in seqs]
     assert max(drawn, default=0) < state.next_timer_seq, "next_timer_seq was drawn already"

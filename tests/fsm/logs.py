@@ -84,6 +84,7 @@ from titan.api.objects import (
 from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
+from titan.api.repairs import RepairRun
 from titan.api.retention import ExpireRuns, SetPipelineRetention
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, StageJobs, SubmitRun
 from titan.api.schedules import (
@@ -1460,6 +1461,67 @@ def shared_log(seed: int, namespaces: Sequence[str], *, length: int = 300) -> li
     dice = Dice(seed)
     numbers = [dice.randrange(2**32) for _ in range(length)]
     return _grow(numbers, upgrade_at=0, first=VERSION, namespaces=namespaces)
+
+
+def backlog_log(seed: int, *, length: int = 300) -> list[Entry]:
+    """A log with many detached calls. Odd seeds have namespaces, and every fourth an upgrade."""
+    dice = Dice(seed)
+    numbers = [dice.randrange(2**32) for _ in range(length)]
+    moves = (
+        *[_call] * 8,
+        *[_assign, _finish, _time] * 4,
+        _repair_call,
+        _repair_call,
+        _pause,
+        _owners,
+    )
+    return _grow(
+        numbers,
+        upgrade_at=length // 3 if seed % 4 == 2 else 0,
+        first=10,
+        namespaces=("", "red") if seed % 2 else (),
+        weighted=[*_WEIGHTED, *moves * 10],
+    )
+
+
+def _call(state: State, dice: Dice) -> Command:
+    name = dice.choice(["test", "mail"])
+    blobs = dice.choice([(), (), (), (BlobRef(DIGESTS[1], 3),)])
+    fields = dice.choice(
+        [
+            *[{}] * 4,
+            *[{"delay_ms": dice.choice([1, 700, 5000, 60_000])}] * 3,
+            {"queue_timeout_ms": dice.choice([3000, 50_000])},
+            {"priority": 5},
+            {"concurrency": (Concurrency(key=dice.choice("kl")),)},
+        ]
+    )
+    call = Call("app", name, dice.randbytes(dice.randrange(20)), blobs=blobs)
+    run = RunId(f"r-call{dice.randrange(150)}")
+    jobs = (job(name, argv=(), call=call, retry_backoff_ms=4000, **fields),)
+    return SubmitRun(
+        run=run,
+        name=name,
+        jobs=_with_dependencies(jobs, state, RUNS[-1]) if dice.random() < 0.05 else jobs,
+        bundle=DIGESTS[2],
+        owner=dice.choice(["ann", "ann", "bob"]),
+        labels=dice.choice([{}, {"team": "data"}, {"key": run}]),
+        is_detached=True,
+    )
+
+
+def _repair_call(state: State, dice: Dice) -> Command:
+    run = dice.choice(list(state.runs) or RUNS)
+    if dice.random() < 0.5:
+        return RepairRun(run=run, code=mutation.UseCode(bundle=dice.choice(DIGESTS)))
+    return RepairRun(run=run, action=dice.choice(["cancel", "rerun"]))
+
+
+def _owners(state: State, dice: Dice) -> Command:
+    name, successor = dice.sample(["ann", "bob"], 2)
+    if successor not in state.trust.users:
+        return SetUser(name=successor, role="admin")
+    return HandOver(name=name, successor=successor)
 
 
 def _somewhere(state: State, dice: Dice, proposal: Proposal, namespaces: Sequence[str]) -> Proposal:

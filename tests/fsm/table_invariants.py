@@ -5,20 +5,24 @@ from __future__ import annotations
 from itertools import pairwise
 
 from titan.api.states import JobState, RankRecord
+from titan.fsm.backlog.phases import job_of, phase_of
 from titan.fsm.cluster.audit import _bound
 from titan.fsm.cluster.namespaces import holdings
+from titan.fsm.kernel import timers
 from titan.fsm.kernel.timers import DEPENDENTS
 from titan.fsm.rules.ranks import first_of, peers_of
 from titan.fsm.state.dependencies import AWAITING_MS
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import BLOCKED_MS
-from titan.fsm.state.model import TABLES, Attempt, State
+from titan.fsm.state.model import TABLES, Attempt, Run, State, is_ready
+from titan.fsm.state.packed import form_key, packed
 from titan.fsm.transient.held import is_transient
 from titan.fsm.volumes import folders
 from titan.fsm.volumes.placement import keys_of
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import AUDIT_CHARS_MAX, NAMESPACES_MAX, RUN_NOTES_MAX
 from titan.spec.namespaces import namespace_of
+from titan.spec.version_gates import Since
 
 
 def validate_orders(state: State) -> None:
@@ -158,3 +162,31 @@ def validate_dependencies(state: State, counted: dict[tuple[str, tuple[str, ...]
         for job in run.jobs.values():
             if job.not_before_ms == AWAITING_MS:
                 assert (run.id, job.id) in listed, f"{run.id}/{job.id} waits forever"
+
+
+def validate_backlog(state: State) -> None:
+    """Each packed call reads as its run does, has the form of that run, and is indexed once."""
+    backlog, calls = state.backlog, list(filter(None, map(packed, state.runs.values())))
+    assert not calls or state.version >= Since.PACKED_CALLS, "an older master cannot read these"
+    assert not backlog.reached, "calls are left to pack"
+    if calls or backlog.whole is not None:
+        whole = {name for name, run in state.runs.items() if not packed(run)}
+        assert set(backlog.whole or ()) == whole, "the index of whole runs is wrong"
+    for call in calls:
+        run = call.unpack()
+        job, phase = job_of(run), phase_of(run, now_ms=0)
+        key = form_key(run, job, phase=phase, is_ready=is_ready(job))
+        assert backlog.forms.get(key) is call.form, f"{run.id} has another form"
+        for name in Run.__struct_fields__:
+            assert getattr(call, name) == getattr(run, name), f"{run.id} shows another {name}"
+        assert not call.timer_seq or timers.counts(state, timers.timer_of(call))
+    for form in backlog.forms.values():
+        own = [call for call in calls if call.form is form]
+        assert own, "a form has no calls"
+        by_due = sorted(own, key=lambda call: (call.due_ms, call.id))
+        by_seq = sorted(own, key=lambda call: call.seq) if form.record.is_ready else []
+        assert list(map(id, (*form.calls, *form.ready))) == list(map(id, (*by_due, *by_seq)))
+        assert (len(form.calls), len(form.ready)) == (len(by_due), len(by_seq))
+        assert form.data_bytes == sum(len(call.data) for call in own)
+    timed = sorted((call for call in calls if call.timer_seq), key=timers.timer_of)
+    assert list(map(id, backlog.timed)) == list(map(id, timed)), "the index of timers is wrong"

@@ -9,8 +9,8 @@ differ from the others) and a fault in a handler (consensus then stops the proce
 from __future__ import annotations
 
 import weakref
-from collections.abc import Generator, Iterable, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from itertools import islice
 from typing import Final
 
@@ -23,6 +23,7 @@ from titan.api.files import PublishCheckpoint
 from titan.api.schedules import FireSchedule
 from titan.errors import Fatal
 from titan.fsm.archive import restoring, segments
+from titan.fsm.backlog import packing
 from titan.fsm.backups import handlers as backups
 from titan.fsm.budgets import handlers as spending
 from titan.fsm.channels import handlers as channels
@@ -213,6 +214,7 @@ class Machine:
                 if len(entry.proposals) != 1
                 else entry.proposals[0].command.is_long
             )
+            packing.begin_entry(self.state)
             events: list[AnyEvent] = []
             self._begun = _Begun(
                 index,
@@ -225,6 +227,14 @@ class Machine:
         return self._begun
 
     def _changing(self) -> AbstractContextManager[None]:
+        return self._copying() if self.state.backlog.whole is None else self._unpacking()
+
+    @contextmanager
+    def _unpacking(self) -> Iterator[None]:
+        with self._copying(), packing.unpacking(self.state):
+            yield
+
+    def _copying(self) -> AbstractContextManager[None]:
         frozen = None if self._frozen is None else self._frozen()
         if frozen is None or frozen.is_drawn:
             return nullcontext()
@@ -254,6 +264,7 @@ class Machine:
             elif isinstance(outcome, Applied):
                 events.extend(outcome.events)  # type: ignore[arg-type]
         yield None
+        events += packing.pack_reached(state)
         next_due_ms = state.next_due_ms
         if next_due_ms is not None and next_due_ms != due_ms:
             events.append(TimerSet(next_due_ms))

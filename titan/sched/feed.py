@@ -11,6 +11,7 @@ from titan import limits
 from titan.fsm.blockers.find import run_blocker
 from titan.fsm.kernel.events import (
     AttemptAssigned,
+    CallRepacked,
     JobReady,
     JobsChanged,
     JobsReady,
@@ -30,6 +31,7 @@ from titan.fsm.rules.worker_policies import is_selective, traits_of
 from titan.fsm.services.rollouts import prepared_on, where_to_prepare
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
+from titan.fsm.state.packed import PackedCall, as_run, packed
 from titan.ids import JobId, RunId, WorkerId
 from titan.limits import INTAKE_PER_PLAN_MAX, TURNS_KEPT_MS
 from titan.sched.hold import JobKey
@@ -38,6 +40,7 @@ from titan.sched.placing.locality import parents_worker
 from titan.sched.placing.throttle import Throttle
 from titan.sched.ready.intake import Intake
 from titan.sched.ready.lane import Lane
+from titan.sched.ready.packed_heads import PackedHeads
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
 from titan.sched.ready.turns import Turns, flow_of
@@ -72,6 +75,7 @@ class Feed:
         self._intake = intake
         self.volumes = VolumeJobs(state, intake)
         self._awaiting_exits: dict[tuple[RunId, JobId], None] = {}
+        self.heads = PackedHeads(state, queue, offer=self._offer, withdraw=self._withdraw)
         self._paths = paths
         self._throttle = throttle
         self._deep = deep
@@ -89,9 +93,15 @@ class Feed:
     def on_job(self, event: JobReady | JobWithdrawn | AttemptAssigned) -> None:
         """One job may have become ready, or stopped being so."""
         run = self._state.runs.get(event.run)
-        job = None if run is None else run.jobs.get(event.job)
-        if run is not None and job is not None:
+        if (call := packed(run)) and not self.heads.includes(call):
+            self._withdraw(call.seq)  # without unpacking it
+        elif run is not None and (job := run.jobs.get(event.job)) is not None:
             self.enqueue(run, job)
+
+    def on_repacked(self, event: CallRepacked) -> None:
+        """The call may have joined or left those that wait outside the queue."""
+        if (run := self._state.runs.get(event.run)) is not None and not run.ended_ms:
+            self.on_job(JobReady(run.id, next(iter(run.jobs))))
 
     def on_jobs(self, event: JobsReady | JobsChanged) -> None:
         """Many jobs have changed: `take_in` looks at them in slices."""
@@ -147,12 +157,17 @@ class Feed:
 
     def requeue_all(self) -> None:
         """Look at every job of every live run again."""
-        runs = filter(None, map(self._state.runs.get, list(self._state.runs)))
+        self.heads.start_over()
+        names = list(
+            self._state.backlog.whole or () if self._state.backlog.forms else self._state.runs
+        )
+        runs = filter(None, map(self._state.runs.get, names))
         live = (run for run in runs if not run.ended_ms)
         self._intake.add_lazily((run.id, job) for run in live for job in list(run.jobs))
 
     def take_in(self) -> None:
         """Look at the next jobs that wait for it."""
+        self.heads.refill()
         for run_id, job_id in self._intake.take(INTAKE_PER_PLAN_MAX):
             run = self._state.runs.get(run_id)
             job = None if run is None else run.jobs.get(job_id)
@@ -163,6 +178,15 @@ class Feed:
 
     def enqueue(self, run: Run, job: Job) -> None:
         """Queue the job if it is to be placed; make sure that it is not queued otherwise."""
+        if (call := packed(run)) and not self.heads.includes(call):
+            self._withdraw(call.seq)
+        else:
+            self._enqueue(run, job)
+
+    def _offer(self, call: PackedCall) -> None:
+        self._enqueue(as_run(call), call.jobs[call.form.job.id])
+
+    def _enqueue(self, run: Run, job: Job) -> None:
         is_held = (self._state.pauses or run.concurrency or run.date) and run_blocker(
             self._state, run
         ) is not None
@@ -173,7 +197,7 @@ class Feed:
         if order is None:
             if self.volumes.waiting and (run.id, job.id) not in self._in_flight:
                 self.volumes.leave(run.id, job.id)
-            self._withdraw(job)
+            self._withdraw(job.seq)
             return
         is_below = job.added is not None or run.caller_run or run.parent_run
         depth = len(list(tasks_above(self._state, run, job))) if is_below else 0
@@ -183,7 +207,7 @@ class Feed:
             self.volumes.leave(run.id, job.id)  # an edit may have removed its volumes
         demand = self.volumes.join(run, job, entry) if has_volume else job.demand
         if demand is None:
-            self._withdraw(job)
+            self._withdraw(job.seq)
             return
         self._deep.note(entry)
         if run.id != self._last_run and self._queue.turns is None:
@@ -240,11 +264,11 @@ class Feed:
             if lane.need.time_ms:
                 self._queue.wake(lane)
 
-    def _withdraw(self, job: Job) -> None:
-        known = self._queue.find(job.seq)
+    def _withdraw(self, seq: int) -> None:
+        known = self._queue.find(seq)
         if known is None:
             return
-        self._queue.discard(job.seq)
+        self._queue.discard(seq)
         self._look_again(known[1])
 
     def _look_again(self, lane: Lane) -> None:

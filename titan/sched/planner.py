@@ -23,6 +23,7 @@ from titan.fsm.kernel.events import (
     AttemptAssigned,
     AttemptFinished,
     AttemptRevoked,
+    CallRepacked,
     Event,
     JobReady,
     JobsChanged,
@@ -49,6 +50,7 @@ from titan.fsm.sharing import rates
 from titan.fsm.sharing.quotas import has_quota, is_new_service
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
+from titan.fsm.state.packed import packed, whole_runs
 from titan.ids import AttemptId, JobId, RunId, WorkerId
 from titan.limits import (
     INTAKE_PER_PLAN_MAX,
@@ -131,6 +133,7 @@ class Planner:
             deep=self._deep,
             in_flight=self._in_flight,
         )
+        self.heads = self._feed.heads
         self._occupancy = Occupancy(
             *parts,
             durations=self.durations,
@@ -160,7 +163,7 @@ class Planner:
             if count % limits.WORKERS_PER_TURN == 0:
                 yield
         self._feed.charge_running()
-        for count, run in enumerate(list(self._state.runs.values()), start=1):
+        for count, run in enumerate(list(whole_runs(self._state)), start=1):
             if run.ended_ms:
                 self.paths.remember(run)
             elif run.services:
@@ -177,6 +180,7 @@ class Planner:
         return {
             JobReady: self._feed.on_job,
             JobWithdrawn: self._feed.on_job,
+            CallRepacked: self._feed.on_repacked,
             JobsChanged: self._feed.on_jobs,
             JobsReady: self._feed.on_jobs,
             RunChanged: self.paths.on_run,
@@ -398,7 +402,7 @@ class Planner:
     @property
     def is_behind(self) -> bool:
         """Whether jobs wait to be looked at: `plan` takes in a few thousand at a time."""
-        lanes = self._offers.pending or self._throttle.lined_up
+        lanes = self._offers.pending or self._throttle.lined_up or self.heads.is_behind
         return bool(
             self._intake or self.paths.pending or self._feed.uncharged or lanes or self._has_more
         )
@@ -429,9 +433,10 @@ class Planner:
 
     def wanting_workers(self) -> list[tuple[Lane, int]]:
         """Lanes, each with the number of its jobs that lack nothing else."""
+        unqueued = self.heads.by_lane()
         return [
-            *((lane, lane.size) for lane in self.queue.lanes.values()),
-            *self._throttle.fitting(now_ms=self._now_ms),
+            *((lane, lane.size + unqueued[lane]) for lane in self.queue.lanes.values()),
+            *self._throttle.fitting(unqueued, now_ms=self._now_ms),
         ]
 
     def lacks_quota(self, run: Run, job: Job) -> bool:
@@ -591,6 +596,8 @@ class Planner:
         typical_us: int | None = None,
     ) -> AssignAttempt:
         load, is_rated = loads[0], job.features & Feature.RATED
+        if call := packed(run):
+            self.heads.advance(call.form)
         self.queue.discard(head.seq)
         self._deep.placed(head, load, typical_us=typical_us)
         is_quick = is_short(typical_us, load.cover_us)

@@ -213,6 +213,7 @@ class Since:
     CLEANUPS: Final = 11  # a cancelled attempt records its compensations
     APPROVAL_REQUESTS: Final = 11  # a task can ask people through a gate that belongs to it
     TRANSIENT_FUTURES: Final = 11  # the result of a future can stay on its worker until it is read
+    PACKED_CALLS: Final = 11  # the waiting calls of a long queue are packed, also in snapshots
     STEP_MESSAGES: Final = 11  # a step can hold its part of a conversation
 
 

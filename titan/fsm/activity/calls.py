@@ -1,4 +1,4 @@
-"""Classifies one detached call: its phase, since when it is due, and the group of its failure.
+"""Describes how a detached call has ended, and the group of its failure.
 
 Only readers use this, so a change needs no version gate, but it does need a new history index.
 """
@@ -11,16 +11,12 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from titan.api.states import JobState, RunState
-from titan.api.tasks import DELAYED, RETRYING, RUNNING, WAITING, FailureGroup
+from titan.api.states import RunState
+from titan.api.tasks import FailureGroup
 from titan.fsm.activity.summaries import failed_jobs
-from titan.fsm.jobs.lifecycle import retry_delay_ms
-from titan.fsm.rules.retry_policy import may_be_timed, policy_of
-from titan.fsm.state.inputs import BLOCKED_MS
+from titan.fsm.backlog.phases import job_of
 from titan.fsm.state.model import Job, Run
-from titan.fsm.state.sharing import UNTIL_GRANTED_MS
 from titan.fsm.tasks.call_records import raised_by
-from titan.ids import JobId
 from titan.limits import NOTICE_CHARS_MAX
 from titan.spec.call_marks import RAISED
 
@@ -45,43 +41,6 @@ class _Raised(msgspec.Struct):
 
     classes: list[tuple[str, str]]
     place: str = ""
-
-
-def job_of(run: Run) -> Job:
-    """Return the call itself. The run's other jobs are its inputs and the calls that it makes."""
-    return next(iter(run.jobs.values()))
-
-
-def phase_of(run: Run, *, now_ms: int) -> str:
-    """Return one of `PHASES`."""
-    if run.ended_ms:
-        return run.state.value.lower()
-    job = job_of(run)
-    if job.waiting_for or job.state is JobState.SKIPPED:
-        return DELAYED
-    if job.state is not JobState.PENDING:
-        return RUNNING
-    if job.not_before_ms <= now_ms:
-        return WAITING
-    if job.id in run.suspended and job.not_before_ms == run.suspended[job.id].until_ms:
-        return DELAYED
-    if job.not_before_ms in (UNTIL_GRANTED_MS, BLOCKED_MS):
-        return WAITING
-    return RETRYING if job.retries_used else DELAYED
-
-
-def due_ms(run: Run, *, now_ms: int) -> int:
-    """Return since when a waiting call could have started, so that its age omits delays and backoffs."""
-    job = job_of(run)
-    if job.id in run.suspended:  # The state does not record when a signal woke it.
-        return min(now_ms, run.suspended[job.id].until_ms)
-    inputs = (run.jobs[name].ended_ms for name in job.parents)
-    free_ms = max(run.created_ms, run.reopened.get(JobId(""), 0), *inputs)
-    last = next((it for it in reversed(job.history) if it.cause != "retracted"), None)
-    if last is None or last.ended_ms < free_ms:
-        return free_ms + (policy_of(job).delay_ms if may_be_timed(job) else 0)
-    backoff_ms = retry_delay_ms(run, job, policy=policy_of(job)) if job.retries_used else 0
-    return min(now_ms, last.ended_ms + backoff_ms)
 
 
 def ending_of(run: Run) -> Ending:

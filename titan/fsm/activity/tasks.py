@@ -32,10 +32,13 @@ from titan.api.tasks import (
     TaskView,
 )
 from titan.errors import NotFound
-from titan.fsm.activity.calls import MINUTE_MS, Ending, due_ms, ending_of, job_of, phase_of
+from titan.fsm.activity.calls import MINUTE_MS, Ending, ending_of
+from titan.fsm.backlog.phases import due_ms, job_of, phase_of
 from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.rules import pauses
+from titan.fsm.state.backlog import Backlog
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.packed import Form, as_run, packed
 from titan.ids import RunId
 from titan.spec.namespaces import qualified
 from titan.spec.problems import did_you_mean
@@ -77,6 +80,15 @@ class TaskTotals:
         self.states[state] += count
         self.phases[phase or state.lower()] += count
         self.created_ms = max(self.created_ms, created_ms)
+
+    def add_packed(self, form: Form, *, now_ms: int) -> None:
+        state, phase, calls = form.run.state.value, form.record.phase, form.calls
+        waiting = len(calls) if phase == WAITING else calls.count_up_to((now_ms + 1,))
+        self.count(state, waiting, form.created_ms, phase=WAITING)
+        self.count(state, len(calls) - waiting, form.created_ms, phase=phase)
+        if waiting:
+            first = due_ms(as_run(calls.first()), now_ms=now_ms), calls.first().id
+            self.oldest = min(first, self.oldest or first)
 
     def add_failures(self, group: FailureGroup) -> None:
         if (known := self.failures.get(group.id)) is not None:
@@ -150,6 +162,8 @@ class CallCounts:
 
     def update(self, run: Run, *, now_ms: int) -> None:
         self.remove(run.id)
+        if packed(run):  # Its form counts it.
+            return
         if run.ended_ms:
             self.ended[run.id] = ending_of(run)
             return
@@ -179,13 +193,15 @@ class CallCounts:
             self._timers.discard(first[1])
             yield first[1]
 
-    def live_totals(self) -> defaultdict[TaskKey, TaskTotals]:
+    def live_totals(self, backlog: Backlog, *, now_ms: int) -> defaultdict[TaskKey, TaskTotals]:
         """Return the sums of the calls that have not ended."""
         totals = defaultdict[TaskKey, TaskTotals](TaskTotals)
         for key, queue in self._queues.items():
             totals[key].oldest = queue.due.first()
             for (phase, state), count in queue.counts.items():
                 totals[key].count(state, count, queue.created_ms, phase=phase)
+        for form in backlog.forms.values():
+            totals[form.run.namespace, form.run.name].add_packed(form, now_ms=now_ms)
         return totals
 
 
@@ -195,7 +211,7 @@ def read_tasks(state: State, query: TaskQuery) -> object:
     for run in state.runs.values():
         if run.is_detached:
             counts.update(run, now_ms=state.now_ms)
-    totals = counts.live_totals()
+    totals = counts.live_totals(state.backlog, now_ms=state.now_ms)
     for ending in counts.ended.values():
         totals[ending.namespace, ending.task].add(ending)
     return answer(state, query, totals, now_ms=state.now_ms)
@@ -207,7 +223,9 @@ def answer(
     """Answer for the namespace whose view `state` is."""
     own = {name: task for (namespace, name), task in totals.items() if namespace == state.namespace}
     if isinstance(query, ListDetachedTasks):
-        newest = heapq.nlargest(limits.LIST_PAGE_MAX, own, key=lambda name: own[name].created_ms)
+        newest = heapq.nlargest(
+            limits.LIST_PAGE_MAX, sorted(own), key=lambda name: own[name].created_ms
+        )
         return [
             DetachedTask(name=name, calls=dict(+own[name].states), last_ms=own[name].created_ms)
             for name in newest

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from titan.api.states import JobState
 from titan.fsm.sharing import quotas
+from titan.fsm.state.backlog import Backlog
 from titan.fsm.state.model import Attempt, Run, State
 from titan.fsm.tasks.awaited import suspension_of
 
@@ -46,6 +47,12 @@ class Totals:
                 self.with_suspended.append(run)
             for job in run.suspended:
                 self.suspended += suspension_of(run, run.jobs[job]) is not None
+
+    def add_packed(self, backlog: Backlog) -> None:
+        """Count the packed calls, for a caller that has left them out of `add_runs`."""
+        for form in backlog.forms.values():
+            self.pending[form.run.namespace] += len(form.calls)
+            self.jobs[JobState.PENDING] += len(form.calls)
 
     def add_attempts(self, state: State, attempts: Iterable[Attempt]) -> None:
         """Count these live attempts."""

@@ -30,6 +30,7 @@ from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.schedules.views import with_outcome
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.packed import packed
 from titan.fsm.state.watched import read_only
 from titan.ids import Digest, JobId, RunId
 
@@ -72,6 +73,8 @@ def stamp(state: State, family: Sequence[Run]) -> bytes:
 
 def key_of(run: Run) -> tuple[int, int]:
     """Return the key by which lists sort a run that has jobs."""
+    if call := packed(run):
+        return call.created_ms, call.seq
     return run.created_ms, next((job.seq for job in read_only(run.jobs).values()), 0)
 
 

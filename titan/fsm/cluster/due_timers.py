@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable
 from typing import Final
 
@@ -66,9 +65,8 @@ def advance_time(state: State, cmd: AdvanceTime, at: Stamp) -> Outcome:  # noqa:
             break
         if _is_enough(turn, jobs_begun=state.next_job_seq - first_seq):
             break
-        if not state.timers or state.timers[0].due_ms > at.now_ms:
+        if (timer := timers.pop_due(state, now_ms=at.now_ms)) is None:
             break
-        timer = heapq.heappop(state.timers)
         if (
             timers.counts(state, timer)
             and not _is_parked(state, timer)

@@ -22,6 +22,7 @@ from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Blob, Job, Run, State
+from titan.fsm.state.packed import Form, packed, whole_runs
 from titan.fsm.state.watched import read_only
 from titan.ids import DEFAULT_NAMESPACE, Digest
 from titan.limits import BLOB_UPLOADERS_MAX
@@ -35,6 +36,7 @@ class OwnerKind(enum.StrEnum):
     """What refers to blobs, in the words that come before its name."""
 
     RUN = "run"
+    CALLS = "waiting calls of"
     PIPELINE = "pipeline"
     ARTIFACT = "artifact"
     VOLUME = "snapshots of volume"
@@ -175,6 +177,9 @@ def of_segment(segment: Segment) -> Iterator[Digest]:
 def all_references(state: State) -> dict[Digest, int]:
     """Every count afresh, from the records."""
     refs: dict[Digest, int] = {}
+    for form in state.backlog.forms.values():
+        for digest in _shared_by(form):  # `by_owner` names it once
+            refs[digest] = refs.get(digest, 0) + len(form.calls) - 1
     direct = (digests for _, digests in by_owner(state, with_logs=True))
     parts = (blob.parts for blob in state.blobs.values())
     for digest in chain.from_iterable(chain(direct, parts)):
@@ -184,6 +189,8 @@ def all_references(state: State) -> dict[Digest, int]:
 
 def batches_of(state: State, run: Run) -> Iterator[Iterable[Digest]]:
     """The references of one run, except its logs. The state may change between batches."""
+    if call := packed(run):
+        run = call.view()
     yield of_run(msgspec.structs.replace(run, jobs={}))
     jobs = list(run.jobs.values())
     for start in range(0, len(jobs), _JOBS_PER_BATCH):
@@ -225,12 +232,32 @@ def with_parts(
                 waiting.append(blob.parts)
 
 
-def by_owner(state: State, *, with_logs: bool) -> Iterator[tuple[Owner, Iterable[Digest]]]:
-    """Every direct reference, in small batches. The state may change between them."""
-    for run in (*reversed(state.runs.values()), *(stage.run for stage in state.stages.values())):
+def _shared_by(form: Form) -> Iterator[Digest]:
+    """Return the blobs that each call of the form refers to, apart from those of its job."""
+    return of_run(msgspec.structs.replace(form.run, jobs={}))
+
+
+def _of_runs(state: State) -> Iterator[tuple[Owner, Iterable[Digest]]]:
+    runs = [*reversed(list(whole_runs(state))), *(stage.run for stage in state.stages.values())]
+    # A call that is unpacked between two batches must not be missed, so these are listed now too.
+    forms = [
+        (form, list(form.calls) if form.job.features & Feature.BLOBS else [])
+        for form in state.backlog.forms.values()
+    ]
+    for form, _ in forms:
+        yield Owner(form.run.namespace, OwnerKind.CALLS, form.run.name), _shared_by(form)
+    for run in runs:
         owner = Owner(run.namespace, OwnerKind.RUN, run.id)
         for digests in batches_of(state, run):
             yield owner, digests
+    for form, calls in forms:
+        for call in calls:
+            yield Owner(form.run.namespace, OwnerKind.RUN, call.id), of_jobs(call.jobs.values())
+
+
+def by_owner(state: State, *, with_logs: bool) -> Iterator[tuple[Owner, Iterable[Digest]]]:
+    """Every direct reference, in small batches. The state may change between them."""
+    yield from _of_runs(state)
     for name, saved in list(state.pipelines.items()):
         for version in list(saved.versions.values()):
             yield Owner(namespace_of(name), OwnerKind.PIPELINE, name), version.digests

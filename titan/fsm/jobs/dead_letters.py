@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 from titan.api.states import JobState
 from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.packed import whole_runs
 
 
 def enter(state: State, run: Run, job: Job) -> None:
@@ -41,7 +42,7 @@ def rebuild(state: State) -> None:
     """A snapshot of a version that had no queue says nothing about it."""
     found = [
         (job.ended_ms, job.seq, run.id, job.id)
-        for run in state.runs.values()
+        for run in whole_runs(state)
         if JobState.DEAD in run.counts
         for job in run.jobs.values()
         if job.state is JobState.DEAD

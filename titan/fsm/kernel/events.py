@@ -52,6 +52,12 @@ class JobWithdrawn(Event, frozen=True, tag="job.withdrawn"):
     job: JobId
 
 
+class CallRepacked(Event, frozen=True, tag="call.repacked"):
+    """A call was packed or unpacked, or has another form now. Nothing that users see has changed."""
+
+    run: RunId
+
+
 class JobsChanged(Event, frozen=True, tag="jobs.changed"):
     """All of these jobs of a run are in `state` now. If that is an ended one, none is ready any more."""
 
@@ -276,6 +282,7 @@ AnyEvent = (
     | JobChanged
     | JobReady
     | JobWithdrawn
+    | CallRepacked
     | JobsChanged
     | JobsReady
     | RunSettled

@@ -9,12 +9,16 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Sequence
-from typing import Final
+from typing import Final, cast
+
+from msgspec.structs import replace
 
 from titan import limits
 from titan.api.states import JobState
-from titan.fsm.state.model import State, Timer
+from titan.fsm.state.model import Run, State, Timer
+from titan.fsm.state.packed import PackedCall, as_run, packed
 from titan.fsm.state.records import AWAITED
+from titan.fsm.state.watched import read_only
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 
 BLOB: Final = "blob"  # an unreferenced blob's lease ends; key: digest
@@ -93,13 +97,49 @@ def make_room(state: State, count: int) -> None:
 def sweep(state: State) -> None:
     """Drop the timers that no longer count; runs when the heap has doubled, so its cost is spread."""
     state.timers = [timer for timer in state.timers if counts(state, timer)]
+    if state.backlog.forms:  # Of two timers for the same time, a call holds the first.
+        state.timers = [timer for timer in sorted(state.timers) if not _hand_over(state, timer)]
     heapq.heapify(state.timers)
     state.timers_sweep_at = max(_SWEEP_MIN, 2 * len(state.timers))
+
+
+def _hand_over(state: State, timer: Timer) -> bool:
+    """Let a packed call hold its timer, so that the heap does not grow with the backlog."""
+    call = packed(_run(state, timer.key)) if timer.kind in (JOB, QUEUE) else None
+    if call is None or call.timer_seq:
+        return False
+    holder = replace(call, timer_seq=timer.seq)
+    if timer_of(holder) != timer:
+        return False
+    state.backlog.remove(call)
+    state.backlog.add(holder)
+    cast("dict[RunId, Run]", read_only(state.runs))[call.id] = as_run(holder)
+    return True
+
+
+def timer_of(call: PackedCall) -> Timer:
+    """Return the timer that a packed call holds."""
+    kind = QUEUE if call.form.record.is_ready else JOB
+    return Timer(call.timer_ms, call.timer_seq, kind, (call.id, call.form.job.id))
+
+
+def pop_due(state: State, *, now_ms: int) -> Timer | None:
+    """Take the earliest timer if it is due."""
+    if state.backlog.timed:
+        first = timer_of(call := state.backlog.timed.first())
+        if first.due_ms <= now_ms and not (state.timers and state.timers[0] < first):
+            state.runs.get(call.id)  # Unpacking puts its timer back.
+    is_due = state.timers and state.timers[0].due_ms <= now_ms
+    return heapq.heappop(state.timers) if is_due else None
 
 
 def counts(state: State, timer: Timer) -> bool:
     """Whether the record that the timer is about still waits for exactly this time."""
     return _AWAITED_MS[timer.kind](state, timer.key) == timer.due_ms
+
+
+def _run(state: State, key: tuple[str, ...]) -> Run | None:
+    return read_only(state.runs).get(RunId(key[0]))
 
 
 def _blob_ms(state: State, key: tuple[str, ...]) -> int:
@@ -118,17 +158,23 @@ def _cleanup_ms(state: State, key: tuple[str, ...]) -> int:
 
 
 def _job_ms(state: State, key: tuple[str, ...]) -> int:
-    job = state.job(RunId(key[0]), JobId(key[1]))
+    run = _run(state, key)
+    if call := packed(run):
+        return 0 if call.form.record.is_ready or key[1] != call.form.job.id else call.timer_ms
+    job = run.jobs.get(JobId(key[1])) if run else None
     return job.not_before_ms if job else 0
 
 
 def _queue_ms(state: State, key: tuple[str, ...]) -> int:
-    job = state.job(RunId(key[0]), JobId(key[1]))
+    run = _run(state, key)
+    if call := packed(run):
+        return call.timer_ms if call.form.record.is_ready and key[1] == call.form.job.id else 0
+    job = run.jobs.get(JobId(key[1])) if run else None
     return job.queue_due_ms if job else 0
 
 
 def _gate_ms(state: State, key: tuple[str, ...]) -> int:
-    run = state.runs.get(RunId(key[0]))
+    run = _run(state, key)
     job = run.jobs.get(JobId(key[1])) if run else None
     if run is None or job is None or job.state is not JobState.WAITING:
         return 0
@@ -203,22 +249,22 @@ def _launch_ms(state: State, key: tuple[str, ...]) -> int:
 
 
 def _pay_ms(state: State, key: tuple[str, ...]) -> int:
-    run = state.runs.get(RunId(key[0]))
+    run = _run(state, key)
     return run.pay_due_ms if run else 0
 
 
 def _open_run_ms(state: State, key: tuple[str, ...]) -> int:
-    run = state.runs.get(RunId(key[0]))
+    run = _run(state, key)
     return run.open_until_ms if run else 0
 
 
 def _orphans_ms(state: State, key: tuple[str, ...]) -> int:
-    run = state.runs.get(RunId(key[0]))
+    run = _run(state, key)
     return run.orphans_due_ms if run else 0
 
 
 def _fail_fast_ms(state: State, key: tuple[str, ...]) -> int:
-    run = state.runs.get(RunId(key[0]))
+    run = _run(state, key)
     return run.failing.get(JobId(key[1]), 0) if run else 0
 
 

@@ -21,8 +21,9 @@ from titan.api.schedules import GetScheduledRuns, ScheduledRun
 from titan.api.states import RunState
 from titan.api.tasks import PHASES
 from titan.errors import LimitExceeded, NotFound, UserError
-from titan.fsm.activity.calls import failure_of, phase_of
+from titan.fsm.activity.calls import failure_of
 from titan.fsm.activity.search import narrowed
+from titan.fsm.backlog.phases import phase_of
 from titan.fsm.dates import needs
 from titan.fsm.dates.passed_over import passed_over
 from titan.fsm.dates.results import covered, scheduled_runs, unusual_parameters

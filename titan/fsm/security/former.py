@@ -8,6 +8,7 @@ from itertools import chain
 from titan.fsm.kernel.slices import Sliced, parts_of
 from titan.fsm.rules import authors
 from titan.fsm.state.model import State
+from titan.fsm.state.packed import typical
 from titan.fsm.state.records import Author
 from titan.fsm.state.watched import read_only
 from titan.limits import FORMER_SCOPES_KEPT
@@ -62,7 +63,7 @@ def _keep(state: State, key: str, may: tuple[Scope, ...]) -> None:
 def _all_authors(state: State) -> Iterator[Iterable[Author]]:
     """Yield the authors of each row that can still start a job. A finished run can be reopened."""
     for run in (*read_only(state.runs).values(), *(one.run for one in state.stages.values())):
-        yield authors.in_run(run)
+        yield authors.in_run(typical(run))
     for attempt in (*state.attempts.values(), *(a.attempt for a in state.lost_attempts.values())):
         yield attempt.authors
     yield from ([authors.owner_of(row)] for row in state.schedules.values())

@@ -11,13 +11,15 @@ import msgspec
 
 from titan import limits
 from titan.api.security import HandOver, ListOwned, OwnedView, RemoveUser
+from titan.fsm.backlog.packing import pack_reached
 from titan.fsm.kernel.events import ScheduleChanged, TriggerChanged, TrustChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.kernel.slices import Sliced, each
+from titan.fsm.kernel.slices import Sliced, each, parts_of
 from titan.fsm.rules import authors
 from titan.fsm.security import former
 from titan.fsm.state.model import Attempt, Run, State
+from titan.fsm.state.packed import packed, typical
 from titan.fsm.state.records import Author, Authors, Schedule
 from titan.fsm.state.security import User
 from titan.fsm.state.triggers import Trigger
@@ -83,7 +85,7 @@ def _by_size(runs: Iterable[Run]) -> Iterator[Run | None]:
     """Yield the runs, with padding after a large one, so that fewer share its slice."""
     for run in runs:
         yield run
-        if len(run.jobs) > _JOBS_PER_ROW:
+        if not packed(run) and len(run.jobs) > _JOBS_PER_ROW:
             yield from repeat(None, len(run.jobs) // _JOBS_PER_ROW)
 
 
@@ -142,7 +144,7 @@ def is_live_run_of(user: str, run: Run) -> bool:
         return False
     if run.owner == user or (run.authors and _is_among(user, run.authors)):
         return True
-    for job in read_only(run.jobs).values():  # noqa: SIM110
+    for job in read_only(typical(run).jobs).values():
         if job.authors and _is_among(user, job.authors):
             return True
     return False
@@ -227,7 +229,10 @@ def _hand_over_jobs(state: State, cmd: HandOver) -> Sliced[None]:
         if attempt.authors:
             attempt.authors = succeeded(attempt.authors)
 
-    yield from each(_by_size(read_only(state.runs).values()), change_run)
+    for part in parts_of(_by_size(read_only(state.runs).values())):
+        for run in part:
+            change_run(run)
+        yield pack_reached(state)
     yield from each(state.attempts.values(), change_attempt)
     yield from each((lost.attempt for lost in state.lost_attempts.values()), change_attempt)
     for saved in state.pipelines.values():

@@ -8,7 +8,7 @@ along, but `rebuild` derives them afresh and never believes them.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 import msgspec
 
@@ -19,6 +19,7 @@ from titan.fsm.cluster import audit
 from titan.fsm.rules.namespace_capacity import shared_jobs
 from titan.fsm.snapshot.indexes import Shared, rebuild
 from titan.fsm.state.model import TABLES, Job, Run, StagedRun, State
+from titan.fsm.state.packed import FormRecord, PackedCall, as_run
 from titan.fsm.state.records import AuditEntry, PipelineVersion, SavedPipeline
 from titan.fsm.state.restoration import Restoration
 from titan.fsm.state.security import Trust
@@ -59,6 +60,16 @@ class JobsBlock(msgspec.Struct, frozen=True, array_like=True):
     jobs: list[Job]
 
 
+class CallsBlock(msgspec.Struct, frozen=True, array_like=True):
+    """Consecutive rows of `State.runs`, of which some are packed calls."""
+
+    since: ClassVar[int] = 11
+    forms: list[FormRecord]
+    numbers: list[int]  # of each call's form
+    calls: list[tuple[RunId, int, int, int, int, int, bytes]]  # the other fields of `PackedCall`
+    runs: list[tuple[int, Run]]  # each with its position among all rows
+
+
 class SavedBlock(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """One version of a saved pipeline. It never changes, so it is encoded when it is drawn."""
 
@@ -77,6 +88,7 @@ _DECODERS: Final[dict[str, msgspec.msgpack.Decoder[Any]]] = {
         ("header", Header),
         ("runs", list[Run]),
         ("jobs", JobsBlock),
+        ("calls", CallsBlock),
         ("pipelines", SavedBlock),
         ("stage", StagedRun),
         ("staged", JobsBlock),
@@ -104,7 +116,13 @@ def decode(blocks: Iterable[bytes]) -> State:
         if not is_whole:
             raise Fatal("the snapshot is damaged: blocks are missing")
         rebuild(state)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, KeyError) as error:
+    except (
+        msgspec.MsgspecError,
+        UnicodeDecodeError,
+        RecursionError,
+        LookupError,
+        ValueError,
+    ) as error:
         raise Fatal(f"the snapshot is damaged: {error!r}") from error
     return state
 
@@ -134,6 +152,8 @@ def _take(state: State, section: str, data: Any, *, shared: Shared) -> None:
         for run in data:
             run.jobs = shared.by_id(run.jobs.values())
             state.runs[run.id] = run
+    elif section == "calls":
+        _take_calls(state, data, shared=shared)
     elif section == "jobs":
         state.runs[data.run].jobs.update(shared.by_id(data.jobs))
     elif section == "stage":
@@ -163,6 +183,22 @@ def _take(state: State, section: str, data: Any, *, shared: Shared) -> None:
         _check_version(data)
     elif section != "end":
         getattr(state, section).update(data)
+
+
+def _take_calls(state: State, block: CallsBlock, *, shared: Shared) -> None:
+    forms, rows, same = (
+        list(map(shared.form, block.forms)),
+        list[Run](),
+        dict[int, int]().setdefault,
+    )
+    for number, call in zip(block.numbers, block.calls, strict=True):
+        name, created_ms, seq, due_ms, timer_ms, timer_seq, data = call
+        times = same(created_ms, created_ms), seq, same(due_ms, due_ms), same(timer_ms, timer_ms)
+        rows.append(as_run(PackedCall(forms[number], name, *times, timer_seq, data)))
+    for position, run in block.runs:
+        run.jobs = shared.by_id(run.jobs.values())
+        rows.insert(position, run)
+    state.runs.update((run.id, run) for run in rows)
 
 
 def _check_version(needed: int) -> None:

@@ -28,6 +28,7 @@ from titan.api.history import Segment
 from titan.fsm.snapshot.codec import SNAPSHOT_FORMAT, Header, JobsBlock, SavedBlock, encode_block
 from titan.fsm.snapshot.codec import encode_block as _block
 from titan.fsm.state.model import TABLES, Job, KvItem, Run, State
+from titan.fsm.state.packed import PackedCall, packed
 from titan.fsm.state.records import KnownResult, SavedPipeline
 from titan.fsm.state.security import Trust
 from titan.fsm.state.tables import ROWS
@@ -46,6 +47,8 @@ _SEEN_BYTES: Final = 24  # of an event that a trigger remembers
 JOBS_PER_BLOCK: Final = 2048  # the thread keeps the loop waiting for a millisecond
 _SHORT_RUN_JOBS: Final = 64  # saved as a whole; one entry may reach a thousand runs
 _BYTES_PER_BLOCK: Final = 512 * 1024
+
+_fields_of_call: Final = attrgetter(*PackedCall.__struct_fields__[1:])
 
 _Row = TypeVar("_Row")
 _Saved = dict[str, msgspec.Raw]  # records as they were, by id
@@ -70,6 +73,10 @@ class FrozenRuns:
         batch: list[Run] = []
         rows = 0
         for run in state.runs.values():
+            if packed(run) and rows < JOBS_PER_BLOCK:
+                batch.append(run)
+                rows += 1
+                continue
             is_long = len(run.jobs) > _SHORT_RUN_JOBS
             if batch and (is_long or rows >= JOBS_PER_BLOCK):
                 yield self._short(batch)
@@ -84,9 +91,10 @@ class FrozenRuns:
 
     def _short(self, runs: list[Run]) -> Later:
         def encode() -> Iterator[bytes]:
-            as_they_were = (self._runs.get(run.id, _encoded(run)) for run in runs)
-            for some in by_size(as_they_were, size_of=len):
-                yield encode_block("runs", some)
+            as_they_were = (packed(run) or self._runs.get(run.id, _encoded(run)) for run in runs)
+            for some in by_size(as_they_were, size_of=_size_of_run):
+                has_calls = PackedCall in map(type, some)
+                yield _calls_block(some) if has_calls else encode_block("runs", some)
 
         return Later(encode, rows=_RUN_ROWS * len(runs))
 
@@ -110,6 +118,8 @@ class FrozenRuns:
         reached: dict[int, tuple[Run, dict[JobId, Job]]] = {}
 
         def reach(run: Run) -> None:
+            if packed(run):  # It never changes, and the freeze keeps it.
+                return
             if run.id not in self._jobs:
                 if len(run.jobs) <= _SHORT_RUN_JOBS:  # else it is new, or was saved before it grew
                     _save(self._runs, run)
@@ -126,6 +136,19 @@ class FrozenRuns:
             state.runs = runs
             for run, jobs in reached.values():
                 run.jobs = jobs
+
+
+def _size_of_run(run: PackedCall | msgspec.Raw) -> int:
+    return len(run.data) if isinstance(run, PackedCall) else len(run)
+
+
+def _calls_block(rows: list[PackedCall | msgspec.Raw]) -> bytes:
+    """Encode a `CallsBlock`."""
+    calls = [row for row in rows if isinstance(row, PackedCall)]
+    runs = [(at, row) for at, row in enumerate(rows) if not isinstance(row, PackedCall)]
+    forms = {form: at for at, form in enumerate(dict.fromkeys(call.form for call in calls))}
+    records, numbers = [form.record for form in forms], [forms[call.form] for call in calls]
+    return encode_block("calls", (records, numbers, list(map(_fields_of_call, calls)), runs))
 
 
 def in_blocks(run: Run) -> Iterator[list[Job]]:

@@ -32,6 +32,7 @@ from titan.fsm.sharing import claims, quotas
 from titan.fsm.state import lookups
 from titan.fsm.state.features import UNKNOWN, features_of
 from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.packed import Form, FormRecord, index_calls, whole_runs
 from titan.ids import JobId
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
@@ -43,6 +44,11 @@ class Shared:
 
     def __init__(self) -> None:
         self._known: dict[Any, Any] = {PLAIN: PLAIN, NOBODY: NOBODY}
+        self._forms: dict[FormRecord, Form] = {}
+
+    def form(self, record: FormRecord) -> Form:
+        """Return the one form that has this record."""
+        return self._forms.get(record) or self._forms.setdefault(record, Form(record))
 
     def by_id(self, jobs: Iterable[Job]) -> dict[JobId, Job]:
         """Take in jobs that were just decoded; they know no children until `rebuild`."""
@@ -81,10 +87,11 @@ def rebuild(state: State) -> None:
     for worker in state.workers.values():
         worker.live = {}
         unconfirmed.index(state, worker.id)
+    index_calls(state)
     state.named_runs = lookups.with_older_runs({}, state.runs.values())
     lookups.schedules(state).rebuild()
     lookups.triggers(state).rebuild()
-    for run in state.runs.values():
+    for run in whole_runs(state):
         rebuild_run(run, is_settled=run.id not in state.unsettled)
     for stage in state.stages.values():
         rebuild_run(stage.run, is_settled=True)
@@ -104,7 +111,7 @@ def rebuild(state: State) -> None:
     state.pipelines_bytes = namespace_capacity.recount(state)
     state.next_notice = max(state.notices, default=0) + 1
     state.history_bytes = sum(history.size for history in state.histories.values())
-    state.deploys = {run.id: None for run in state.runs.values() if is_open(run)}
+    state.deploys = {run.id: None for run in whole_runs(state) if is_open(run)}
     dead_letters.rebuild(state)
     claims.rebuild(state)
     quotas.rebuild(state)
@@ -122,7 +129,7 @@ def rebuild(state: State) -> None:
 
 def _rebuild_families(state: State) -> None:
     state.families, state.under = {}, {}
-    for run in state.runs.values():
+    for run in whole_runs(state):
         if run.root in state.runs:
             state.families.setdefault(run.root, {})[run.id] = None
             if run.ended_ms:
@@ -133,7 +140,7 @@ def _rebuild_budgets(state: State) -> None:
     state.agents = {}
     for budget in state.budgets.values():
         budget.runs = {}
-    for run in state.runs.values():
+    for run in whole_runs(state):
         run.unbilled = len(run.budget_gates) + sum(job.unpaid for job in run.jobs.values())
         if run.agent_run_id:
             state.agents.setdefault(qualified(run.namespace, run.agent_run_id), {})[run.id] = None

@@ -16,6 +16,7 @@ from titan.api.cluster import Retention
 from titan.api.history import AuditSegment, Segment
 from titan.api.retention import HistoryCut, NamespaceRetention, PipelineRetention
 from titan.api.states import AttemptRecord, JobState, Mark, RankRecord, RunState
+from titan.fsm.state.backlog import Backlog
 from titan.fsm.state.backups import BackupPlan
 from titan.fsm.state.calls import CallRecord
 from titan.fsm.state.channels import Channel, Notice, Trouble
@@ -486,7 +487,7 @@ class State(msgspec.Struct, kw_only=True):
     next_attempt: int = 1
     next_job_seq: int = 1
     next_timer_seq: int = 1
-    runs: Annotated[dict[RunId, Run], Table(CUSTOM, BY_RUN)] = {}  # oldest first
+    runs: Annotated[dict[RunId, Run], Table(CUSTOM, BY_RUN)] = {}  # oldest first; see `packed.py`
     attempts: Annotated[dict[AttemptId, Attempt], Table(ROWS, BY_ROW)] = {}  # live ones only
     workers: Annotated[dict[WorkerId, Worker], Table(ROWS, SHARED)] = {}
     kv: Annotated[dict[str, KvItem], Table(CUSTOM, BY_NAME)] = {}
@@ -616,12 +617,18 @@ class State(msgspec.Struct, kw_only=True):
     # retained runs only
     packs_of: Annotated[dict[RunId, tuple[int, ...]], Table(DERIVED, BY_RUN)] = {}
 
+    backlog: Backlog = msgspec.field(default_factory=Backlog)  # the packed calls among `runs`
+
     @property
     def next_due_ms(self) -> int | None:
         """When time is to advance next; None without timers. What is unsettled is due at once."""
         if self.unsettled:
             return 1
-        return self.timers[0].due_ms if self.timers else None
+        due_ms = self.timers[0].due_ms if self.timers else None
+        if self.backlog.forms and self.backlog.timed:
+            packed_ms = self.backlog.timed.first().timer_ms
+            return packed_ms if due_ms is None else min(due_ms, packed_ms)
+        return due_ms
 
     def job(self, run: RunId, job: JobId) -> Job | None:
         """The job, or None when the run or the job is unknown."""

@@ -13,15 +13,10 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 
-class _Watched(MutableMapping[K, V]):
-    def __init__(self, rows: dict[K, V], tell: Callable[[V], None]) -> None:
-        self.rows = rows
-        self._tell = tell
+class StandIn(MutableMapping[K, V]):
+    """Stands in for a table while handlers work. `read_only` leads around it."""
 
-    def __getitem__(self, key: K) -> V:
-        row = self.rows[key]
-        self._tell(row)
-        return row
+    rows: dict[K, V]
 
     def __setitem__(self, key: K, row: V) -> None:
         self.rows[key] = row
@@ -41,6 +36,17 @@ class _Watched(MutableMapping[K, V]):
     def __len__(self) -> int:
         return len(self.rows)
 
+
+class _Watched(StandIn[K, V]):
+    def __init__(self, rows: dict[K, V], tell: Callable[[V], None]) -> None:
+        self.rows = rows
+        self._tell = tell
+
+    def __getitem__(self, key: K) -> V:
+        row = self.rows[key]
+        self._tell(row)
+        return row
+
     def values(self) -> Any:
         return self._all_told().values()
 
@@ -59,7 +65,9 @@ def watched(rows: dict[K, V], *, tell: Callable[[V], None]) -> dict[K, V]:
 
 
 def read_only(rows: dict[K, V]) -> Mapping[K, V]:
-    """For a handler that looks through all rows and changes none: a snapshot need not save them first."""
+    """For a handler that looks through all rows and changes none: none is saved or unpacked for it."""
     table: Mapping[K, V] = rows
     # The first test spares most calls the slow check against an abstract class.
-    return table.rows if type(rows) is not dict and isinstance(table, _Watched) else table
+    while type(table) is not dict and isinstance(table, StandIn):
+        table = table.rows
+    return table

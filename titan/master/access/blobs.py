@@ -25,6 +25,7 @@ from titan.errors import AccessDenied, Conflict, NotFound, TimedOut
 from titan.fsm.files.blob_parts import containing
 from titan.fsm.files.blob_refs import by_namespace, with_parts
 from titan.fsm.state.model import Attempt
+from titan.fsm.state.packed import whole_runs
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import BLOB_ACCESS_CACHE_MAX, BLOB_ACCESS_SLICE_S, BLOB_STALL_S
 from titan.master.access import worker_access
@@ -93,7 +94,7 @@ class BlobAccess:
         holders = containing(state, digest)
         namespaces = {
             run.namespace
-            for run in state.runs.values()
+            for run in (*whole_runs(state), *(form.run for form in state.backlog.forms.values()))
             if (run.source_file and (run.source_file in holders or run.bundle in holders))
             or any(old.source_file in holders or old.bundle in holders for old in run.replaced_code)
         } | {

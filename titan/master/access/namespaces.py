@@ -16,6 +16,7 @@ from titan.api.namespaces import NamespaceView
 from titan.errors import AccessDenied, NotFound, Unavailable
 from titan.fsm.cluster.namespaces import namespace_views
 from titan.fsm.state.model import State
+from titan.fsm.state.packed import whole_runs
 from titan.ids import DEFAULT_NAMESPACE, RunId
 from titan.master.process.gc_tuning import copy_of
 from titan.master.process.slices import in_slices
@@ -94,7 +95,9 @@ def viewable(state: State, by: Principal, *, wanted: tuple[str, ...]) -> tuple[s
 async def open_to(state: State, by: Principal) -> list[NamespaceView]:
     """Return the namespaces in which the caller has rights, also those that nobody has used yet."""
     live = Counter[str]()
-    async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
+    for form in state.backlog.forms.values():
+        live[form.run.namespace] += len(form.calls)
+    async for runs in in_slices(copy_of(whole_runs(state)), size=limits.RUNS_PER_TURN):
         live.update(run.namespace for run in runs if not run.ended_ms)
     found = {view.name: view for view in namespace_views(state, live=live)}
     for name in sorted(by.namespaces.keys() - found.keys() - {ALL}):

@@ -14,6 +14,7 @@ from titan import limits
 from titan.fsm.activity.tasks import CallCounts
 from titan.fsm.kernel.events import AnyEvent, RunForgotten
 from titan.fsm.state.model import State
+from titan.fsm.state.packed import packed, whole_runs
 from titan.ids import RunId
 from titan.master.process.gc_tuning import copy_of
 from titan.master.process.slices import in_slices, next_turn
@@ -51,15 +52,16 @@ class CallTracker:
     def _on_applied(self, _index: int, events: Sequence[AnyEvent]) -> None:
         runs = self._replica.state.runs
         for event in events:
-            if type(event) is RunForgotten:
-                self._counts.remove(event.run)
-                self._changed.discard(event.run)
-            elif (run := runs.get(getattr(event, "run", _NO_RUN))) is not None and run.is_detached:
+            run = runs.get(name := getattr(event, "run", _NO_RUN))
+            if type(event) is RunForgotten or packed(run):
+                self._counts.remove(name)
+                self._changed.discard(name)
+            elif run is not None and run.is_detached:
                 self._changed.add(run.id)
 
     async def _start_over(self, state: State) -> None:
         self._counts, self._changed, self._segments = CallCounts(), set(), state.segments
-        async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
+        async for runs in in_slices(copy_of(whole_runs(state)), size=limits.RUNS_PER_TURN):
             self._changed.update([run.id for run in runs if run.is_detached])
         self._state = state
 

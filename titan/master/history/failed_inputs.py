@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from titan import limits
 from titan.api.states import JobState, RunState
-from titan.fsm.activity.calls import job_of
+from titan.fsm.backlog.phases import job_of
 from titan.fsm.graph.dependents import RUNS_AFTER_FAILURE
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Run

@@ -35,7 +35,8 @@ async def task_totals(
         await store.calls.current()  # This may take long, and the index must be current after it.
         await store.catch_up(namespace, wait_s=None if namespace else _MONITOR_WAIT_S)
     counts, gap = await store.calls.current(), ""
-    totals, endings = counts.live_totals(), list(counts.ended.values())
+    state, endings = store.replica.state, list(counts.ended.values())
+    totals = counts.live_totals(state.backlog, now_ms=state.now_ms)
     minutes = last_minutes(store.now_ms(), MINUTES_SHOWN)
 
     def add_archive(index: Index) -> None:

@@ -13,6 +13,7 @@ from titan.api.rules import Can
 from titan.errors import UserError
 from titan.fsm.kernel.events import (
     AnyEvent,
+    CallRepacked,
     JobReady,
     JobsReady,
     JobWithdrawn,
@@ -23,7 +24,8 @@ from titan.limits import FACTS_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page, page_of
 
-_INNER: Final = (JobReady, JobsReady, JobWithdrawn, SpansSent, TimerSet)  # for masters alone
+# These are for masters alone.
+_INNER: Final = (CallRepacked, JobReady, JobsReady, JobWithdrawn, SpansSent, TimerSet)
 _JOBS_NAMED_MAX: Final = 20
 _DIGEST_CHARS: Final = 12
 _ID_CHARS_MAX: Final = 40  # two numbers of the log

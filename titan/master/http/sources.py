@@ -205,7 +205,7 @@ async def _source(
         is_generated=not source.text,
         digest=hashlib.sha256(msgspec.msgpack.encode((text, origin.bundles))).hexdigest(),
         base=origin.base,
-        parameters=record.parameters if isinstance(record, Run) else {},
+        parameters={} if isinstance(record, PipelineVersion) else record.parameters,
         **unpacked._asdict(),
     )
 

@@ -374,7 +374,11 @@ class Leadership:
     async def sample_for(self, run: RunId, job: JobId) -> Sample | None:
         """Return the workers that `why` needs for a queued job, which takes turns in a large fleet."""
         planner, found = self._need_planner(), self.state.job(run, job)
-        if found is None or (queued := planner.queue.find(found.seq)) is None:
+        if found is None:
+            return None
+        with planner.heads.queuing(self.state.runs[run]):
+            queued = planner.queue.find(found.seq)
+        if queued is None:
             return None
         return await in_turns(survey(self.state, planner.fleet, queued[1]), per_turn=1)
 

@@ -19,6 +19,7 @@ from titan.fsm.activity.attention import Finding, conditions, may_need_attention
 from titan.fsm.channels.telling import is_unheard, key_of, wanted_with
 from titan.fsm.replicas.counts import name_of
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.packed import whole_runs
 from titan.fsm.state.records import HEALTHY
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import NOTICE_CHARS_MAX, TROUBLES_MAX
@@ -156,7 +157,7 @@ def _by_key(alerts: Iterable[NoteTrouble]) -> dict[str, NoteTrouble]:
 
 
 def _healthy_services(state: State) -> Iterator[str]:
-    for run in state.runs.values():
+    for run in whole_runs(state):
         for name, service in run.services.items():
             if service.health == HEALTHY and run.jobs[name].live:
                 yield _in_namespace(name_of(run, name), run.namespace)

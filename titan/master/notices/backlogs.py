@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from titan.api.channels import NoteTrouble
 from titan.api.tasks import WAITING
-from titan.fsm.activity.calls import job_of
+from titan.fsm.backlog.phases import job_of
 from titan.fsm.channels.telling import wanted_with
 from titan.fsm.jobs.reasons import Reasons
 from titan.ids import DEFAULT_NAMESPACE

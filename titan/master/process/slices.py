@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Generator, Iterable
 from contextvars import ContextVar
 from itertools import islice
+from operator import attrgetter
 from typing import Final, TypeVar, cast
 
 from titan import limits
@@ -20,6 +21,7 @@ from titan.fsm.activity.totals import Totals
 from titan.fsm.blockers.deadlocks import find_deadlocks
 from titan.fsm.blockers.graph import Node, suspects
 from titan.fsm.state.model import Attempt, Run, State
+from titan.fsm.state.packed import whole_runs
 from titan.master.process.gc_tuning import copy_of
 
 T = TypeVar("T")
@@ -92,17 +94,25 @@ async def search_table(table: dict[str, R], find: Callable[[dict[str, R]], Itera
 
 
 async def runs_where(state: State, is_wanted: Callable[[Run], object]) -> list[Run]:
-    """Return the runs of the whole state that meet a condition, oldest first, searching in slices."""
-    found: list[Run] = []
-    async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
+    """Return the runs of the whole state that meet a condition, oldest first, searching in slices.
+
+    The condition must read only what the packed calls of a form share, so that it can pass over them.
+    """
+    found, forms = list[Run](), state.backlog.forms.values()
+    skips_calls = bool(forms) and not any(is_wanted(form.run) for form in forms)
+    among = whole_runs(state) if skips_calls else state.runs.values()
+    async for runs in in_slices(copy_of(among), size=limits.RUNS_PER_TURN):
         found += filter(is_wanted, runs)
+    if skips_calls:
+        found.sort(key=attrgetter("created_ms"))
     return still_kept(state, found)
 
 
 async def totals_of(state: State) -> Totals:
     """Count the runs and attempts in slices."""
     totals = Totals()
-    async for runs in in_slices(copy_of(state.runs.values()), size=limits.RUNS_PER_TURN):
+    totals.add_packed(state.backlog)
+    async for runs in in_slices(copy_of(whole_runs(state)), size=limits.RUNS_PER_TURN):
         totals.add_runs(runs)
     async for attempts in in_slices(list(state.attempts), size=limits.RUNS_PER_TURN):
         totals.add_attempts(state, filter(None, map(state.attempts.get, attempts)))

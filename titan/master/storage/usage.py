@@ -23,6 +23,7 @@ from titan.api.states import AttemptRecord
 from titan.api.storage import WHOLE_CLUSTER
 from titan.fsm.files import blob_refs
 from titan.fsm.state.model import TABLES, Job, Run, State
+from titan.fsm.state.packed import packed, whole_runs
 from titan.fsm.state.records import PipelineVersion
 from titan.fsm.state.tables import BY_NAME, BY_RUN, DERIVED
 from titan.ids import Digest
@@ -32,6 +33,8 @@ from titan.spec.namespaces import namespace_of
 
 _STEP_OBJECTS: Final = 1024
 _BLOCK_BYTES: Final = 4096  # the least that a file takes on disk
+_PACKED_BYTES: Final = 340  # of a packed call with its indexes, besides its data
+_FORM_COPIES: Final = 10  # a form takes about so many times the size of its key
 _NOT_COPIED: Final = ("runs", "pipelines")  # a snapshot holds a second copy of the other tables
 _NOUNS: Final = {"kv": "keys", "orders": "audit log", "mail": "signals", "stages": "submissions"}
 # Fields that refer to strings which are counted elsewhere.
@@ -65,6 +68,9 @@ class Usage:
 def measure(state: State, usage: Usage) -> Iterator[None]:
     """Fills in `usage`, yielding after each step."""
     yield from _measure_disk(state, usage)  # first: the caller counts later uploads itself
+    for form in state.backlog.forms.values():
+        size = _FORM_COPIES * len(form.key) + _PACKED_BYTES * len(form.calls) + form.data_bytes
+        usage.add(form.run.namespace, _runs_of(form.run), size=size)
     for name, table in TABLES.items():
         copies = 1 if name in _NOT_COPIED or table.section == DERIVED else 2
         for (namespace, part), objects in _grouped(state, name):
@@ -74,7 +80,7 @@ def measure(state: State, usage: Usage) -> Iterator[None]:
     for size in _sizes([state.trust]):
         usage.add(WHOLE_CLUSTER, "users and tokens", size=2 * size)
         yield
-    for runs in _batches(copy_of(state.runs.values())):
+    for runs in _batches(copy_of(whole_runs(state))):
         for run in runs:
             if run.foreach:
                 usage.add(run.namespace, _runs_of(run), size=_instances_to_come(run))
@@ -88,10 +94,17 @@ def _grouped(state: State, name: str) -> Iterator[tuple[tuple[str, str], list[An
         yield (WHOLE_CLUSTER, noun), [rows]
         return
     visibility = TABLES[name].visibility
-    for keys in _batches(copy_of(rows)):
+    listed = rows
+    if state.backlog.forms and name == "runs":
+        listed = state.backlog.whole
+    elif state.backlog.forms and name == "named_runs":  # `_PACKED_BYTES` covers these tables
+        tasks = {(form.run.namespace, form.run.name, "") for form in state.backlog.forms.values()}
+        listed = rows.keys() - tasks
+    for keys in _batches(copy_of(listed)):
         groups: defaultdict[tuple[str, str], list[Any]] = defaultdict(lambda: [{}])
         for key in filter(rows.__contains__, keys):
-            row = rows[key]
+            if packed(row := rows[key]):  # since the keys were copied
+                continue
             if visibility == BY_NAME:
                 group = namespace_of(key), noun
             else:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+from collections import Counter
 from collections.abc import Container, Iterator
 
 from titan.api.blockers import BlockerKind
@@ -206,10 +207,11 @@ class Throttle:
             else:
                 yield lane
 
-    def fitting(self, *, now_ms: int) -> Iterator[tuple[Lane, int]]:
+    def fitting(self, unqueued: Counter[Lane], *, now_ms: int) -> Iterator[tuple[Lane, int]]:
         """How many jobs of throttled lanes their limits have room for, beside the one let through."""
         for lane, limit in self._queue.throttled_lanes():
-            if not limit and (count := min([lane.size + 1, *self._rooms(lane, now_ms)]) - 1) > 0:
+            size = lane.size + unqueued[lane]
+            if not limit and (count := min([size + 1, *self._rooms(lane, now_ms)]) - 1) > 0:
                 yield lane, count
 
     def _rooms(self, lane: Lane, now_ms: int) -> Iterator[int]:

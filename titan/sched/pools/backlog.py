@@ -36,10 +36,12 @@ class Backlog(msgspec.Struct, frozen=True):
 def backlogs(planner: Planner) -> Sliced[list[Backlog]]:
     """The queue by demand, most urgent first. What a plan under way would place may be among them."""
     found: dict[object, Backlog] = {}
+    unqueued = planner.heads.by_lane()
     for number, (lane, counted) in enumerate(planner.wanting_workers(), start=1):
         if number % limits.BACKLOGS_PER_TURN == 0:
             yield ()
-        waiting = min(counted, lane.size)  # Jobs may have started since the first slice.
+        # Jobs may have started since the first slice.
+        waiting = min(counted, lane.size and lane.size + unqueued[lane])
         if not waiting or pinned_load(planner.fleet, lane) is not None:
             continue
         urgency = planner.queue.head(lane).urgency

@@ -39,6 +39,7 @@ class ReadyQueue:
         self._race: list[tuple[ReadyJob, int, Lane]] = []  # heads of lanes that are not parked
         self._shapes: dict[Shape, int] = {}  # how many lanes have each
         self._lane_count = 0
+        self.is_partial = False  # packed calls wait outside: see `packed_heads.py`
         self._order = LaneOrder()
         self.flow: Flow = ("", "", "")  # of all jobs, while there are no `turns`
         self.turns: Turns | None = None  # all below is empty without them
@@ -193,7 +194,7 @@ class ReadyQueue:
     @property
     def is_long(self) -> bool:
         """Whether a leader that looked at every job would be silent for too long."""
-        return len(self._where) > self._compared_max
+        return self.is_partial or len(self._where) > self._compared_max
 
     @property
     def _compared_max(self) -> int:

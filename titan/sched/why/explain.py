@@ -57,6 +57,20 @@ def why(
 
     Without a `sample` of the workers, it reads all of them.
     """
+    with planner.heads.queuing(run):
+        return _why(state, planner, run, job, now_ms=now_ms, standings=standings, sample=sample)
+
+
+def _why(
+    state: State,
+    planner: Planner,
+    run: Run,
+    job: Job,
+    *,
+    now_ms: int,
+    standings: Mapping[str, Standing] | None,
+    sample: Sample | None,
+) -> Why:
     found = tuple(blockers(state, run, job, now_ms=now_ms))
     if not found:
         binding = unblocked(state, planner, run, job, now_ms=now_ms)
@@ -70,7 +84,8 @@ def why(
     answer = msgspec.structs.replace(answer, blockers=found)
     if not planner.queue.is_long or planner.queue.find(job.seq) is None:
         return answer
-    more = f"{len(planner.queue):,} jobs are ready, too many to compare: more of them may go first"
+    ready = len(planner.queue) + planner.heads.by_lane().total()
+    more = f"{ready:,} jobs are ready, too many to compare: more of them may go first"
     return msgspec.structs.replace(answer, text=f"{answer.text}; {more}")
 
 

@@ -32,11 +32,12 @@ def depths(state: State, planner: Planner, *, namespace: str) -> Generator[None,
     for lane in planner.queue.for_workers():
         if not state.namespaces or planner.queue.has_team(lane, namespace):
             grouped.setdefault(lane.need.requirement, []).append(lane)
-    counted = [(sum(lane.size for lane in lanes), tags) for tags, lanes in grouped.items()]
+    size = planner.heads.sizes()
+    counted = [(sum(map(size, lanes)), tags) for tags, lanes in grouped.items()]
     counted.sort(key=lambda pair: (-pair[0], pair[1]))
     found = []
     for jobs, tags in counted[:QUEUES_TOLD_MAX]:
-        deepest = max(grouped[tags], key=lambda lane: (lane.size, -lane.number))
+        deepest = max(grouped[tags], key=lambda lane: (size(lane), -lane.number))
         lane = planner.queue.lanes.get(deepest.key, deepest)
         sample = yield from survey(state, planner.fleet, lane)
         code, text = binding_of_lane(state, planner, lane, sample=sample)
@@ -46,7 +47,7 @@ def depths(state: State, planner: Planner, *, namespace: str) -> Generator[None,
 
 def queues(state: State, planner: Planner, *, totals: Totals, named: Iterable[Depth]) -> Queues:
     """Return what waits. Queues that are not among the `named` ones are only counted."""
-    ready, told = sum(lane.size for lane in planner.queue.for_workers()), tuple(named)
+    ready, told = sum(map(planner.heads.sizes(), planner.queue.for_workers())), tuple(named)
     return Queues(
         ready=ready,
         requirements=told,
@@ -66,9 +67,10 @@ def teams(state: State, planner: Planner, *, totals: Totals) -> tuple[TeamView, 
     used, ready, for_keys = totals.used, _ready(planner), waiting_for_keys(state)
     for_quota: Counter[str] = Counter()
     for_rates: Counter[str] = Counter()
+    size = planner.heads.sizes()
     for lane, limit in planner.queue.throttled_lanes():
         if limit:
-            (for_quota if isinstance(limit, str) else for_rates)[team_of(lane)] += lane.size
+            (for_quota if isinstance(limit, str) else for_rates)[team_of(lane)] += size(lane)
     known = dict.fromkeys((DEFAULT_NAMESPACE, *state.namespaces), Team()) | state.teams
     return tuple(
         TeamView(
@@ -86,7 +88,7 @@ def teams(state: State, planner: Planner, *, totals: Totals) -> tuple[TeamView, 
 
 
 def _ready(planner: Planner) -> Counter[str]:
-    queue = planner.queue
+    queue, found = planner.queue, planner.heads.by_namespace()
     if queue.turns is None:
-        return Counter({queue.flow[0]: len(queue)})
-    return Counter({name: team.ready for name, team in queue.turns.root.children.items()})
+        return found + Counter({queue.flow[0]: len(queue)})
+    return found + Counter({name: team.ready for name, team in queue.turns.root.children.items()})

@@ -99,8 +99,9 @@ class Sharing:
             if one.worker in workers and any(map(has.of, scarce))
         ]
         start_ms = self._outlook.start_ms(entry, ahead, running=running)
-        text = "; ".join(filter(None, (why.text, self._share(), turn_words(len(ahead), start_ms))))
-        return msgspec.structs.replace(why, text=text, ahead=len(ahead), starts_in_ms=start_ms)
+        count = len(ahead) + self._planner.heads.ahead_of(entry, lanes)
+        text = "; ".join(filter(None, (why.text, self._share(), turn_words(count, start_ms))))
+        return msgspec.structs.replace(why, text=text, ahead=count, starts_in_ms=start_ms)
 
     def _share(self) -> str:
         turns, name = self._planner.queue.turns, self._run.namespace
@@ -123,7 +124,8 @@ class Sharing:
             text += f"; the quota is reserved for it{when_free(left)}"
             return self._answer("quota", text, self._more_quota(), turn=(0, known_ms(left)))
         lanes = [*queue.lanes.values(), *(one for one, _ in queue.throttled_lanes())]
-        jobs = queue.jobs_in(one for one in lanes if scarce in counted(one.need.demand.resources))
+        lanes = [one for one in lanes if scarce in counted(one.need.demand.resources)]
+        jobs = queue.jobs_in(lanes)
         is_own = cache(partial(has_run, state, name))
         ahead = self._outlook.ahead_of(entry, (one for one in jobs if is_own(one.run)))
         running = [
@@ -131,7 +133,8 @@ class Sharing:
             for one, has in self._running()
             if is_own(one.run) and scarce in counted(has.resources)
         ]
-        turn = len(ahead), self._outlook.start_ms(entry, ahead, running=running)
+        count = len(ahead) + self._planner.heads.ahead_of(entry, lanes, namespace=name)
+        turn = count, self._outlook.start_ms(entry, ahead, running=running)
         return self._answer("quota", f"{text}; {turn_words(*turn)}", self._more_quota(), turn=turn)
 
     def _more_quota(self) -> Remedy:
@@ -140,12 +143,13 @@ class Sharing:
 
     def _rate(self, entry: ReadyJob, cost: rates.Cost, text: str) -> Why:
         queue, now_ms, units = self._planner.queue, self._now_ms, max(1, cost.units)
-        waiting = queue.jobs_in(
+        lanes = [
             one
             for one, limit in queue.throttled_lanes()
             if isinstance(limit, tuple) and cost.window in limit
-        )
-        ahead = len(self._outlook.ahead_of(entry, waiting))
+        ]
+        ahead = len(self._outlook.ahead_of(entry, queue.jobs_in(lanes)))
+        ahead += self._planner.heads.ahead_of(entry, lanes)
         periods, rest = divmod(ahead, cost.limit // units)
         free_ms = rates.free_at_ms(self._state, cost, now_ms=now_ms, beside=rest * units)
         turn = ahead, max(0, free_ms - now_ms) + periods * cost.window[2]

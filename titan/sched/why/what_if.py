@@ -35,7 +35,7 @@ class WhatIf:
         queue = planner.queue
         rivals = queue.jobs_in(queue.for_workers())
         ahead = Outlook(state, planner, now_ms=now_ms).ahead_of(self._entry, rivals)
-        self.ahead_count = len(ahead)
+        self.ahead_count = len(ahead) + planner.heads.ahead_of(self._entry, queue.for_workers())
         size = self.ahead_count + 4 * len(planner.fleet.loads) + len(state.attempts) + 1
         self.tries_left = 0 if queue.is_long else min(REHEARSALS_MAX, REHEARSED_MAX // size)
         self.ahead: list[

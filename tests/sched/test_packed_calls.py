@@ -1,0 +1,106 @@
+"""A planner that queues only the first packed calls of each form decides as one that queues all calls."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from tests.fsm.driver import job
+from tests.sched.world import World
+from tests.sizes import LONG
+from titan import limits
+from titan.api.mutations import UseCode
+from titan.api.notes import AddNote
+from titan.api.pauses import PauseStarts
+from titan.api.repairs import RepairRun
+from titan.api.runs import CancelRun
+from titan.fsm.activity.totals import Totals
+from titan.fsm.kernel.slices import at_once
+from titan.fsm.state.model import is_ready
+from titan.ids import Digest, RunId
+from titan.sched.pools.backlog import backlogs
+from titan.sched.ready import packed_heads
+from titan.sched.why.explain import why
+from titan.sched.why.queue_stats import queues, teams
+from titan.spec.model import Call
+
+
+def submit(world: World, name: str = "mail", **fields: Any) -> RunId:
+    spec = job(name, argv=(), call=Call("app", name), retry_backoff_ms=500, **fields)
+    return world.submit(spec, name=name, is_detached=True, bundle=Digest("ab" * 32))
+
+
+def catch_up(world: World) -> None:
+    while world.planner.is_behind:
+        assert not world.propose(limit=0)
+
+
+def step(world: World, dice: random.Random, *, names: list[str]) -> object:
+    """Do something at random, and return what the planner then does and says."""
+    live = [run.id for run in world.state.runs.values() if not run.ended_ms]
+    some = dice.choice(live) if live else submit(world, names[0])
+    attempts, name = list(world.state.attempts), dice.choice(names)
+    fields = dice.choice([{}, {}, {"delay_ms": 900}, {"priority": 1}])
+    code = UseCode(bundle=Digest(dice.choice(["ab", "cd"]) * 32))
+    moves: list[Callable[[], object]] = [
+        *[lambda: [submit(world, name, **fields) for _ in range(6)]] * 3,
+        *[lambda: [world.finish(one, exit_code=one % 2) for one in attempts]] * 3,
+        lambda: world.sleep(600),
+        lambda: world.apply(CancelRun(run=some)),
+        lambda: world.apply(RepairRun(run=some, code=code)),
+        lambda: world.apply(AddNote(run=some, text="It stays whole with a note.")),
+        lambda: world.apply(PauseStarts(pipeline=name, is_paused=not world.state.pauses)),
+        lambda: setattr(world, "planner", world.rebuilt()),
+    ]
+    dice.choice(moves)()
+    catch_up(world)
+    placed = world.propose()
+    world.commit(placed)
+    catch_up(world)
+    state, planner, totals = world.state, world.planner, Totals.at_once(world.state)
+    wanted = [(one.count, one.urgency) for one in at_once(backlogs(planner))]
+    run = state.runs[some]
+    (call,) = run.jobs.values()
+    found = why(state, planner, run, call, now_ms=world.now_ms) if is_ready(call) else None
+    return (
+        [one.run for one in placed],
+        (
+            wanted,
+            queues(state, planner, totals=totals, named=()),
+            teams(state, planner, totals=totals),
+        ),
+        found and (found.code, found.ahead if len(names) == 1 else 0),
+    )
+
+
+@pytest.mark.parametrize("seed", range(100 if LONG else 2))
+def test_the_planner_decides_and_counts_as_if_it_held_every_call(seed: int, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "QUEUED_PACKED_MAX", 0)
+    monkeypatch.setattr(limits, "QUEUED_PACKED_MIN", 2)
+    monkeypatch.setattr(packed_heads, "_OFFERS_PER_PLAN", 3)
+    seen, longest = [], []
+    for threshold in (1 << 40, 2):
+        monkeypatch.setattr(limits, "UNPACKED_RUNS_MAX", threshold)
+        world, dice, names = World(), random.Random(seed), ["mail", "sms"][: 1 + seed % 2]
+        world.join("w", slots=5)
+        seen.append([step(world, dice, names=names) for _ in range(120)])
+        longest.append(len(world.planner.queue))
+    for number, (plain, packing) in enumerate(zip(*seen, strict=True)):
+        assert packing == plain, number
+    assert longest[1] < longest[0] or not longest[0]
+
+
+def test_a_new_leader_reads_only_the_head_of_a_backlog(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "UNPACKED_RUNS_MAX", 0)
+    monkeypatch.setattr(limits, "QUEUED_PACKED_MAX", 20)
+    world = World()
+    calls = [submit(world) for _ in range(200)]
+    urgent = submit(world, priority=9)
+    world.planner = world.rebuilt()
+    catch_up(world)
+    assert len(world.planner.queue) < 20
+    world.join("w", slots=100)
+    assert [one.run for one in world.propose()] == [urgent, *calls[:99]]
