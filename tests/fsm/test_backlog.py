@@ -158,7 +158,6 @@ def test_delayed_calls_leave_the_heap_of_timers_and_stay_packed_when_they_are_du
     monkeypatch.setattr(limits, "UNPACKED_RUNS_MAX", 0)
     monkeypatch.setattr(timers, "_SWEEP_MIN", 64)
     machine.state.timers_sweep_at = 64
-    machine.submit([job("a")])
     submit_calls(machine.machine, 400, delay_ms=1000)
     assert len(machine.state.timers) < 200
     machine.now_ms += 2000

@@ -148,9 +148,10 @@ def state_with(state: State, archived: Sequence[Rows]) -> State:
         tables["log_packs"].update(enumerate(rows.packs, start=first))
         tables["packs_of"][run.id] = tuple(range(first, first + len(rows.packs)))
         tables["dead"].update(((run.id, job.id), None) for job in dead_jobs(run))
+    runs = tables.pop("runs")
     merged = {name: getattr(state, name) | rows for name, rows in tables.items() if rows}
-    merged["runs"] = tables["runs"] | merged["runs"]
-    merged["named_runs"] = lookups.with_older_runs(state.named_runs, tables["runs"].values())
+    merged["runs"] = lookups.joined(runs, state.runs)
+    merged["named_runs"] = lookups.with_older_runs(state.named_runs, runs.values())
     return replace(state, **merged)
 
 

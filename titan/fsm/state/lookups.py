@@ -7,12 +7,13 @@ its table, so a master that has restored a snapshot finds the same order as one 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
-from itertools import takewhile
+from itertools import chain, filterfalse, takewhile
 from operator import ne
-from typing import Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, cast
 
+from titan import limits
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import Schedule
 from titan.fsm.state.triggers import Trigger
@@ -21,6 +22,7 @@ from titan.ids import RunId
 from titan.spec.namespaces import namespace_of, plain, qualified
 
 _Row = TypeVar("_Row", bound=Schedule | Trigger)
+_V = TypeVar("_V")
 NamedRuns = dict[tuple[str, str, str], dict[RunId, None]]
 _SERVICES: Final = ("", "services")  # in place of a name and a date
 
@@ -80,7 +82,35 @@ def with_older_runs(index: NamedRuns, runs: Iterable[Run]) -> NamedRuns:
     older: NamedRuns = {}
     for run in runs:
         remember_run(older, run)
-    return index | {key: ids | index.get(key, {}) for key, ids in older.items()}
+    return index | {key: joined(ids, index.get(key, {})) for key, ids in older.items()}
+
+
+def joined(first: dict[RunId, _V], rest: dict[RunId, _V]) -> dict[RunId, _V]:
+    """Return a table for readers in which these rows come first. A large `rest` is not copied."""
+    if len(rest) <= limits.UNPACKED_RUNS_MAX:
+        return first | rest | first
+    return cast("dict[RunId, _V]", _Joined(first, rest))
+
+
+class _Joined(Mapping[RunId, _V]):
+    def __init__(self, first: dict[RunId, _V], rest: dict[RunId, _V]) -> None:
+        self._first, self._rest = first, rest
+
+    def __getitem__(self, name: RunId) -> _V:
+        return self._first[name] if name in self._first else self._rest[name]
+
+    def __iter__(self) -> Iterator[RunId]:
+        return chain(self._first, filterfalse(self._first.__contains__, self._rest))
+
+    def __reversed__(self) -> Iterator[RunId]:
+        later = filterfalse(self._first.__contains__, reversed(self._rest))
+        return chain(later, reversed(self._first))
+
+    def __len__(self) -> int:
+        return len(self._rest) + sum(name not in self._rest for name in self._first)
+
+    def values(self) -> Any:
+        return list(map(self.__getitem__, self))
 
 
 class ByPipeline(Generic[_Row]):

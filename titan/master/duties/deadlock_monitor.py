@@ -82,8 +82,9 @@ class DeadlockMonitor(LeaderService):
             node = starts[self._next_suspect]
             if node.type != KEY or (node.scope, node.name) in state.concurrency_keys:
                 graph.explore(node)
+        runs = len(state.backlog.whole or state.runs)
         steps = limits.CIRCLE_STEPS_MAX - graph.steps_left
-        self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S, len(state.runs) * _REST_PER_RUN_S)
+        self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S, runs * _REST_PER_RUN_S)
         return deadlocks_in(state, graph)
 
     async def _alert(self, view: DeadlockView) -> None:

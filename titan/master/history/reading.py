@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import heapq
 import sys
+from bisect import insort
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -67,7 +68,9 @@ from titan.fsm.queries import repairs
 from titan.fsm.queries.repairs import latest_version, may_match, runs_for_plan, search_of
 from titan.fsm.queries.views import NEEDED_RUNS, SCANS, listed_runs, read, run_view, worker_view
 from titan.fsm.rules.durations import is_good
+from titan.fsm.state.lookups import joined
 from titan.fsm.state.model import Run, State
+from titan.fsm.state.packed import whole_runs
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId, strip_v1_prefix
 from titan.master.history import audit, deleted, index, repair_batches
 from titan.master.history.failed_inputs import Advice, advice_for
@@ -76,7 +79,7 @@ from titan.master.history.selection import Selection, has_many_letters, together
 from titan.master.history.store import Seen, SegmentStore
 from titan.master.history.tasks import Failures, task_totals
 from titan.master.process.gc_tuning import copy_of
-from titan.master.process.slices import deadlocks_of, in_slices, next_turn
+from titan.master.process.slices import deadlocks_of, in_slices, newest_runs, next_turn
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 
@@ -301,14 +304,35 @@ class Reading:
         # A run that enters or leaves the archive meanwhile would be counted twice, or not at all.
         for size in (limits.RUNS_PER_TURN, limits.RUNS_PER_TURN, sys.maxsize):
             segments, found = replica.state.segments, list[Run]()
-            async for part in in_slices(copy_of(newest_first(replica.state)), size=size):
+            async for part in newest_runs(replica.state, size=size):
                 if own := [run for run in part if run.namespace == self.namespace]:
                     found += select(seen_from(replica.state, self.namespace), own)
                 if len(found) >= enough and part[-1].created_ms < found[enough - 1].created_ms:
                     break
             if self._has_same_archive(segments):
                 break
+            if replica.state.backlog.forms:  # The archive changes during any pass over a backlog.
+                return await self._reconciled(found, select)
             await self._store.catch_up(self.namespace)
+        return found
+
+    async def _reconciled(self, found: list[Run], select: _Select) -> list[Run]:
+        """Correct a search for the runs that have entered or left the archive, without repeating it."""
+        replica = self._store.replica
+        for _ in range(3):
+            await self._store.catch_up(self.namespace)
+            segments, others, kept = replica.state.segments, dict[RunId, Run](), list[Run]()
+            async for part in self._own(copy_of(whole_runs(replica.state))):
+                ended = [run for run in part if run.ended_ms or run.reopened]
+                selected = select(seen_from(replica.state, self.namespace), ended)
+                others.update((run.id, run) for run in selected)
+            async for part in in_slices(found, size=limits.RUNS_PER_TURN):
+                kept += [others.pop(run.id, run) for run in part if run.id in replica.state.runs]
+            for run in others.values():
+                insort(kept, run, key=lambda one: -one.created_ms)
+            found = kept
+            if self._has_same_archive(segments):
+                break
         return found
 
     def _has_same_archive(self, before: dict[Digest, Segment]) -> bool:
@@ -585,7 +609,9 @@ class Reading:
 
     async def _summaries(self, query: ListPipelineSummaries) -> Any:
         live, most = Counter[str](), limits.HISTORY_GRID_RUNS_MAX
-        async for runs in self._own(copy_of(self._store.replica.state.runs.values())):
+        for form in self._store.replica.state.backlog.forms.values():
+            live[form.run.name] += len(form.calls) * (form.run.namespace == self.namespace)
+        async for runs in self._own(copy_of(whole_runs(self._store.replica.state))):
             live.update(run.name for run in runs)
 
         def work(found: Index) -> list[Found]:
@@ -652,7 +678,7 @@ class Reading:
                 counted[run.id] = replace(run, counts=counts)
             if name := run.agent_run_id or run.id * (one is not None):
                 agents.setdefault(qualified(run.namespace, name), {})[run.id] = None
-        runs = self._store.replica.state.runs | dict(state.runs) | counted
+        runs = joined(dict(state.runs) | counted, self._store.replica.state.runs)
         return seen_from(replace(state, runs=runs, agents=agents), self.namespace)
 
     async def _agent_run(self, query: GetAgentRun) -> Any:

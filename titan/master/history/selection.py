@@ -126,7 +126,8 @@ class Selection:
                 head.outline, jobs={job.id: job for job in head.letters}
             )
         chosen = list(runs.values())
-        runs.update(state.runs)  # those that have come since are named by other tables
+        # Other tables name the runs that have come since.
+        runs = lookups.joined({it.id: it for it in chosen if it.id not in state.runs}, state.runs)
         families = dict(state.families)
         for run in chosen:
             if run.root in runs and run.id not in state.runs:

@@ -18,16 +18,14 @@ from msgspec.structs import replace
 from titan import limits
 from titan.api.fleet import AttemptUsage, CardView, FleetStatus, Overview, WorkerHealth
 from titan.fsm.activity.scan import still_kept
-from titan.fsm.activity.summaries import newest_first
 from titan.fsm.activity.totals import Totals
 from titan.fsm.namespaces.reading import seen_from
 from titan.fsm.queries import overview, views
 from titan.fsm.state.model import Run, State
 from titan.ids import DEFAULT_NAMESPACE, RunId, WorkerId
 from titan.limits import FLEET_WORKERS_MAX
-from titan.master.process.gc_tuning import copy_of
 from titan.master.process.shared_answers import SharedAnswers
-from titan.master.process.slices import in_slices, in_turns, totals_of
+from titan.master.process.slices import in_slices, in_turns, newest_runs, totals_of
 from titan.sched.planner import Planner
 from titan.sched.why.queue_stats import depths, queues, teams
 from titan.spec.worker_policy import WorkerPolicy
@@ -172,12 +170,12 @@ class FleetWatch:
 
 async def _overview(state: State, namespace: str) -> Overview:
     live, ended = list[Run](), list[Run]()
-    async for runs in in_slices(copy_of(newest_first(state)), size=limits.RUNS_PER_TURN):
-        if len(live) >= limits.OVERVIEW_RUNS_MAX:
-            break
+    async for runs in newest_runs(state, size=limits.RUNS_PER_TURN):
         for run in runs:
             if run.namespace == namespace:
                 (ended if run.ended_ms else live).append(run)
+        if len(live) >= limits.OVERVIEW_RUNS_MAX:
+            break
     shown = (live + ended)[: limits.OVERVIEW_RUNS_MAX]
     whole = await in_turns(overview.of_workers(lambda: seen_from(state, namespace)), per_turn=1)
     seen = seen_from(state, namespace)

@@ -18,7 +18,8 @@ async def backlog_alerts(store: SegmentStore) -> list[NoteTrouble]:
     """Return an alert for each task and each age that it exceeds."""
     if not any(BACKLOG in channel.on for channel in store.replica.state.channels.values()):
         return []
-    totals, state = (await store.calls.current()).live_totals(), store.replica.state
+    counts, state = await store.calls.current(), store.replica.state
+    totals = counts.live_totals(state.backlog, now_ms=state.now_ms)
     alerts, reasons = [], Reasons(state)
     for (namespace, name), task in totals.items():
         concerns = "" if namespace == DEFAULT_NAMESPACE else namespace

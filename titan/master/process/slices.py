@@ -74,6 +74,20 @@ async def in_slices(items: Iterable[T], *, size: int) -> AsyncIterator[list[T]]:
             await next_turn()
 
 
+async def newest_runs(state: State, *, size: int) -> AsyncIterator[list[Run]]:
+    """Yield all runs in slices, newest first. The caller must not wait between them.
+
+    The table is copied only for a caller that wants more than the first slice.
+    """
+    rest = reversed(state.runs.values())
+    if first := list(islice(rest, size)):
+        yield first
+    if older := copy_of(rest):
+        await next_turn()
+        async for part in in_slices(older, size=size):
+            yield part
+
+
 async def in_turns(work: Generator[object, None, T], *, per_turn: int = _SLICES_PER_TURN) -> T:
     """Run read-only work with a turn of the event loop after every few slices."""
     while True:

@@ -1,0 +1,274 @@
+"""A long queue of detached calls on three masters: `python -m bench.titan.backlog [--calls N]`.
+
+The same measurements run on a cluster without a backlog and on one with it. Simulated workers answer at
+once, so the masters are what is measured. The backlog then goes through a snapshot, a leader kill, a new
+master, and a backup with its restore, and is counted after each. It exits with 1 if a count is wrong.
+
+The backlog is written straight into a snapshot, because submitting a million calls takes a quarter of an
+hour. On a busy machine, set TITAN_RTT_BUDGET_MS=200.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import logging
+import multiprocessing
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import AsyncIterator
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import psutil
+import uvloop
+
+from bench.titan.cluster import BenchCluster
+from bench.titan.scale import answering, metric, resident_bytes
+from bench.titan.site import open_site
+from titan import limits
+from titan.api.pauses import PauseStarts
+from titan.api.runs import SubmitRun
+from titan.cli.local import LocalCluster, Member, quiet_ports
+from titan.fsm.rules.retry_policy import encode_spec
+from titan.fsm.state.packed import PackedCall, as_run, packed, stripped
+from titan.ids import JobId, new_run_id
+from titan.sdk import AsyncClient
+from titan.spec.model import Call, JobSpec
+
+TASK: Final = "mail"
+PATIENCE_S: Final = 600
+IDLE_S: Final = 10
+ROUNDS: Final = 5
+ROUND_CALLS: Final = limits.UNPACKED_RUNS_MAX * 9 // 10  # A queue of so many is not packed.
+CALLS_PER_ENTRY: Final = 10
+LOOK_EVERY_S: Final = 0.03
+Figures = dict[str, float]
+
+
+def call_of(number: int, *, name: str = TASK, priority: int = 0) -> SubmitRun:
+    args = msgspec.msgpack.encode(((number, f"user{number}@example.com"), {}))
+    spec = JobSpec(id=JobId(name), call=Call("app.tasks", name, args), priority=priority)
+    return SubmitRun(run=new_run_id(), name=name, jobs=(spec,), is_detached=True)
+
+
+async def _fill(folder: Path, calls: int) -> None:
+    async with open_site(folder, namespaces=1) as site:
+        await site.commit([(0, PauseStarts(pipeline=TASK))])
+        real = min(calls, 2 * limits.UNPACKED_RUNS_MAX)
+        await site.commit((0, call_of(number)) for number in range(real))
+        state = site.term.state
+        if calls > real:  # Masters rebuild all indexes when they read the snapshot.
+            last = packed(next(reversed(state.runs.values())))
+            assert last is not None
+            run = last.unpack()
+            job, at_ms = run.jobs[JobId(TASK)], last.created_ms
+            for number in range(real, calls):
+                command = call_of(number)
+                job.spec, run.revision = encode_spec(command.jobs[0]), number // CALLS_PER_ENTRY
+                at_ms = last.created_ms + number // CALLS_PER_ENTRY // 100
+                data, seq = last.form.compress(stripped(run, job)), state.next_job_seq
+                call = PackedCall(last.form, command.run, at_ms, seq, at_ms, 0, 0, data)
+                state.runs[call.id], state.next_job_seq = as_run(call), seq + 1
+            state.now_ms = max(state.now_ms, at_ms)
+        await site.master.raft.backup(timeout_s=PATIENCE_S)
+
+
+def fill(folder: Path, calls: int) -> None:
+    """Leave the data of one master, whose task is paused and has so many calls."""
+    logging.disable(logging.WARNING)
+    uvloop.run(_fill(folder, calls))
+
+
+class Queue:
+    """A cluster with the task, and the number of calls that it must have."""
+
+    def __init__(self, folder: Path, *, calls: int) -> None:
+        self.folder, self.calls, self.is_exact = folder, calls, True
+        self.local = LocalCluster(folder, masters=0, workers=0, slots=0)
+        self.cluster = BenchCluster(self.local)
+
+    def start_master(self, data: str, *options: str, addresses: list[str] | None = None) -> Member:
+        listen, http = addresses or _new_addresses()
+        arguments = [
+            "master",
+            "--listen",
+            listen,
+            "--http",
+            http,
+            "--data",
+            str(self.folder / data),
+        ]
+        member = Member(
+            data, [*arguments, *options], log=self.folder / f"{data}.log", address=listen
+        )
+        member.http = http
+        member.start()
+        self.local.masters.append(member)
+        self.local.addresses += (listen,)
+        return member
+
+    def client(self) -> AsyncClient:
+        return AsyncClient(self.local.addresses, deadline_s=PATIENCE_S)
+
+    async def add_master(self) -> None:
+        leader = await self.cluster.leader(timeout_s=PATIENCE_S)
+        new = self.start_master(f"master-{len(self.local.masters)}", "--join", leader)
+        async with self.client() as client, asyncio.timeout(PATIENCE_S):
+            while (new.address, "follower") not in (
+                (one.address, one.role) for one in (await client.cluster_info()).masters
+            ):
+                assert new.is_alive, new.last_words()
+                await asyncio.sleep(0.2)
+
+    async def leader_cpu_s(self) -> float:
+        leader = self.cluster.master(await self.cluster.leader())
+        return float(sum(psutil.Process(leader.pid).cpu_times()[:2]))
+
+    async def gauge(self, name: str) -> float:
+        return max(await asyncio.to_thread(metric, self.cluster, name))
+
+    @contextlib.asynccontextmanager
+    async def counted_after(self, event: str) -> AsyncIterator[None]:
+        began_s = time.perf_counter()
+        yield
+        async with self.client() as client:
+            task = await client.tasks.get(TASK)
+        total, took_s = task.waiting + task.running + task.completed, time.perf_counter() - began_s
+        self.is_exact &= total == self.calls
+        verdict = "exact" if total == self.calls else f"WRONG: {self.calls:,} were submitted"
+        counts = f"{task.waiting:,} waiting + {task.running + task.completed:,} done"
+        print(f"{event:26}{took_s:6.1f} s  {counts}, {verdict}", flush=True)
+
+    async def measure(self) -> Figures:
+        self.start_master("master", addresses=(self.folder / "addresses").read_text().split())
+        await self.add_master()
+        await self.add_master()
+        async with self.client() as client:
+            await client.tasks.get(TASK)
+            term = await self.gauge("titan_raft_term")  # Every master now counts calls by task.
+            await asyncio.sleep(2)
+            began_s, cpu_s = time.perf_counter(), await self.leader_cpu_s()
+            await asyncio.sleep(IDLE_S)
+            idle = (await self.leader_cpu_s() - cpu_s) / (time.perf_counter() - began_s)
+            memory = max(resident_bytes(one.pid) for one in self.local.masters)
+            async with answering(self.local.addresses, count=4):
+                figures = await self._work(client)
+            stall_ms = await self.gauge("titan_loop_busy_recent_max_ms")
+            return figures | {
+                "idle leader, % of a core": 100 * idle,
+                "largest master, MB": memory / 1e6,
+                "longest recent turn, ms": stall_ms,
+                "elections": await self.gauge("titan_raft_term") - term,
+            }
+
+    async def _work(self, client: AsyncClient) -> Figures:
+        paused = [await _urgent_ms(client) for _ in range(4 * ROUNDS)]
+        rates, cpu_ms, urgent = [], [], list[float]()
+        for number in range(2 * ROUNDS):
+            before = await client.tasks.get(TASK)
+            more = range(self.calls, self.calls + max(0, ROUND_CALLS - before.waiting))
+            await asyncio.gather(*(client._write(call_of(one)) for one in more))
+            self.calls += len(more)
+            began_s, cpu_s, done = time.perf_counter(), await self.leader_cpu_s(), 0
+            await client._write(PauseStarts(pipeline=TASK, is_paused=False))
+            while done < ROUND_CALLS * 3 // 4:
+                if number % 2:
+                    urgent.append(await _urgent_ms(client))
+                await asyncio.sleep(LOOK_EVERY_S)
+                done = (await client.tasks.get(TASK)).completed - before.completed
+            if not number % 2:
+                rates.append(done / (time.perf_counter() - began_s))
+                cpu_ms.append(1000 * (await self.leader_cpu_s() - cpu_s) / done)
+            await client._write(PauseStarts(pipeline=TASK))
+            while (await client.tasks.get(TASK)).running:
+                await asyncio.sleep(LOOK_EVERY_S)
+        return {
+            "calls a second": statistics.median(rates),
+            "leader's CPU for each, ms": statistics.median(cpu_ms),
+            "urgent call, queue paused, ms": statistics.median(paused),
+            "urgent call, queue draining, ms": statistics.median(urgent),
+        }
+
+    async def survive(self) -> None:
+        async with self.counted_after("a snapshot"):
+            await self.cluster.take_snapshot()
+        async with self.counted_after("a leader kill"):
+            killed = self.cluster.master(await self.cluster.leader())
+            killed.kill()
+            await self.cluster.leader(unlike=killed.address, timeout_s=PATIENCE_S)
+        async with self.counted_after("a new master"):
+            await self.add_master()
+        place, masters = str(self.folder / "backups"), ",".join(self.local.addresses)
+        async with self.counted_after("a backup"):
+            await _titan("cluster", "backups", "create", "--to", place, "--masters", masters)
+        async with self.counted_after("its restore"):
+            await asyncio.to_thread(self.local.stop)
+            self.local.masters, self.local.addresses, addresses = [], (), _new_addresses()
+            data = str(self.folder / "restored")
+            await _titan("cluster", "restore", place, "--data", data, "--listen", addresses[0])
+            self.start_master("restored", addresses=addresses)
+
+
+def _new_addresses() -> list[str]:
+    return [f"127.0.0.1:{port}" for port in quiet_ports(1)[0]]
+
+
+async def _titan(*arguments: str) -> None:
+    command = sys.executable, "-m", "titan.cli.main", *arguments
+    await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+
+
+async def _urgent_ms(client: AsyncClient) -> float:
+    """Return the time from the submission of a call with a high priority until its end."""
+    began_s, command = time.perf_counter(), call_of(0, name="urgent", priority=10)
+    await client._write(command)
+    assert await client.wait(command.run, timeout=PATIENCE_S) == "COMPLETED"
+    return 1000 * (time.perf_counter() - began_s)
+
+
+@contextlib.asynccontextmanager
+async def queue_of(calls: int) -> AsyncIterator[Queue]:
+    with tempfile.TemporaryDirectory(prefix="titan-bench-") as folder:
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
+            await asyncio.wrap_future(pool.submit(fill, Path(folder), calls))
+        queue = Queue(Path(folder), calls=calls)
+        try:
+            yield queue
+        except BaseException:
+            for member in queue.local.masters:
+                print(f"--- {member.name}\n{member.last_words()}", file=sys.stderr)
+            raise
+        finally:
+            await asyncio.to_thread(queue.local.stop)
+
+
+async def compare(calls: int) -> bool:
+    async with queue_of(1) as queue:
+        short = await queue.measure()
+    async with queue_of(calls) as queue:
+        long = await queue.measure()
+        print(f"{'':32}{'no backlog':>12}{calls:>12,}{'ratio':>8}")
+        for name, value in short.items():
+            ratio = f"{long[name] / value:.2f}" if value else ""
+            print(f"{name:32}{value:12.1f}{long[name]:12.1f}{ratio:>8}")
+        grown = 1e6 * (long["largest master, MB"] - short["largest master, MB"])
+        print(f"memory for each waiting call: {grown / calls:.0f} bytes", flush=True)
+        await queue.survive()
+        return queue.is_exact
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--calls", type=int, default=1_000_000)
+    sys.exit(not uvloop.run(compare(parser.parse_args().calls)))
+
+
+if __name__ == "__main__":
+    main()
