@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+from unittest import mock
 
 import pytest
 
@@ -9,6 +10,7 @@ from tests.cluster.cluster import titan
 from tests.master.one_master import one_master
 from tests.master.stored_blobs import FAULTS, digests_in, make_unreadable
 from tests.master.test_restoring import YEAR_2026_MS
+from titan.errors import Unavailable
 from titan.master.backups import process, verifying
 from titan.master.backups.place import BackupPlace
 from titan.master.backups.restoring import restore
@@ -62,6 +64,21 @@ def test_a_bad_file_is_wanted_by_every_backup_until_it_is_replaced(filled, tmp_p
     assert [verifying.files_to_copy(place, files) for _ in range(2)] == [[last]] * 2
     place.add_stream(last, [contents[last]])
     assert verifying.files_to_copy(place, files) == []
+
+
+@pytest.mark.parametrize("error", [PermissionError, ConnectionResetError])
+def test_a_file_that_a_store_refuses_is_replaced_but_an_outage_blames_no_file(tmp_path, error):
+    place, digest = BackupPlace(f"memory://{tmp_path.name}"), hashlib.sha256(b"x").hexdigest()
+    place.add_stream(digest, [b"x"])
+    assert verifying.files_to_copy(place, {digest: 1}) == []
+    with mock.patch.object(place._files, "open", side_effect=error):
+        with pytest.raises(Unavailable):
+            verifying.bad_files(place, [digest])
+        if error is PermissionError:
+            assert not place.is_whole(digest, may_replace=True)
+        else:
+            with pytest.raises(Unavailable):
+                place.is_whole(digest, may_replace=True)
 
 
 def test_a_scheduled_backup_replaces_a_file_and_reports_one_that_the_leader_cannot_read(

@@ -27,7 +27,7 @@ from titan.common.atomic_files import make_folder_durably, move_durably, replace
 from titan.errors import Conflict, NotFound, UserError
 from titan.fsm.backups.restore_counters import restored_ms
 from titan.ids import Digest, is_digest
-from titan.limits import BLOB_BLOCK_BYTES
+from titan.limits import BLOB_BATCH_BYTES
 from titan.master.blobs.health import SHORTAGES
 from titan.master.state.stores import SFTP, open_store, reached
 from titan.spec.backups import ADOPT_HINT
@@ -335,19 +335,25 @@ class BackupPlace:
                 raise
         return True
 
-    def is_whole(self, digest: Digest, *, on_progress: Callable[[], object] = bool) -> bool:
-        """Read a file, and return whether it matches its digest. A store's outage raises instead."""
+    def is_whole(
+        self, digest: Digest, *, on_progress: Callable[[], object] = bool, may_replace: bool = False
+    ) -> bool:
+        """Read a file, and return whether it matches its digest. A store's outage raises instead.
+
+        So does a store's refusal to give the file, unless the caller `may_replace` it.
+        """
         found, path = hashlib.sha256(), f"{self._root}/files/{digest[:2]}/{digest}"
         with self._connection if self._is_file_server else nullcontext(), reached(self.where):
             try:
-                with self._files.open(path, "rb") as file:
-                    while block := file.read(BLOB_BLOCK_BYTES):
+                with self._files.open(path, "rb", block_size=BLOB_BATCH_BYTES) as file:
+                    while block := file.read(BLOB_BATCH_BYTES):
                         found.update(block)
                         on_progress()
             except FileNotFoundError:
                 return False
             except OSError as error:
-                if self._is_folder and error.errno not in SHORTAGES:
+                is_outage = isinstance(error, ConnectionError | TimeoutError)
+                if (self._is_folder or may_replace) and not (is_outage or error.errno in SHORTAGES):
                     return False
                 raise
         return found.hexdigest() == digest

@@ -36,7 +36,7 @@ def files_to_copy(
     shared = {digest: size for digest, size in files.items() if known.get(digest) == size}
     share = _share(shared, after=record.position)
     due = list(shared.keys() & {*share, *record.bad})
-    bad = _bad(place, due, on_progress=on_progress)
+    bad = _bad(due, is_whole=partial(place.is_whole, on_progress=on_progress, may_replace=True))
     if due:
         still_bad = bad | (record.bad.difference(due) & known.keys())
         place.note_verified(msgspec.json.encode(_Record(share[-1], still_bad)))
@@ -45,7 +45,7 @@ def files_to_copy(
 
 def bad_files(place: BackupPlace, files: Sequence[Digest]) -> frozenset[Digest]:
     """Read all these files. Return the missing and bad ones, which the next backup then replaces."""
-    if bad := _bad(place, files, on_progress=bool):
+    if bad := _bad(files, is_whole=place.is_whole):
         with suppress(Unavailable):  # The destination may be read-only here.
             record = _record(place)
             place.note_verified(msgspec.json.encode(_Record(record.position, record.bad | bad)))
@@ -72,11 +72,7 @@ def _share(sizes: Mapping[Digest, int], *, after: str) -> list[Digest]:
     return share
 
 
-def _bad(
-    place: BackupPlace, digests: Sequence[Digest], *, on_progress: Callable[[], object]
-) -> frozenset[Digest]:
+def _bad(digests: Sequence[Digest], *, is_whole: Callable[[Digest], bool]) -> frozenset[Digest]:
     with ThreadPoolExecutor(_AT_ONCE) as threads:
-        results = threads.map(partial(place.is_whole, on_progress=on_progress), digests)
-        return frozenset(
-            one for one, is_whole in zip(digests, results, strict=True) if not is_whole
-        )
+        results = zip(digests, threads.map(is_whole, digests), strict=True)
+        return frozenset(digest for digest, is_good in results if not is_good)
