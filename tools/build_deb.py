@@ -154,6 +154,7 @@ if [ -d {SHARED_USER_DATA} ]; then
     [ ! -L {WORKER_DATA} ] || rm {WORKER_DATA}
     mv --no-target-directory {SHARED_USER_DATA} {WORKER_DATA}
     rm -rf {WORKER_DATA}/environments  # they contain their old path, and are rebuilt on demand
+    rm -rf {WORKER_DATA}/releases  # jobs could change them, and root must not run them
     chown --recursive --no-dereference {WORKER_USER}: {WORKER_DATA}/
 fi
 rm -f {SHARED_USER_UNIT}

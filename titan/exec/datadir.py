@@ -155,6 +155,11 @@ class DataDir:
         return self.root / "environments"
 
     @property
+    def releases(self) -> Path:
+        """The copies of Titan that the worker and its jobs import."""
+        return self.root / "releases"
+
+    @property
     def private(self) -> Path:
         """What no job may read: what sandboxes and containers are told, what helpers said."""
         return self.root / "private"

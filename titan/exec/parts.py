@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from titan.exec import own_release
 from titan.exec.blobs.cache import FileCache
 from titan.exec.blobs.master_links import MasterLinks
 from titan.exec.config import WorkerConfig
@@ -65,6 +66,7 @@ from titan.exec.proxy.addresses import StableAddresses
 from titan.exec.proxy.client import ProxyClient
 from titan.exec.python.environments import Environments
 from titan.exec.python.tool_claims import claims_folder
+from titan.exec.release import copies
 from titan.exec.services.monitor import ServiceMonitor
 from titan.exec.services.port_uses import PortUses
 from titan.exec.sessions.manager import Sessions
@@ -257,7 +259,8 @@ class WorkerParts:
         named = {Path(one) for one in re.findall(r"/[^\s:]+", told.replace("file://", " "))}
         named -= {Path(user.home), *(Path(os.fsdecode(one)) for one in TEMPORARY)}
         own = (self.data.root, self._work, self._workspaces.told.folder, claims_folder())
-        python = (sys.prefix, sys.base_prefix, PACKAGE_ROOT, LIBRARY, config.python)
+        packages = (own_release.original(f"{one}/") for one in (PACKAGE_ROOT, LIBRARY))
+        python = (sys.prefix, sys.base_prefix, *packages, config.python)
         return NamespaceUsers(
             user,
             root=self.data.users,
@@ -426,6 +429,7 @@ class WorkerParts:
             "finished logs": self.shipper.run(),
             "transient results": self.transient.run(),
             "left files": self.left_files.run(),
+            "unused releases": copies.look_after(self.data.releases),
             "service proxy": self.addresses.run(),
             "cache eviction": evictor.run(wake=self._cache.grown),
         }

@@ -9,6 +9,7 @@ from __future__ import annotations
 import grp
 import os
 import pwd
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -67,6 +68,7 @@ def _can_run_titan(user: pwd.struct_passwd) -> bool:
 
 def give(folder: Path, *, user: str) -> None:
     """Makes `user` the owner of a data directory and of everything in it. Links are not followed."""
+    shutil.rmtree(folder / "releases", ignore_errors=True)  # Jobs could change this code.
     command = ["chown", "--recursive", "--no-dereference", f"{user}:", str(folder.resolve())]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import os
 import signal
@@ -212,6 +213,7 @@ def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path |
 @click.option("--token-file", type=click.File("rb"), metavar="PATH",
               help="Read the join token from this file, or from standard input for -.")  # fmt: skip
 @own_files_options()
+@click.option("--temporary", is_flag=True, hidden=True)
 @click.option("--launch", default="", hidden=True)
 @click.option("--launched-in", hidden=True, type=click.Path(file_okay=False, path_type=Path))
 @log_options()
@@ -246,6 +248,7 @@ def worker(
     tls_cert: Path | None,
     tls_key: Path | None,
     tls_ca: Path | None,
+    temporary: bool,
     launch: str,
     launched_in: Path | None,
     log: LogOutput,
@@ -320,7 +323,17 @@ def worker(
     if check:
         _show_what_it_can(config)
         return
+    if not temporary:  # An embedded worker must start at once, and ends with its program.
+        _pin_release(data)
     _work(config, drain_s=drain_s)
+
+
+def _pin_release(data: Path) -> None:
+    from titan.exec.datadir import DataDir
+    from titan.exec.release import copies
+
+    with contextlib.closing(DataDir(data)) as locked:
+        copies.pin(locked.releases)
 
 
 def _read_token(file: BinaryIO) -> str:

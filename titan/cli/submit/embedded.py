@@ -69,7 +69,7 @@ def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterat
     data = Path(tempfile.mkdtemp(prefix="titan-run-"))
     cluster = LocalCluster(data, masters=1, workers=1, slots=embedded_slots(), ports=quiet_ports(1))
     cluster.masters = [one.with_options("--temporary") for one in cluster.masters]
-    cluster.workers = [worker.with_options(*worker_options) for worker in cluster.workers]
+    cluster.workers = [one.with_options("--temporary", *worker_options) for one in cluster.workers]
     if "--run-as" in worker_options:
         data.chmod(0o711)
     if HAS_PROC and threading.active_count() == 1:

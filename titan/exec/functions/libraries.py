@@ -37,6 +37,8 @@ class Imports:
                 above, mark, _ = file.rpartition(_INSTALLED)
                 if not file.startswith(self._own[0] if mark else self._own):
                     found.add(above + mark if mark else file)
+        if copy := sys.modules.get("_titan_release"):  # It stands in for a part of that folder.
+            found.add(copy.INSTALLATION + "/")
         new = sorted(found - self._told)[: max(0, LIBRARIES_MAX - len(self._told))]
         self._told.update(new)
         return tuple(map(os.fsencode, new))

@@ -36,6 +36,7 @@ _ENTERED: Final = (
     "environments",
     "installers",
     "layers",
+    "releases",
     "users",
     "volumes",
 )  # by names that jobs are told; nobody lists them

@@ -24,6 +24,7 @@ import msgspec
 
 import titan
 from titan.common.atomic_files import replace_file
+from titan.exec import own_release
 from titan.exec.host import private_view
 from titan.exec.host.job_user import JobUser, group_of_namespace
 from titan.exec.host.site import loader_variables
@@ -86,7 +87,9 @@ class NamespaceUsers:
 
     def why_unreadable(self, python: str) -> str:
         """Why some jobs cannot run Python or import Titan; "" if all can."""
-        files = (str(self._root.parent.parent), titan.__file__, msgspec.__file__)
+        # The data directory, with the worker's copy, is not open to other users yet.
+        modules = map(own_release.original, (titan.__file__, msgspec.__file__))
+        files = (str(self._root.parent.parent), *modules)
         for user in (self.named,) if self.obstacle else (self.named, self._probe):
             if problem := _fails(user, python, "-IS", "-c", _READ, *files):
                 who = "namespaces other than default" if user.view else user.name

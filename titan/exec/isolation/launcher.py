@@ -320,6 +320,8 @@ class IsolationLauncher:
             binds += [own.environment.folder, *map(Path, own.environment.contents.prefixes)]
             writable.append(own.layer.folder)
             aliases.append((own.environment.folder, alias_of_source(writable[0])))
+        elif own.layer is not None:
+            binds.append(own.layer.root)
         if context.given is not None:
             binds += [path for path in lent_packages.paths() if set(binds).isdisjoint(path.parents)]
             aliases.append((context.workspace.root / GIVEN_FOLDER, context.given.seen))

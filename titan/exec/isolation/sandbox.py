@@ -22,6 +22,7 @@ from typing import Final
 
 import titan
 from titan.common.system_calls import HAS_PROC, NEEDS_LINUX
+from titan.exec import own_release
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.job_user import JobUser
 from titan.exec.volumes.mounts import Mount
@@ -50,7 +51,8 @@ class Sandbox:
     def __init__(self, program: str, *, binds: Iterable[Path], data_dir: Path) -> None:
         self.program = program
         package = Path(titan.__file__).parent
-        self._seen = [Path("/usr"), package, package.with_name("titan_sdk"), *binds]
+        own = [package.parent] if own_release.copy() else [package, package.with_name("titan_sdk")]
+        self._seen = [Path("/usr"), *own, *binds]
         self._data_dir = data_dir.resolve()
         self.user: JobUser | None = None  # who runs it on the host, if not the worker's user
         self._identity: list[str] = []
@@ -61,7 +63,9 @@ class Sandbox:
         Without capabilities, uid 0 can still read root's files, such as those in /etc/ssl/private.
         """
         self._identity = ["--unshare-user", "--uid", str(user.uid), "--gid", str(user.groups[0])]
-        needed = [*self._seen, Path(sys.prefix), self._data_dir.parent]
+        # The data directory is not open to other users yet.
+        outside = (one for one in self._seen if not one.is_relative_to(self._data_dir))
+        needed = [*outside, Path(sys.prefix), self._data_dir.parent]
         self.user = user.for_sandboxes()
         if not (problem := self.probe(needed)):
             return

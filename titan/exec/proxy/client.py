@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import os
 import socket
 import subprocess
 import sys
@@ -26,6 +27,7 @@ _PROGRAM: Final = (
     "import sys; sys.path.insert(0, sys.argv[1]); "
     "from titan.exec.proxy.main import main; main(int(sys.argv[2]))"
 )
+_BASE_PYTHON: Final = os.path.realpath(sys.executable)  # for when its environment is made anew
 _EXIT_TIMEOUT_S: Final = 2.0
 
 
@@ -44,11 +46,12 @@ class ProxyClient:
     @classmethod
     async def start(cls, path: Path) -> ProxyClient:
         """Start a proxy whose control socket is `path`."""
+        python = sys.executable if Path(sys.executable).exists() else _BASE_PYTHON
         with listen(path) as workers:
             link = _connect(path)
             try:
                 process = subprocess.Popen(  # noqa: ASYNC220 - it returns at once, and may outlive us
-                    [sys.executable, "-P", "-c", _PROGRAM, PACKAGE_ROOT, str(workers.fileno())],
+                    [python, "-P", "-c", _PROGRAM, PACKAGE_ROOT, str(workers.fileno())],
                     pass_fds=[workers.fileno()],
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,

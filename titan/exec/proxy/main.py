@@ -22,6 +22,7 @@ import uvloop
 from msgspec.structs import replace
 
 from titan.common.system_calls import raise_file_limit
+from titan.exec import own_release
 from titan.exec.proxy import control
 from titan.exec.proxy.balancer import Balancer
 from titan.exec.proxy.control import Config, Listener, ListenerId, Status
@@ -211,5 +212,6 @@ def main(fd: int) -> None:
     """Run with the listening control socket `fd`."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2):
         signal.signal(number, signal.SIG_IGN)
+    own_release.hold()
     raise_file_limit(_FILES_WANTED)
     uvloop.run(serve(socket.socket(fileno=fd)))

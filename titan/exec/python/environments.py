@@ -15,6 +15,7 @@ from typing import Final
 from msgspec import structs
 
 from titan.errors import InvalidSpec
+from titan.exec import own_release
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.handover.records import IsolationRecord
 from titan.exec.host import site
@@ -203,7 +204,12 @@ class Environments:
     ) -> None:
         order, cwd = target.order, target.workspace.cwd
         interpreters = self._interpreters.of(target.user)
-        base = python.interpreter = await interpreters.ask(path)
+        is_being_replaced = path == self._own.path and not os.path.exists(path)  # noqa: PTH110
+        if is_being_replaced and self._own.base_executable:
+            python.interpreter = await interpreters.ask(self._own.base_executable)
+        else:
+            python.interpreter = await interpreters.ask(path)
+        base = python.interpreter
         python.read_recipe = partial(
             _recipe_for,
             python=base,
@@ -360,10 +366,17 @@ class Environments:
             base = python.interpreter
             is_activated = _activate(spec, base, env)
         if python.layer is None:
-            if spec.isolation == "sandbox":
-                return base.path  # mounted read-only
+            is_sandboxed = spec.isolation == "sandbox"
+            # A sandbox cannot install into either, and needs a layer only to find the worker's copy.
+            if is_sandboxed and not (base is self._own and base.is_virtual and own_release.copy()):
+                return base.path
             python.layer = self._layers.overlay(
-                base, is_activated=is_activated, env=env, cwd=cwd, user=user
+                base,
+                is_activated=is_activated,
+                is_sandboxed=is_sandboxed,
+                env=env,
+                cwd=cwd,
+                user=user,
             )
         python.layer.activate(env)
         return python.layer.python

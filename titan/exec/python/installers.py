@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from titan.exec import own_release
 from titan.exec.attempt_errors import NotPrepared
 from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import below
@@ -38,6 +39,8 @@ _OF_THE_SITE: Final = (*INDEXES, "PIP_NO_INDEX", "PIP_CERT")
 @functools.cache
 def uv_program() -> str:
     """The uv that Titan depends on. Raises `NotPrepared`."""
+    if (copy := own_release.copy()) and os.access(own := f"{copy}/{own_release.UV}", os.X_OK):
+        return own
     try:
         from uv import find_uv_bin
 

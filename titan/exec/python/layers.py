@@ -340,24 +340,35 @@ class Layers:
         python: Interpreter,
         *,
         is_activated: bool,
+        is_sandboxed: bool = False,
         env: dict[bytes, bytes],
         cwd: Path,
         user: JobUser | None,
     ) -> Layer:
         """A layer over `python` and over the interpreters in the job's PATH. Raises `OSError`.
 
-        `is_activated`: the environment of `python` is first in the PATH of `env`.
+        `is_activated`: the environment of `python` is first in the PATH of `env`. A sandbox sees no other
+        interpreter.
         """
         covers_path = env.get(b"PATH") == self._default_path
         if covers_path and self._has_shims:
             covers_path = not _pins_python(env, os.fspath(cwd))
-        key = (python.path, python.version, is_activated, covers_path, user and user.uid)
+        key = (
+            python.path,
+            python.version,
+            is_activated,
+            is_sandboxed,
+            covers_path,
+            user and user.uid,
+        )
         while (layer := self._take(key)) is not None:
             if layer.has_same_entries(self._changes):
                 return layer
             self._remove(layer)
         layer = self._new(key)
         on_path = [python] if is_activated else self._on_path if covers_path else []
+        if is_sandboxed:
+            on_path = [one for one in on_path if one.installation == python.installation]
         try:
             self._make_overlay(
                 layer, python, on_path, search="" if is_activated else self._search, user=user

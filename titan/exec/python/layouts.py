@@ -12,11 +12,13 @@ import os
 import re
 import shlex
 import shutil
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from titan.exec import own_release
 from titan.exec.host.trees import below
 from titan.exec.python.interpreters import Interpreter
 
@@ -115,7 +117,8 @@ def add_overlay(layout: Layout, python: Interpreter, target: Path, *, search: st
     inherited = ""
     if python.is_virtual:
         inherited = f"import site; site.addsitedir({str(python.prefix / python.packages)!a})\n"
-    layout.files[f"{packages}/{_OVERLAY_PTH}"] = (inherited + _USER_INSTALLS).encode()
+    pinned = own_release.start_line() if python.version == sys.version else ""
+    layout.files[f"{packages}/{_OVERLAY_PTH}"] = (pinned + inherited + _USER_INSTALLS).encode()
     _add_programs(layout, python, target / "bin", search=search)
     if python.prefix not in _SYSTEM_PREFIXES:
         _mirror_data(layout, python.prefix, target)

@@ -271,6 +271,7 @@ class WardenClient(WardenLink):
 
     @staticmethod
     def _command(fd: int) -> list[str]:
+        # An upgrade of a system installation keeps the environments that command lines name.
         program = [sys.executable, "-I", "-S", "-c", _PROGRAM]
         libraries = [] if HAS_PROC else [str(Path(psutil.__file__).parents[1])]
         return [*program, _PACKAGE_ROOT, str(fd), str(os.getpid()), *libraries]

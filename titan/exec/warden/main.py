@@ -26,6 +26,7 @@ from resource import struct_rusage
 from typing import Any
 
 from titan.common.system_calls import HAS_PROC, MAXRSS_PER_KB, spawn_session
+from titan.exec import own_release
 from titan.exec.warden import keepers, procfs
 from titan.exec.warden.custody import FORMAT, Custody, now_ms
 from titan.exec.warden.frames import READ_BYTES, packed, take_frames
@@ -688,6 +689,7 @@ def main() -> None:
     of_others = (signal.SIGTERM, signal.SIGCONT, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2)
     for signum in (signal.SIGCHLD, *of_others):
         signal.signal(signum, lambda _signum, _frame: None)
+    own_release.hold()  # for its jobs, which may outlive the worker
     become_subreaper()
     signal_at_parents_death(signal.SIGHUP)
     Warden(int(sys.argv[1]), parent=int(sys.argv[2])).run(wakeup_fd)

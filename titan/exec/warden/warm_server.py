@@ -19,6 +19,12 @@ import sys
 
 if __name__ == "__main__":
     sys.path.pop(0)  # this file's folder: nothing is to be imported from it
+    sys.path.append(__file__.rsplit("/", 4)[0])
+    try:
+        __import__("_titan_release")  # as a layer does: see `titan/exec/release/finder.py`
+    except ImportError:
+        pass  # The worker runs from a checkout.
+    sys.path.pop()
     sys.path_importer_cache.clear()
 
 import _signal  # type: ignore[import-not-found]

@@ -172,6 +172,9 @@ def modules_here() -> dict[str, str]:
 
 def is_installed(path: Path) -> bool:
     """Return whether a file lies in the library folders of this Python."""
+    copy, mark, inside = str(path).rpartition("/site-packages/")
+    if mark and (original := Path(copy, "installation")).is_symlink():
+        path = original.readlink() / inside  # It is in a worker's copy: see `titan/exec/release`.
     paths = sysconfig.get_paths()
     places = {paths[name] for name in ("stdlib", "platstdlib", "purelib", "platlib")}
     if "TITAN_BASE_PYTHON" in os.environ:  # a job also imports from below its layer

@@ -1,0 +1,49 @@
+"""The copy of Titan from which this process runs, if any (`release/copies.py`).
+
+The warden imports this module, so it imports little.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+
+import titan
+
+PACKAGES = "site-packages"  # The SDK tells libraries from users' code by this name.
+FINDER = "_titan_release"  # The module in `PACKAGES`. `warden/warm_server.py` knows the name.
+INSTALLATION = "installation"  # a link to the folder from which the copy was made
+UV = "uv"
+
+
+def copy() -> str:
+    """Return the folder of the copy, or "" if this process runs from an installation or a checkout."""
+    folder, _, inside = titan.__file__.rpartition(f"/{PACKAGES}/")
+    is_copy = inside == "titan/__init__.py" and os.path.islink(f"{folder}/{INSTALLATION}")  # noqa: PTH114
+    return folder if is_copy else ""
+
+
+def original(file: str) -> str:
+    """Return the path in the installation of a file that may be in the copy."""
+    if (folder := copy()) and file.startswith(packages := f"{folder}/{PACKAGES}/"):
+        return f"{os.readlink(f'{folder}/{INSTALLATION}')}/{file.removeprefix(packages)}"  # noqa: PTH115
+    return file
+
+
+def start_line() -> str:
+    """Return the line of a `.pth` file that makes a Python use the copy, or "" if there is none."""
+    if not (folder := copy()):
+        return ""
+    packages = f"{folder}/{PACKAGES}"
+    return (
+        f"import os, sys; os.path.exists({f'{packages}/{FINDER}.py'!a}) and "
+        f"(sys.path.append({packages!a}), __import__({FINDER!a}), sys.path.pop())\n"
+    )
+
+
+def hold() -> None:
+    """Keep the copy until this process exits. The lock also keeps systemd-tmpfiles away."""
+    if folder := copy():
+        with contextlib.suppress(OSError):
+            fcntl.flock(os.open(folder, os.O_RDONLY | os.O_CLOEXEC), fcntl.LOCK_SH)
