@@ -16,6 +16,7 @@ from titan.api.jobs import JobView, ResultView
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RunView, SubmitRun
 from titan.api.workers import ListWorkers
 from titan.errors import NotFound, Unavailable, UserError
+from titan.fsm.kernel.events import JobChanged
 from titan.ids import JobId, RunId
 from titan.master.history.reading import Reading
 from titan.master.history.store import SegmentStore
@@ -331,3 +332,17 @@ async def test_a_master_that_hears_no_leader_ends_its_watches(
     log.heard_ms_ago = watcher.DEAF_MS + 1
     with pytest.raises(Unavailable, match="lost contact"):
         await asyncio.wait_for(watching, 5)
+
+
+async def test_who_waits_for_results_is_woken_only_by_ends(log: Log) -> None:
+    log(SubmitRun(run=RUN, name="n", jobs=(JobSpec(id="a", argv=(b"true",)),)))
+    pieces = Pieces()
+    watching = asyncio.create_task(log.watch(WatchRun(run=RUN, jobs=False, finished=True), pieces))
+    await pieces.next()
+    (waiting,) = log.watches._runs[RUN]
+    log.watches._on_applied(0, [JobChanged(RUN, JobId("a"), "RUNNING")])
+    assert not waiting.changed
+    log(CancelJob(run=RUN, job="a"))
+    (view,) = msgspec.msgpack.decode((await pieces.next()).results, type=list[ResultView])
+    assert (view.id, view.state) == ("a", "CANCELLED")
+    watching.cancel()

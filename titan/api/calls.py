@@ -11,7 +11,7 @@ from titan.api.base import ClientCommand, Query
 from titan.api.jobs import ResultView
 from titan.api.rules import ATTEMPT, RUN, Can, Growth, Rules
 from titan.ids import AttemptId, Digest, JobId, RunId
-from titan.spec.versions import Since8, Since10
+from titan.spec.versions import Since8, Since10, Since11
 
 
 class KeepRunOpen(ClientCommand, frozen=True, kw_only=True, tag="run.keep_open"):
@@ -64,6 +64,8 @@ class GetCall(Query, frozen=True, kw_only=True, tag="call"):
     job: JobId = JobId("")
     created_ms: int = 0  # of the run, if its ID may have been used again
     wait_ms: int = 0  # how long the master may wait for the call's end before it answers
+    # Any success of the call will do, so a leader that knows one answers without a Raft round.
+    takes_success: Since11[bool] = False
 
 
 class CallView(msgspec.Struct, frozen=True, kw_only=True):

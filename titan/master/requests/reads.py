@@ -27,6 +27,7 @@ from titan.api.paging import first_part
 from titan.api.pipeline_changes import PlanPipelineChanges
 from titan.api.queries import decode_query
 from titan.api.security import ListOwned, OwnedView
+from titan.api.states import JobState
 from titan.api.usage import GetUsage, UsageReport
 from titan.consensus.api import Raft
 from titan.errors import (
@@ -148,7 +149,7 @@ class Reads:
             if self.watches.job_of(query, namespace=message.namespace) is None:
                 await self.forwarding.catch_up()
             await self.watches.until_over(query, namespace=message.namespace)
-        if message.stale:
+        if message.stale or self._knows_success(query, namespace=message.namespace):
             return await self._answer(query, message, age_ms=self.forwarding.age_ms)
         answer = await self.forwarding.at_leader(
             message, partial(self._read_here, query), forwarded=forwarded
@@ -156,6 +157,13 @@ class Reads:
         if isinstance(query, GetArtifact):
             self.files.note_artifact(answer, by)
         return answer
+
+    def _knows_success(self, query: Query, *, namespace: str) -> bool:
+        """A follower does not count, because it may lack a rerun that the caller has seen committed."""
+        if not (isinstance(query, GetCall) and query.takes_success and self.proposer.leads):
+            return False
+        job = None if self.replica.is_applying else self.watches.job_of(query, namespace=namespace)
+        return job is not None and job.state is JobState.COMPLETED
 
     async def read_chunked(self, message: Read, channel: Stream, caller: Caller) -> Message:
         """Send a reply of any size in pieces, from this master's state once that is up to date."""

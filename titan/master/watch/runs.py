@@ -70,8 +70,12 @@ class RunWatches:
             self._touch_all()
         for event in events if self._runs else ():
             if isinstance(event, (JobChanged, ProgressReported, LoanChanged)):
-                for watcher in self._runs.get(event.run, ()):
-                    watcher.touch(event.job)
+                if watchers := self._runs.get(event.run):
+                    job = self._replica.state.job(event.run, event.job)
+                    is_live = job is not None and not job.state.is_over
+                    for watcher in watchers:
+                        if not (is_live and watcher.wants_only_ends):
+                            watcher.touch(event.job)
             elif isinstance(event, JobsChanged):
                 for watcher in self._runs.get(event.run, ()):
                     watcher.touch_all(event.jobs)
@@ -166,7 +170,7 @@ class RunWatches:
         self, message: WatchRun, channel: Stream, watcher: Watcher, reading: Reading
     ) -> None:
         """Push the results of jobs as they finish. "" stands for changes of unknown jobs too."""
-        changed = [""]
+        changed, watcher.wants_only_ends = [""], True
         while True:
             state, view = reading.state, reading.read(GetRun(run=message.run))
             known = state.runs[message.run].jobs

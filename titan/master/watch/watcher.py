@@ -25,6 +25,7 @@ class Watcher:
 
     def __init__(self) -> None:
         self.changed: dict[str, None] = {}
+        self.wants_only_ends = False  # of jobs
         self.over = asyncio.Event()
         self.wake = asyncio.Event()
 

@@ -147,6 +147,8 @@ class DetachedCall(FutureById[R]):
             command = replace(command, jobs=with_short_names(*command.jobs))
         if key is None:
             await start_run(cluster, command)
+            # The run is new, and a future keeps its first outcome even if the call runs again.
+            self._query = replace(self._query, takes_success=True)
             return
         run = await idempotency.run_of_key(cluster, key)
         labels = {**self._labels, idempotency.LABEL: work}
