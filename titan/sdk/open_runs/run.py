@@ -358,6 +358,7 @@ _AT_EXIT = _AtExit()
 
 
 _TITAN: Final = Path(titan.__file__).resolve().parent
+_TITAN_AS_IMPORTED: Final = f"{Path(titan.__file__).parent}/"  # Its frames need no system call.
 
 
 class CallerProject:
@@ -419,7 +420,7 @@ def _calling_module() -> str:
             sys.modules.get("__main__"), "__dict__", None
         ):
             break  # a notebook's cell: the frames around it are those of its kernel
-        if isinstance(file, str):
+        if isinstance(file, str) and not file.startswith(_TITAN_AS_IMPORTED):
             path = Path(file).resolve()
             if not is_installed(path) and not path.is_relative_to(_TITAN):
                 return str(frame.f_globals.get("__name__"))

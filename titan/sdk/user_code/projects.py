@@ -102,7 +102,7 @@ def home_by_value(function: Callable[..., Any]) -> FunctionHome:
 def home_in_module(module: str, name: str) -> FunctionHome:
     """Do what `home_by_value` does for anything that is defined in this module."""
     if module != SCRIPT_MODULE and os.environ.get(_BUNDLE):
-        return FunctionHome(BY_VALUE, name, "", Path(os.environ["TITAN_CALL_FOLDER"]).resolve())
+        return FunctionHome(BY_VALUE, name, "", _own_folder(os.environ["TITAN_CALL_FOLDER"]))
     try:
         home = _home_in(module, name)
     except UserError:
@@ -209,4 +209,10 @@ def bundle_here(root: Path) -> str:
     """Return the digest of the bundle whose unpacked copy `root` is; "" outside of a function's process."""
     digest = os.environ.get(_BUNDLE, "")
     at = os.environ.get("TITAN_CALL_FOLDER", "")
-    return digest if digest and at and Path(at).resolve() == root else ""
+    return digest if digest and at and _own_folder(at) == root else ""
+
+
+@functools.lru_cache(maxsize=1)
+def _own_folder(path: str) -> Path:
+    """Resolve the folder of a function's process once, instead of twice for each call that it submits."""
+    return Path(path).resolve()
