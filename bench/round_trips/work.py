@@ -63,15 +63,16 @@ def main(home: Path, *, scale: int) -> None:
         folder.mkdir()
     (small / "a.txt").write_text("a")
     draw = random.Random(0)
-    for n in range(2000 * scale):
-        (large / f"f{n}").write_bytes(draw.randbytes(10_000))
     for name in ("", "run"):  # the first waits for the servers, and uploads
         command(name, "run", "--", "echo", "hello", cwd=small)
     (small / "a.txt").write_text("b")
     command("run_after_edit", "run", "--", "grep", "b", "a.txt", cwd=small)
     command("status", "status", cwd=small)
     command("logs", "logs", "echo", cwd=small)
-    command(f"new_{20 * scale}_mb_project", "run", "--", "true", cwd=large)
+    for kind in ("new", "rewritten"):
+        for n in range(2000 * scale):
+            (large / f"f{n}").write_bytes(draw.randbytes(10_000))
+        command(f"{kind}_{20 * scale}_mb_project", "run", "--", "true", cwd=large)
     for hops in (0, HOPS):
         chain("hop", hops=hops, has_file=False, cwd=chains)
         chain("hop_with_file", hops=hops, has_file=True, cwd=chains)
