@@ -18,6 +18,7 @@ from cloudpickle import cloudpickle
 
 from titan.common.lazy_annotations import cloud_dumps, cloud_pickler, read_annotations
 from titan.common.user_log import warn
+from titan.spec import struct_pickles
 
 _PLAIN: Final = (str, bytes, int, float, bool, type(None))
 _WRAPPED: Final = {property: "fget", classmethod: "__func__", staticmethod: "__func__"}
@@ -32,6 +33,8 @@ class Pickler(cloud_pickler()):  # type: ignore[misc]
 
     def reducer_override(self, value: Any) -> Any:
         """See `reduced`."""
+        if struct_pickles.is_own_struct(type(value)):
+            return struct_pickles.for_pickle(value)
         return reduced(value, cloud_dumps, pickle.loads) or super().reducer_override(value)
 
 

@@ -112,8 +112,9 @@ def test_an_attempt_finds_the_calls_that_the_release_made(released):
 
 def test_new_pickles_name_only_what_the_release_has(released):
     new = written()
+    of_defaults = {("titan.spec.model", "Approvers")}  # new pickles leave defaults out
     for name in ("task", "why"):
-        assert own_names(new[name][2:]) == own_names(released[name][2:]) != set()
+        assert own_names(new[name][2:]) == own_names(released[name][2:]) - of_defaults != set()
     assert new["arguments"] == released["arguments"]
     error, old_error = (exceptions.read_error(one["error"]) for one in (new, released))
     assert error.classes == old_error.classes

@@ -55,6 +55,7 @@ from titan.common.shared_memory import KINDS, expects_shared_maps, is_local_hand
 from titan.common.singletons import of_attempt
 from titan.common.user_log import is_silenced
 from titan.errors import UserError
+from titan.spec import struct_pickles
 from titan.spec.call_buffers import ALIGNMENT, Buffers, Readable, has_prefix
 from titan.spec.call_values import CannotTravel, Large, NoValue, Ref
 
@@ -223,6 +224,8 @@ class _Pickler(pickle.Pickler):
             soft = value.view()
             soft.soften_mask()
             return operator.methodcaller("harden_mask"), (soft,)
+        if struct_pickles.is_own_struct(type(value)):
+            return struct_pickles.for_pickle(value)
         if corrected := object_copies.corrected(value):
             return corrected
         inherited = getattr(super(), "reducer_override", None)

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from titan.calls.data_classes import fields_of
 from titan.calls.variables import variables_of
+from titan.spec import struct_pickles
 from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, float, complex)
@@ -145,6 +146,8 @@ def is_importable(thing: Any) -> bool:
 
 def _reduced(value: Any) -> list[Any] | None:
     """What pickle takes an object apart into; None for one that it refuses."""
+    if struct_pickles.is_own_struct(type(value)):
+        return list(struct_pickles.for_fingerprint(value))
     reduce = copyreg.dispatch_table.get(type(value))
     try:
         parts = reduce(value) if reduce else value.__reduce_ex__(_PROTOCOL)

@@ -299,6 +299,9 @@ class Task(Submits[P, R]):
         if self.__module__ != "__main__" and is_importable(self):
             return self.__qualname__
         state = {name: one for name, one in vars(self).items() if name not in _DERIVED}
+        if "outlive_parent" in self.task_options:  # 0.5.0 knows it only by its older name
+            options = state["task_options"] = dict(self.task_options)
+            options["detached"] = options.pop("outlive_parent")
         return object.__new__, (Task,), state
 
     @overload
