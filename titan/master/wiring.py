@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from titan.api.authorities import RotateAuthority
+from titan.api.masters import is_held_by_option
 from titan.api.secrets import FinishRotation
 from titan.errors import Conflict, ProtocolError
 from titan.fsm.state.model import State
@@ -268,7 +269,8 @@ class Master:
 
     async def _holding(self) -> list[str]:
         own = [self.config.listen] if self.config.holds_version else []
-        return own + [one.address for one in await self.member.peers.infos() if one.holds_version]
+        others = await self.member.peers.infos()
+        return own + [one.address for one in others if is_held_by_option(one)]
 
     def leads(self) -> bool:
         """Whether this master accepts proposals."""

@@ -341,7 +341,7 @@ def _versions(masters: tuple[MasterInfo, ...]) -> Iterator[Finding]:
             "versions",
             f"version {min(versions)} is held by {', '.join(held)} to allow a rollback",
             note=True,
-            remedy="to finish the upgrade, restart them one at a time without --hold-version",
+            remedy="`titan cluster upgrade` names the next step towards finishing the upgrade",
         )
     elif len(versions) > 1:
         old = [each.address for each in masters if each.version == min(versions)]

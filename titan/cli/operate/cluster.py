@@ -7,24 +7,22 @@ import os
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import click
 import msgspec
 from click.core import ParameterSource
 
-from titan.api.attention import OF_THE_CLUSTER, Attention
-from titan.api.backups import BackupPlanView
 from titan.api.cluster import Retention
-from titan.api.masters import QUORUM_HINT, masters_of, no_quorum, version_of
+from titan.api.masters import QUORUM_HINT, masters_of, version_of
 from titan.api.namespaces import NamespaceView
 from titan.api.printed import as_printed
 from titan.api.retention import NamespaceRetention, PipelineRetention
-from titan.api.workers import WorkerView
 from titan.cli import aliases, ask, output
 from titan.cli.display.attention import print_attention
 from titan.cli.groups import Group
-from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_in, storage
+from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_in, storage, upgrade
+from titan.cli.operate.overview import Seen, look, outage
 from titan.cli.options import check_whole_cluster, client_options, json_option
 from titan.config import split_address
 from titan.errors import StillVerifying, Unavailable, UserError
@@ -50,15 +48,6 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-class Seen(NamedTuple):
-    """What only a cluster with a quorum can say. `problems` is None if its masters are too old."""
-
-    workers: list[WorkerView]
-    plans: list[BackupPlanView]
-    problems: Attention | None
-    others: int = 0  # items that are about its work
-
-
 @click.group(cls=Group, bare="status")
 def cluster() -> None:
     """Manage masters, backups, storage, TLS and SSO.
@@ -76,15 +65,18 @@ def cluster() -> None:
 @cluster.command()
 @client_options(json=True)
 def status() -> None:
-    """Show the masters, their roles, the workers and the cluster's problems.
+    """Show the masters, their roles and releases, the workers and the cluster's problems.
 
     Exits with 69 if the masters have no quorum.
     """
     info, seen = ask.run(look)
     if output.wants_json():
+        printed = as_printed(masters_of(info))
+        for row, master in zip(printed["masters"], info.masters, strict=True):
+            row["release"] = master.release
         output.print_json(
             {
-                **as_printed(masters_of(info)),
+                **printed,
                 "workers": seen and [as_printed(one) for one in seen.workers],
                 "backups": seen and msgspec.to_builtins(seen.plans),
                 "attention": seen and seen.problems,
@@ -93,7 +85,7 @@ def status() -> None:
     else:
         _print_masters(info)
     if seen is None:
-        raise Unavailable(_outage(info), hint=QUORUM_HINT)
+        raise Unavailable(outage(info), hint=QUORUM_HINT)
     if not output.wants_json():
         _print_rest(seen)
 
@@ -104,7 +96,7 @@ def _print_masters(info: ClusterInfo) -> None:
     if held := [one.address for one in info.masters if one.holds_version]:
         output.say(f"  version held for rollback by: {', '.join(held)}")
     output.print_table(
-        ("master", "address", "http", "role", "member", "#term", "#applied", "#behind"),
+        ("master", "address", "http", "role", "member", "release", "#term", "#applied", "#behind"),
         [
             (
                 master.id or "-",
@@ -112,6 +104,7 @@ def _print_masters(info: ClusterInfo) -> None:
                 master.http or "-",
                 output.styled(master.role),
                 "learner" if master.is_learner else "voter",
+                master.release or "-",
                 str(master.term),
                 str(master.applied_index),
                 _behind(master, info),
@@ -474,6 +467,8 @@ for _command in (
     backup.restore,
     scheduled_backups.backups,
     retention,
+    upgrade.upgrade,
+    upgrade.finalize,
 ):
     cluster.add_command(_command)
 scheduled_backups.backups.add_command(backup.snapshots, "list")
@@ -573,28 +568,3 @@ async def _tell(message: Message, *, timeout_s: float) -> Message:
         return await transport.call(message, timeout_s=timeout_s)
     finally:
         await transport.close()
-
-
-def _outage(info: ClusterInfo) -> str:
-    voters = [one.address for one in info.masters if not one.is_learner]
-    up = [one.address for one in info.masters if one.role != "down"]
-    return "" if info.leader else no_quorum(voters, up=up)
-
-
-async def look(client: AsyncClient) -> tuple[ClusterInfo, Seen | None]:
-    """The masters as the asked one sees them, and the rest unless they have no quorum."""
-    info = await client.cluster_info()
-    if _outage(info):
-        return info, None
-    try:
-        workers = await client.list_workers()  # waits for an election
-    except Unavailable:
-        if _outage(info := await client.cluster_info()):
-            return info, None
-        raise
-    if not info.leader:
-        info = await client.cluster_info()
-    plans = await client.list_backup_plans() if version_of(info) >= Since.BACKUPS else []
-    found = await client._attention_if_supported()
-    own = found and found.of_kinds(OF_THE_CLUSTER)
-    return info, Seen(workers, plans, own, found.total - own.total if found and own else 0)

@@ -5,7 +5,6 @@ Changes nothing. Times are as committed; what a view says is true at `State.inde
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final
@@ -66,6 +65,7 @@ from titan.api.steps import CountSteps, GetStepValues, ListSteps
 from titan.api.tasks import GetTask, ListTasks
 from titan.api.teams import ListLimits
 from titan.api.triggers import GetTrigger, ListTriggers, TryTrigger
+from titan.api.upgrades import release_order
 from titan.api.volumes import ListVolumes
 from titan.api.waits import CountReturns
 from titan.api.workers import ListPools, ListWorkers, PoolView, WorkerView
@@ -288,7 +288,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         used=_resources_used(worker),
         host=worker.found_host or worker.host,
         version=worker.version,
-        outdated=() < _release(worker.version) < _release(__version__),
+        outdated=() < release_order(worker.version) < release_order(__version__),
     )
 
 
@@ -307,10 +307,6 @@ def _slots_used(state: State, worker: Worker) -> int:
         for one in counted_once(filter(None, attempts))
     )
     return min(worker.slots, sum(asked))
-
-
-def _release(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall("[0-9]{1,9}", version)[:3]))
 
 
 def kv_view(key: str, item: KvItem) -> KvView:

@@ -205,8 +205,9 @@ def _check_version(needed: int) -> None:
     """The entry that has raised the version may lie before the snapshot, where nobody meets it any more."""
     if needed > commands.VERSION:
         raise Fatal(
-            f"the cluster has moved to version {needed}, this master reads {commands.VERSION}",
-            hint="start it with the version that the other masters run",
+            f"the cluster has moved to version {needed}, and this installation of Titan reads only "
+            f"up to {commands.VERSION}",
+            hint="upgrade it to the release that the cluster's masters run",
         )
 
 

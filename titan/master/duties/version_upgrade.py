@@ -1,8 +1,9 @@
 """Raises the cluster's version once every master can read it.
 
 During a rolling upgrade the leader may be newer than others. Its new commands stay out of the log until
-the last voter says that it can read them: an old master that met one would have to stop. A master that was
-started with --hold-version says that it reads what the cluster has now, so older ones can come back.
+the last voter says that it can read them: an old master that met one would have to stop. During a hold, by
+--hold-version or `titan cluster upgrade` (`titan/api/upgrades.py`), a master says that it reads what the
+cluster has now, so older ones can come back.
 """
 
 from __future__ import annotations

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from titan import __version__
 from titan.api import commands
+from titan.api.upgrades import hold_of
 from titan.master.access.gateway import Caller, Reply
 from titan.master.blobs.health import FileHealth
 from titan.master.leader.elections import CurrentLeadership
@@ -85,7 +87,12 @@ class MasterStatus:
 
     def version(self) -> int:
         """The version that this master lets the cluster go to."""
-        return self.replica.state.version if self.config.holds_version else commands.VERSION
+        return self.replica.state.version if self.holds_version() else commands.VERSION
+
+    def holds_version(self) -> bool:
+        """Whether --hold-version or `titan cluster upgrade` keeps the cluster at its version."""
+        state = self.replica.state
+        return self.config.holds_version or hold_of(state.version) in state.trust.barred
 
     def own_url(self) -> str:
         """Return the URL of this master's dashboard without a proxy, or "" if it serves none."""
@@ -107,7 +114,10 @@ class MasterStatus:
             version=self.version(),
             now_ms=self.now_ms(),
             cluster_version=self.replica.state.version,
-            holds_version=self.config.holds_version,
+            holds_version=self.holds_version(),
+            release=__version__,
+            supports=commands.VERSION,
+            has_hold_option=self.config.holds_version,
             memory_bytes=self.storage.memory_bytes,
             untraced=self.traces.problem,
             service_errors=self.leadership.service_errors(),

@@ -33,6 +33,7 @@ from titan.api.schedules import TriggerSchedule
 from titan.api.security import AddAccessToken, AddJoinToken
 from titan.api.services import RedeployService
 from titan.api.triggers import SetTriggers
+from titan.api.upgrades import hold_of
 from titan.api.volumes import WorkerReport
 from titan.api.workers import SetPool
 from titan.errors import AccessDenied, Conflict, NotLeader, Unavailable, UserError
@@ -236,6 +237,10 @@ class Writes:
 
     async def _refuse_for_version(self, error: Unavailable) -> Message:
         """Raise `Conflict` if the version is held, since clients would wait in vain for the upgrade."""
+        state = self.replica.state
+        if hold_of(state.version) in state.trust.barred:
+            hint = "an upgrade is in progress: an admin ends it with `titan cluster finalize`"
+            raise Conflict(str(error), hint=hint, reason="not_yet")
         if holding := await self.holding():
             hint = (
                 f"restart {', '.join(holding)} without --hold-version, which rules out a rollback"

@@ -94,6 +94,9 @@ class MasterInfo(Message, frozen=True, kw_only=True, tag="master"):
     round_trips_ms: dict[str, int] = {}  # to other masters by address, as measured
     rtt_budget_ms: int = 0  # in effect; older masters do not say
     dashboard: str = ""  # the URL that people open; older masters do not say
+    release: str = ""  # masters before 0.6.0 drop this field and the next two, also of others
+    supports: int = 0  # its `version` without a hold
+    has_hold_option: bool = False  # it was started with --hold-version
 
 
 class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):

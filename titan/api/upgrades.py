@@ -1,0 +1,24 @@
+"""The hold of `titan cluster upgrade`, and the releases of cluster versions.
+
+The hold must reach the first upgraded master through masters of 0.5.0, and survive a rollback to them. So
+it is an entry among the barred holders, which they store and only an admin can change: the next cluster
+version is barred. No machine has such a name. `titan/master/duties/version_upgrade.py` obeys it.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+RELEASES: Final = {2: "0.1.0", 6: "0.2.0", 7: "0.3.0", 9: "0.4.0", 10: "0.5.0", 11: "0.6.0"}
+FIRST_HELD_VERSION: Final = 10  # the masters of every later version obey the hold
+
+
+def hold_of(version: int) -> str:
+    """Return the barred holder that keeps a cluster at this version."""
+    return f"version/{version + 1}"
+
+
+def release_order(release: str) -> tuple[int, ...]:
+    """Return a key that sorts releases. An unknown one is the oldest."""
+    return tuple(map(int, re.findall("[0-9]{1,9}", release)[:3]))
