@@ -16,6 +16,7 @@ import click
 import uvloop
 
 from chaos.application import incidents
+from chaos.application.site import install
 from chaos.application.trial import Trial
 from chaos.checkers.everything import check
 from chaos.history import load
@@ -183,11 +184,20 @@ def run_stateful(
               help="The Python that runs the cluster and the shop.  [default: this one]")  # fmt: skip
 @click.option("--only", multiple=True, type=click.Choice(incidents.names()),
               help="Draw only this incident; may be repeated.")  # fmt: skip
+@click.option("--upgrade-from", "commit", default="", metavar="COMMIT",
+              help="Start with this release, and upgrade it before the incidents.")  # fmt: skip
 @click.option("--out", type=click.Path(file_okay=False, path_type=Path),
               help="Where everything is kept; the user nobody must be able to reach it.  "
                    "[default: /var/tmp/chaos-application-SEED-TIME]")  # fmt: skip
 def run_application(
-    *, duration: float, short: bool, seed: int, python: str, only: tuple[str, ...], out: Path | None
+    *,
+    duration: float,
+    short: bool,
+    seed: int,
+    python: str,
+    only: tuple[str, ...],
+    commit: str,
+    out: Path | None,
 ) -> None:
     """Put a Django shop through incidents; exit code 0 only when every check held."""
     out = (out or Path(f"/var/tmp/chaos-application-{seed}-{int(time.time())}")).resolve()
@@ -198,7 +208,8 @@ def run_application(
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     click.echo(f"seed {seed}, in {out}")
     python = str(Path(python).absolute())
-    trial = Trial(out, seed=seed, python=python, is_short=short, say=click.echo)
+    older = install(commit, out / "older", beside=python) if commit else ""
+    trial = Trial(out, seed=seed, python=python, is_short=short, say=click.echo, older_python=older)
     violations = trial.run(duration_s=0 if short else duration, only=only)
     for violation in violations[:VIOLATIONS_SHOWN_MAX]:
         click.echo(str(violation))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -31,6 +32,22 @@ def until(look: Callable[[], T], *, what: str, every_s: float = 0.2) -> T:
     return found
 
 
+def install(commit: str, folder: Path, *, beside: str) -> str:
+    """Make an environment with the Titan of a commit and the other packages of the Python `beside`."""
+    subprocess.run([beside, "-m", "venv", "--without-pip", folder], check=True)
+    python, ask = str(folder / "bin/python"), "import site; print(site.getsitepackages()[0])"
+    own, others = (
+        subprocess.check_output([one, "-c", ask], text=True).strip() for one in (python, beside)
+    )
+    archive = subprocess.check_output(
+        ["git", "archive", commit, "titan"], cwd=Path(__file__).parents[2]
+    )
+    subprocess.run(["tar", "-x", "-C", own], input=archive, check=True)
+    Path(own, "others.pth").write_text(others)
+    subprocess.run([python, "-m", "compileall", "-q", own], check=True)
+    return python
+
+
 class Site:
     """Owns every process of the scenario. They run the Titan that `python` imports."""
 
@@ -47,6 +64,7 @@ class Site:
             # With the default, a busy machine causes elections.
             "TITAN_RTT_BUDGET_MS": os.environ.get("TITAN_RTT_BUDGET_MS", "60"),
         }
+        self._pythons = dict.fromkeys((*MASTERS, *WORKERS), python)
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def found(self) -> None:
@@ -67,6 +85,15 @@ class Site:
                 words += ["--join", self.masters["m1"], "--token", self._token("master")]
         self.spawn(name, ["-m", "titan", *words, "--data", str(self.home / name)])
 
+    def replace(self, name: str, *, python: str) -> None:
+        """Restart a member in another installation, as the manual says. A worker keeps its jobs."""
+        if name in WORKERS:
+            self._processes[name].send_signal(signal.SIGUSR2)
+            until(lambda: self._processes[name].poll() is not None, what=f"the exit of {name}")
+        self.stop(name)
+        self._pythons[name] = python
+        self.start(name)
+
     def spawn(
         self,
         name: str,
@@ -78,7 +105,7 @@ class Site:
         """Start Python with these arguments. It prints to `NAME.log`."""
         with (self.home / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen(
-                [self.python, *words],
+                [self._pythons.get(name, self.python), *words],
                 cwd=cwd or self.home,
                 env={**self.env, **(env or {})},
                 stdin=subprocess.DEVNULL,

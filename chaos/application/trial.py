@@ -53,11 +53,20 @@ class Trial:
     client: TitanClient  # of the administrator, who also runs the shop
 
     def __init__(
-        self, home: Path, *, seed: int, python: str, is_short: bool, say: Callable[[str], None]
+        self,
+        home: Path,
+        *,
+        seed: int,
+        python: str,
+        is_short: bool,
+        say: Callable[[str], None],
+        older_python: str = "",
     ) -> None:
+        """With `older_python`, everything starts in that installation and is upgraded first."""
+        self.python, self._upgrades = python, bool(older_python)
         self.is_short, self.say = is_short, say
         self.random = random.Random(seed)
-        self.site = Site(home, python=python)
+        self.site = Site(home, python=older_python or python)
         self.project = home / "project"
         self.ledger = Ledger()
         self.second_team = SecondTeam(self.site, self.ledger)
@@ -152,6 +161,8 @@ class Trial:
                 self._set_up()
                 with self.client:
                     with self._customers():
+                        if self._upgrades:
+                            incidents.load(incidents.UPGRADE).happen(self)
                         self._live_through(names, until_s=time.monotonic() + duration_s)
                     self._judge()
             except Broken as error:

@@ -7,9 +7,12 @@ import importlib
 import pkgutil
 from types import ModuleType
 
+UPGRADE = "upgrade"  # needs a cluster of an older release, so it can happen only once
+
 
 def names() -> list[str]:
-    return sorted(module.name for module in pkgutil.iter_modules(__path__))
+    """Return the incidents that a seed draws from."""
+    return sorted({module.name for module in pkgutil.iter_modules(__path__)} - {UPGRADE})
 
 
 def load(name: str) -> ModuleType:
