@@ -73,6 +73,15 @@ def test_a_jobs_own_packages_come_first(live: Path, tmp_path: Path) -> None:
     assert versions(copied(live), tmp_path / "own", live) == "3 3 1"
 
 
+def test_every_process_describes_an_installation_alike(live: Path) -> None:
+    """Otherwise, each start of a worker would write the copy again."""
+    modules = [f"module_{number}" for number in range(9)]
+    for name in modules:
+        (live / f"{name}.py").touch()
+    (live / "some_lib-1.dist-info/RECORD").write_text("".join(f"{one}.py,,\n" for one in modules))
+    assert list(installation.read(live, has_dependencies=True).owners) == ["titan", *modules]
+
+
 def test_a_checkout_is_not_copied(live: Path) -> None:
     shutil.rmtree(live / "titan_cluster-1.dist-info")
     assert installation.read(live, has_dependencies=True) is None

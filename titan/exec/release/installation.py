@@ -5,8 +5,6 @@ The metadata is read here because `importlib.metadata` would add a tenth to the 
 
 from __future__ import annotations
 
-import contextlib
-import csv
 import hashlib
 import os
 import re
@@ -22,6 +20,9 @@ from titan.exec.release.finder import stamp
 _TITAN: Final = "titan_cluster"
 _IMPORTED_IF_PRESENT: Final = ("typing_extensions",)
 _METADATA: Final = ".dist-info"
+# Each line of a RECORD begins with a path and a comma.
+_TOP: Final = re.compile(r"^[\w.+-]+(?=[/,])", re.MULTILINE)
+_UV: Final = re.compile(r"^[./]*bin/uv(?=,)", re.MULTILINE)
 _REQUIREMENT: Final = re.compile(r"^Requires-Dist: *([\w.-]+)(?!.*\bextra *==)", re.MULTILINE)
 
 
@@ -77,25 +78,19 @@ def _normal(name: str) -> str:
 def _add(found: Installation, metadata: str) -> None:
     folder = found.folder
     found.stamps[metadata] = stamp(str(folder), metadata)
-    with (folder / metadata / "RECORD").open(
-        encoding="utf-8", errors="replace", newline=""
-    ) as file:
-        paths = [row[0] for row in csv.reader(file) if row]
-    for path in paths:
-        if path.endswith("bin/uv") and (folder / path).is_file():
-            found.uv = folder / path
+    record = (folder / metadata / "RECORD").read_text("utf-8", errors="replace")
+    if (uv := _UV.search(record)) and (folder / uv[0]).is_file():
+        found.uv = folder / uv[0]
     start = len(str(folder)) + 1
-    for top in {path.partition("/")[0] for path in paths} - {"", "..", "__pycache__", metadata}:
+    for top in sorted(set(_TOP.findall(record)) - {"..", "__pycache__", metadata}):
         if top.endswith(".pth"):
             continue
         found.owners[top.partition(".")[0]] = metadata
         if top.endswith(".py"):
             found.bytecode.append(f"__pycache__/{top[:-3]}.{sys.implementation.cache_tag}.pyc")
-        entries = below(folder / top) if (folder / top).is_dir() else [folder / top]
-        for entry in entries:
+        for entry in below(folder / top) if (folder / top).is_dir() else [folder / top]:
             name = os.fspath(entry)[start:]
             if "/__pycache__/" in name:
                 found.bytecode.append(name)
             elif entry.is_file():
-                with contextlib.suppress(FileNotFoundError):
-                    found.files[name] = signature(entry.stat())
+                found.files[name] = signature(entry.stat())
