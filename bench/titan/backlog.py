@@ -91,7 +91,7 @@ class Queue:
 
     def __init__(self, folder: Path, *, calls: int) -> None:
         self.folder, self.calls, self.is_exact = folder, calls, True
-        self.local = LocalCluster(folder, masters=0, workers=0, slots=0)
+        self.local = LocalCluster(folder, masters=0, workers=0, slots=0, ports=())
         self.cluster = BenchCluster(self.local)
 
     def start_master(self, data: str, *options: str, addresses: list[str] | None = None) -> Member:
@@ -146,8 +146,14 @@ class Queue:
         counts = f"{task.waiting:,} waiting + {task.running + task.completed:,} done"
         print(f"{event:26}{took_s:6.1f} s  {counts}, {verdict}", flush=True)
 
+    async def restore(self, source: Path, *, data: str) -> None:
+        addresses, target = _new_addresses(), str(self.folder / data)
+        await _titan("cluster", "restore", str(source), "--data", target, "--listen", addresses[0])
+        self.start_master(data, addresses=addresses)
+
     async def measure(self) -> Figures:
-        self.start_master("master", addresses=(self.folder / "addresses").read_text().split())
+        # This drops the log, which lacks the backlog, so that new masters get the snapshot.
+        await self.restore(self.folder / "master", data="master-0")
         await self.add_master()
         await self.add_master()
         async with self.client() as client:
@@ -210,10 +216,8 @@ class Queue:
             await _titan("cluster", "backups", "create", "--to", place, "--masters", masters)
         async with self.counted_after("its restore"):
             await asyncio.to_thread(self.local.stop)
-            self.local.masters, self.local.addresses, addresses = [], (), _new_addresses()
-            data = str(self.folder / "restored")
-            await _titan("cluster", "restore", place, "--data", data, "--listen", addresses[0])
-            self.start_master("restored", addresses=addresses)
+            self.local.masters, self.local.addresses = [], ()
+            await self.restore(Path(place), data="restored")
 
 
 def _new_addresses() -> list[str]:

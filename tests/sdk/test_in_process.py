@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+from datetime import date
 
 import pytest
 
@@ -78,6 +79,22 @@ def test_a_detached_call_is_found_by_its_key_and_its_id(world):
     assert reused.value.reason == "idempotency_key_reused"
     world.work(first)
     assert world.client().future(first.id).result() == 4
+
+
+def test_the_waiting_calls_of_a_task_share_a_form(world, monkeypatch):
+    monkeypatch.setattr("titan.limits.UNPACKED_RUNS_MAX", 0)
+    world.machine.submit([job("a")])
+    calls = [
+        divide.options(detach=True, idempotency_key=f"k{n}", labels={"n": str(n)}).submit(n, by=2)
+        for n in range(4)
+    ]
+    for n in range(4):
+        divide.options(detach=True, delay=60 + n).submit(
+            {"user": "x" * n, "at": [date(2027, 1, 1)] * n}
+        )
+    assert [len(form.calls) for form in world.machine.state.backlog.forms.values()] == [4, 4]
+    world.work(calls[3])
+    assert calls[3].result() == 1.5
 
 
 def test_a_retry_replays_its_steps_and_an_ended_attempt_records_none(world):

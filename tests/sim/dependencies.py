@@ -1,7 +1,8 @@
 """I27: a detached call starts only when its inputs allow it, gets their results, and ends by itself.
 
 Clients build chains and chords, also on archived runs, and cancel and repair their calls. That every call
-ends, and that no dependency is forgotten, is checked with all other jobs.
+ends, and that no dependency is forgotten, is checked with all other jobs. In odd seeds, the masters
+pack every waiting call.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ import random
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
+from titan import limits
 from titan.api.repairs import RepairRun
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.states import JobState, RunState
@@ -31,6 +33,8 @@ class Dependencies:
     def __init__(self, world: World) -> None:
         self._world = world
         self._rng = random.Random(f"dependencies {world.seed}")
+        if world.seed >= FIRST_SEED and world.seed % 2:
+            limits.UNPACKED_RUNS_MAX = 0  # type: ignore[misc]
         self.runs: list[RunId] = []  # that somebody has tried to start
         self._inputs: dict[RunId, list[RunId]] = {}  # of the acknowledged calls
         self._disturbed: set[RunId] = set()  # cancelled or repaired

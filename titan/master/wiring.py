@@ -305,7 +305,7 @@ class Master:
         term.sessions.is_leader_slow = self.member.lag.is_slow
         term.sessions.rank_reports.blobs = self.blobs
         original = OriginalWatch(term, self.member.masters)
-        archiver = Archiver(term, self._segments, now_ms)
+        archiver = Archiver(term, self._segments, now_ms, self.storage.is_full)
         term.attention.failed_calls = partial(recent_failures, self.history)
         term.attention.advise = partial(with_inputs_first, self.history)
         lost_blobs = LostBlobWatch(term, self.blobs.store.health.lost, now_ms)

@@ -23,7 +23,7 @@ from titan.spec.version_gates import Since
 log = logging.getLogger(__name__)
 
 _PERIOD_S: Final = 1.0
-_REST_PER_STEP_S: Final = 0.0005  # keeps searches of large graphs to about 1% of the leader's time
+_REST_PER_STEP_S: Final = 0.001  # keeps searches of large graphs to about 1% of the leader's time
 _REST_PER_RUN_S: Final = 0.00005  # the same for the pass over all runs that precedes a search
 
 
@@ -40,15 +40,23 @@ class DeadlockMonitor(LeaderService):
     period_s = _PERIOD_S
     _seen: dict[Node, _Seen] = field(default_factory=dict, init=False)
     _next_suspect: int = field(default=0, init=False)
+    _searched_index: int = field(default=0, init=False)  # of the state at the last search
+    _unsearched: int = field(default=0, init=False)  # suspects that are left at that index
 
     async def tick(self) -> None:
         """Search for deadlocks, then report and break those that have outlasted the grace period."""
+        index = self.term.state.index
         if self.term.state.version < Since.DEADLOCKS:
             return
+        if index == self._searched_index and self._unsearched <= 0 and not self._seen:
+            await self._resolve_alerts()
+            return  # Only an entry can close a cycle.
         runs = await runs_where(self.term.state, attrgetter("suspended"))
         attempts = self.term.state.attempts.values()
         starts = await suspects_of(lambda: self.term.state, among=runs, attempts=attempts)
         await next_turn()
+        if index != self._searched_index:
+            self._searched_index, self._unsearched = index, len(starts)
         now_ms, before = self.now_ms(), self._seen
         found = {node_of(one.view.run, one.view.job): one for one in self._search(starts)}
         self._seen = {node: before.get(node, _Seen(now_ms, one)) for node, one in found.items()}
@@ -79,12 +87,12 @@ class DeadlockMonitor(LeaderService):
             if graph.is_due_to_pause(since=began):
                 break
             self._next_suspect = (self._next_suspect + 1) % len(starts)
+            self._unsearched -= 1
             node = starts[self._next_suspect]
             if node.type != KEY or (node.scope, node.name) in state.concurrency_keys:
                 graph.explore(node)
         runs = len(state.backlog.whole or state.runs)
-        steps = limits.CIRCLE_STEPS_MAX - graph.steps_left
-        self.period_s = max(_PERIOD_S, steps * _REST_PER_STEP_S, runs * _REST_PER_RUN_S)
+        self.period_s = max(_PERIOD_S, graph.work * _REST_PER_STEP_S + runs * _REST_PER_RUN_S)
         return deadlocks_in(state, graph)
 
     async def _alert(self, view: DeadlockView) -> None:

@@ -20,6 +20,7 @@ from titan.fsm.activity.attention import open_failures
 from titan.fsm.archive.segments import family_of
 from titan.fsm.jobs.cuts import of_run, of_segment, with_cut
 from titan.fsm.jobs.retention import ages_in, has_own_ages, kept_longer, pipeline_of, success_age_ms
+from titan.fsm.rules.pauses import storage_key
 from titan.fsm.state.model import Run, State
 from titan.ids import Digest, RunId
 from titan.master.history import index
@@ -27,7 +28,7 @@ from titan.master.history.index import Family, Index, Where
 from titan.master.history.retention import policy_of
 from titan.master.history.writing import SegmentWriter
 from titan.master.leader.services import LeaderService
-from titan.master.process.slices import next_turn
+from titan.master.process.slices import in_slices, next_turn
 from titan.master.storage.shares import Counts, jobs_in
 from titan.spec.namespaces import namespace_of, plain, qualified
 
@@ -135,7 +136,9 @@ class _Shelf(NamedTuple):
     has_failed_calls: bool
 
 
-def batches(state: State, due: list[Run], *, now_ms: int, may_wait: bool) -> list[list[RunId]]:
+def batches(
+    state: State, due: list[Run], *, now_ms: int, may_wait: bool, is_urgent: bool = False
+) -> list[list[RunId]]:
     """The runs of each segment to write now. The others wait, so that segments are few and large."""
     waiting: defaultdict[_Shelf, list[Run]] = defaultdict(list)
     jobs, found = Counter[_Shelf](), []
@@ -151,7 +154,7 @@ def batches(state: State, due: list[Run], *, now_ms: int, may_wait: bool) -> lis
         keep_ms = ages_in(state, shelf.namespace).keep_ms
         late_ms = now_ms - (_late_ms(keep_ms) if may_wait else keep_ms)
         is_much = _is_a_batch(sum(map(len, waiting.values())), jobs.total(), times=2)
-        if is_much or min(run.ended_ms for run in waiting[shelf]) <= late_ms:
+        if is_much or is_urgent or min(run.ended_ms for run in waiting[shelf]) <= late_ms:
             found.append(waiting.pop(shelf))
             del jobs[shelf]
     return [[run.id for run in runs] for runs in found]
@@ -163,6 +166,7 @@ class Archiver(LeaderService):
 
     writer: SegmentWriter
     now_ms: Callable[[], int]
+    is_full: Callable[[str], bool] = lambda _namespace: False  # its memory budget is used up
     period_s = 0.5
     problem = ""
     _next_s = 0.0
@@ -176,9 +180,10 @@ class Archiver(LeaderService):
         is_changed = self._applied not in (None, policy)
         runs, jobs = len(state.over) - self._left[0], state.over_jobs - self._left[1]
         has_grown = _is_a_batch(4 * runs, 4 * jobs) and _is_a_batch(*_excess(state))
-        if not (has_grown or is_changed) and now_s < self._next_s:
+        planned = await self._room_for_backlogs(state)
+        if not (planned or has_grown or is_changed) and now_s < self._next_s:
             return
-        planned = await self._plan(state, may_wait=not is_changed)
+        planned = planned or await self._plan(state, may_wait=not is_changed)
         leaving = [root for roots in planned for root in roots]
         jobs = sum(jobs_in(state, root) for root in leaving)
         left = len(state.over) - len(leaving), state.over_jobs - jobs
@@ -192,6 +197,24 @@ class Archiver(LeaderService):
             raise
         self.problem, self._next_s, self._left = "", now_s + limits.HISTORY_CHECK_S, left
         self._applied = policy
+
+    async def _room_for_backlogs(self, state: State) -> list[list[RunId]]:
+        """Plan to archive the finished calls of a namespace whose backlog has filled its budget.
+
+        A finished call is ten times as large as a packed one, so draining would soon get it held.
+        """
+        with_backlog = dict.fromkeys(form.run.namespace for form in state.backlog.forms.values())
+        full = {name: list[Run]() for name in with_backlog if self.is_full(name)}
+        async for names in in_slices(list(state.over) if full else (), size=limits.RUNS_PER_TURN):
+            for run in (state.runs[name] for name in names if name in state.over):
+                if run.is_detached and run.namespace in full and family_of(state, run.id):
+                    full[run.namespace].append(run)
+        planned, busy = list[list[RunId]](), self.writer.in_use() if full else ()
+        for namespace, calls in full.items():
+            is_held = storage_key(namespace) in state.pauses
+            free = [run for run in calls if run.id not in busy]
+            planned += batches(state, free, now_ms=self.now_ms(), may_wait=True, is_urgent=is_held)
+        return planned
 
     async def _plan(self, state: State, *, may_wait: bool) -> list[list[RunId]]:
         now_ms, due = self.now_ms(), list[Run]()

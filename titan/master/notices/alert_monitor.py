@@ -47,6 +47,7 @@ class AlertMonitor(LeaderService):
     backlogs: Callable[[], Awaitable[list[NoteTrouble]]] | None = None
     period_s = 2.0
     _reporters: dict[str, set[str]] = field(default_factory=dict, init=False)  # by trouble
+    _found: tuple[int, list[Run]] | None = field(default=None, init=False)  # at a log index
 
     async def run(self) -> None:
         """Give masters and workers time to connect to the new leader first."""
@@ -59,7 +60,7 @@ class AlertMonitor(LeaderService):
         backlogs = await self.backlogs() if self.backlogs else []
         find = partial(of_dates, state, now_ms=self.problems.now_ms())
         dates = await search_table(state.triggers, find) if state.channels else []
-        runs = await runs_where(state, may_need_attention) if state.channels else []
+        runs = await self._candidates(state) if state.channels else []
         of_machines = _by_key(map(self._of_problem, self.problems.look()))
         found = _by_key(self._of_work(runs, dates)) | _by_key(backlogs) | of_machines
         self._note_reporters()
@@ -77,6 +78,12 @@ class AlertMonitor(LeaderService):
         for key, alert in found.items():
             if self._is_news(alert, needs_age=key in of_machines):
                 await self.term.propose(alert)
+
+    async def _candidates(self, state: State) -> list[Run]:
+        """Return the runs that may need attention. They are the same until an entry is applied."""
+        if self._found is None or self._found[0] != state.index:
+            self._found = state.index, await runs_where(state, may_need_attention)
+        return self._found[1]
 
     def _note_reporters(self) -> None:
         """The name of a disk or a certificate does not tell which processes have it."""

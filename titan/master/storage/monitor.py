@@ -164,6 +164,10 @@ class StorageMonitor:
             async with asyncio.timeout(_PATIENCE_S):
                 await self.refresh()
 
+    def is_full(self, namespace: str) -> bool:
+        """Whether the last measurement left the namespace no memory for new work."""
+        return min(self.budgets.room(namespace, is_ongoing=False).values()) <= 0
+
     def views(self) -> list[StorageView]:
         """Returns the cluster and each namespace, as last measured."""
         room = self._disk_room()

@@ -565,6 +565,11 @@ Display and search:
   SLICES_AT_ONCE: Slices of a long log entry that are applied without a pause
   WORKERS_PER_TURN: Workers that a list or a new leader reads without a pause
   SHARED_ANSWER_ROWS: Runs and schedules above which overviews are shared for proportionally longer
+  UNPACKED_RUNS_MAX: Live runs above which waiting detached calls are packed
+  PACKED_FORMS_MAX: Kinds of packed calls; the calls of further kinds stay whole runs
+  PACKED_SPEC_BYTES_MAX: Largest call that is packed, with its inline arguments
+  QUEUED_PACKED_MAX: Packed calls that the scheduler compares; the others follow in order
+  QUEUED_PACKED_MIN: Packed calls of each kind that the scheduler compares in any case
   RUNS_PER_TURN: Runs that an overview reads without a pause
   BACKLOGS_PER_TURN: Queues that the autoscaler reads without a pause
   METRIC_SERIES_PER_TURN: Series of pipelines that `/metrics` writes without a pause
