@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from tests.master.stored_blobs import FAULTS, damage, good_digests_in
 from tests.sim.faults.base import Hurting, Kind
+from tests.sim.faults.members import VOTERS_MIN
 from titan.master.blobs.packs import Packs
 
 if TYPE_CHECKING:
@@ -32,7 +33,8 @@ class Blobs(Hurting):
 
     def spoil_blob(self) -> str | None:
         victim = self.leader_or_any()
-        if victim.master is None or self.world.faults.members.subject is not None:
+        is_changing = self.world.faults.members.subject is not None
+        if victim.master is None or is_changing or len(self.world.voters()) < VOTERS_MIN:
             return None
         safe = set.intersection(*(good_digests_in(one.folder) for one in self.world.masters))
         if not (safe := safe & _kept_by(victim)):
