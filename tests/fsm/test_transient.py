@@ -26,7 +26,7 @@ from titan.master.dispatch.last_inputs import with_last_inputs
 from titan.master.dispatch.orders import run_message
 from titan.master.leader.transient import ResultCollector, lost_in_restart, may_stay
 from titan.sched.placing.locality import nearest
-from titan.spec.manifest import FileEntry, Manifest, manifest_of
+from titan.spec.manifest import FileEntry, Manifest, charged_size, manifest_of
 from titan.spec.model import Call, JobSpec
 from titan.spec.worker_policy import WorkerPolicy
 from titan.wire.messages.transient import ResultsFound
@@ -395,3 +395,7 @@ def test_a_cancelled_run_recomputes_nothing_for_a_reader() -> None:
     case.machine.do(CancelRun(run=case.run))
     case.drop("a")
     assert case.machine.apply(StoreResult(run=case.run, job="a")).code == "result_gone"
+
+
+def test_a_manifest_is_charged_as_masters_of_version_10_charge_it() -> None:
+    assert charged_size(value("a")) == 82

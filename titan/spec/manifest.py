@@ -106,6 +106,13 @@ _encoder = msgspec.msgpack.Encoder()
 _listing_decoder = msgspec.msgpack.Decoder(tuple[FileEntry, ...])
 
 
+def charged_size(manifest: Manifest | None) -> int:
+    """Return what a copy counts against an allowance. Masters of all releases must agree on that, so
+    the field of version 11 is free."""
+    free = 0 if manifest is None else len(_encoder.encode(manifest.held_output))
+    return len(_encoder.encode(manifest)) - free
+
+
 def manifest_of(files: Iterator[FileEntry] | list[FileEntry]) -> Manifest:
     """The manifest of these entries, which are few enough to be listed."""
     listed = tuple(sorted(files, key=lambda entry: entry.path))

@@ -39,7 +39,7 @@ from titan.fsm.state.records import CachedResult, KnownResult
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
 from titan.limits import RESULTS_KNOWN_MAX
-from titan.spec.manifest import Manifest
+from titan.spec.manifest import Manifest, charged_size
 from titan.spec.model import JobSpec
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
@@ -92,7 +92,7 @@ def reuse(turn: Turn, run: Run, job: Job, spec: JobSpec) -> bool:
         return False
     known, source = found
     manifest = source.manifest and _written_now(turn, run, source.manifest)
-    size = len(source.output) + len(source.output_notes) + len(_encode(manifest))
+    size = len(source.output) + len(source.output_notes) + charged_size(manifest)
     if allowances.why_not_expand(state, run.namespace, size=size) is not None:
         return False
     allowances.expand(state, run.namespace, size=size)

@@ -48,9 +48,10 @@ def blocks(turn: Turn, run: Run, job: Job) -> bool:
 def store_result(state: State, cmd: StoreResult, at: Stamp) -> Outcome:
     """Does nothing unless the job is completed, with the transient result of a future."""
     run, job = state.runs.get(cmd.run), state.job(cmd.run, cmd.job)
-    if run is None or job is None:
-        why = f"the transient result of '{cmd.job}' is gone, because its run is archived or deleted"
-        return Rejected(RESULT_GONE, why)
+    if run is None:
+        return Rejected("unknown_run", f"run {cmd.run} not found")
+    if job is None:
+        return Rejected("unknown_job", f"run {cmd.run} has no job '{cmd.job}'")
     if refusal := propagation.why_not_now(state, run):
         return refusal
     turn = Turn(state, at)

@@ -39,6 +39,7 @@ from titan.spec.conditions import asks_each, is_foreach
 from titan.spec.expressions import Expression, parse
 from titan.spec.item_functions import GLOB
 from titan.spec.job_texts import filled, of_spec
+from titan.spec.manifest import charged_size
 from titan.spec.messages import msg
 from titan.spec.model import JobSpec
 from titan.spec.operations import ExpressionError
@@ -288,7 +289,7 @@ def _take(turn: Turn, run: Run, job: Job, *, other: Run, source: Job) -> None:
     manifest = state.artifacts.get(other.id, {}).get(job.id)
     if manifest is not None and manifest.transient:
         raise ExpressionError(f"its result in run {other.id} was transient; add --only {job.id}")
-    size = len(source.output) + len(source.output_notes) + len(msgspec.msgpack.encode(manifest))
+    size = len(source.output) + len(source.output_notes) + charged_size(manifest)
     if (refusal := allowances.why_not_expand(state, run.namespace, size=size)) is not None:
         raise ExpressionError(refusal.why)
     allowances.expand(state, run.namespace, size=size)
