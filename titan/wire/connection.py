@@ -290,7 +290,7 @@ class Connection(asyncio.Protocol):
         if self.is_closed:
             raise fresh(self._error)
         self._has_sent = True
-        if len(payload) >= _LARGE_PAYLOAD_BYTES and (self._is_plain or self._writes_at_once):
+        if len(payload) >= _LARGE_PAYLOAD_BYTES:
             self.flush()
             for part in (encode_head(kind, ident, len(payload)), payload):
                 if not self.is_closed:

@@ -38,7 +38,7 @@ GIVEN_FOLDER: Final = ".given"  # see `files/given_folder.py`
 _OUTPUT_NAME: Final = "output"
 _MODE: Final = 0o700
 _NAMES: Final = ["checkpoint", "cwd", "tmp"]
-_COPY_BYTES: Final = 1 * MIB
+_COPY_BYTES: Final = MIB // 4  # It stays in the cache of a core while it is written and hashed.
 
 
 class Workspace:
@@ -265,11 +265,12 @@ def take_large_output(
     Blocks; for a thread. Raises `OSError`.
     """
     hasher, left = new_hasher(is_fast=is_fast), min(bytes_max, OUTPUT_BLOB_BYTES_MAX)
+    buffer = memoryview(bytearray(min(left, _COPY_BYTES)))
     with open_file(output, top=output.parent) as source, target.open("wb") as copy:
-        while left and (data := source.read(min(left, _COPY_BYTES))):
-            copy.write(data)
-            hasher.update(data)
-            left -= len(data)
+        while left and (count := source.readinto(buffer[:left])):
+            copy.write(buffer[:count])
+            hasher.update(buffer[:count])
+            left -= count
     return Digest(hasher.hexdigest())
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
 import time
 from collections.abc import (
@@ -220,12 +221,15 @@ class BlobKeeper:
         """Store a blob that does not fit into memory."""
         await self._take(digest, size, pieces, offset=0, uploader=uploader)
 
-    async def keep_small(self, blobs: Mapping[Digest, bytes], *, uploader: str) -> None:
+    async def keep_small(self, contents: Iterable[bytes], *, uploader: str) -> None:
         """Store and publish small blobs in as few groups as possible."""
+        blobs = {Digest(hashlib.sha256(data).hexdigest()): data for data in contents}
         for group in in_groups(blobs):
             first, *more = ((digest, len(data)) for digest, data in group.items())
             pieces = _pieces(*group.values())
-            await self._take(*first, pieces, offset=0, uploader=uploader, more=tuple(more))
+            await self._take(
+                *first, pieces, offset=0, uploader=uploader, more=tuple(more), is_hashed=True
+            )
 
     async def _take(
         self,
@@ -237,6 +241,7 @@ class BlobKeeper:
         uploader: str = "",
         more: tuple[tuple[Digest, int], ...] = (),
         is_exempt: bool = False,
+        is_hashed: bool = False,
     ) -> None:
         growth = Growth()
         copies = BlobReplication(
@@ -254,8 +259,10 @@ class BlobKeeper:
         room = contextlib.nullcontext() if is_exempt else self._storage.uploading(missing)
         try:
             async with room, copies:
-                if more:
-                    await self.uploads.receive_group(blobs, pieces, growth=growth)
+                if more or is_hashed:
+                    await self.uploads.receive_group(
+                        blobs, pieces, growth=growth, is_hashed=is_hashed
+                    )
                 else:
                     await self.uploads.receive(digest, size, pieces, offset=offset, growth=growth)
                 others = await copies.enough()

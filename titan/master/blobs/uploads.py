@@ -213,13 +213,19 @@ class Uploads:
         *,
         growth: Growth | None = None,
         is_sealed: bool = False,
+        is_hashed: bool = False,
     ) -> None:
-        """Store small, distinct blobs from one stream; none if one is wrong. Raises like `receive`."""
+        """Store small, distinct blobs from one stream; none if one is wrong. Raises like `receive`.
+
+        `is_hashed`: this master has computed the digests from these very bytes.
+        """
         async with contextlib.AsyncExitStack() as locks:
             for digest, _ in sorted(blobs):  # in one order, so that two groups cannot deadlock
                 await locks.enter_async_context(self._alone(digest))
             self._store.check_room(sum(size for _, size in blobs))
-            await self._receive_small(blobs, pieces, growth=growth, is_sealed=is_sealed)
+            await self._receive_small(
+                blobs, pieces, growth=growth, is_sealed=is_sealed, is_hashed=is_hashed
+            )
 
     async def _receive_small(
         self,
@@ -228,13 +234,14 @@ class Uploads:
         *,
         growth: Growth | None,
         is_sealed: bool,
+        is_hashed: bool = False,
     ) -> None:
         """Hashing them here is cheaper than a switch to a thread; the one that syncs them also writes."""
-        received, sums = [], []
+        received, sums, has_digest = [], [], not (is_sealed or is_hashed)
         for digest, size in blobs:
-            summing = BlockChecksums(has_digest=not is_sealed)
+            summing = BlockChecksums(has_digest=has_digest)
             content = await self._collect(pieces, size, summing)
-            if not is_sealed and summing.digest != digest:
+            if has_digest and summing.digest != digest:
                 raise _mismatch(size, size)
             received.append(Received(self.path(digest), digest, content=content))
             sums.append(summing)

@@ -8,7 +8,6 @@ together, or while others are being stored, share their syncs and their log entr
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections.abc import Callable
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -18,7 +17,7 @@ from msgspec.structs import replace
 from titan.errors import TitanError
 from titan.fsm.files.objects import store_for
 from titan.fsm.state.model import State, Worker
-from titan.ids import AttemptId, Digest
+from titan.ids import AttemptId
 from titan.limits import (
     BLOB_GROUP_WAIT_S,
     CARRIED_BYTES_MAX,
@@ -109,9 +108,8 @@ class CarriedResults:
                 entry.result for entry in islice(self._waiting.values(), SMALL_RESULTS_AT_ONCE)
             ]
             files = (data for result in batch for data in result.carried)
-            blobs = {Digest(hashlib.sha256(data).hexdigest()): data for data in files}
             try:
-                await self._blobs.keep_small(blobs, uploader=uploader)
+                await self._blobs.keep_small(files, uploader=uploader)
             except (TitanError, OSError) as error:
                 self._problem = str(error) or type(error).__name__
                 await asyncio.sleep(_RETRY_S)
