@@ -288,10 +288,10 @@ class Results:
     async def _ask_to_store(self, command: StoreResult) -> None:
         try:
             await self.cluster.write(command)
-        except (Conflict, NotFound) as error:
-            if isinstance(error, NotFound) or error.reason in ("unknown_run", "unknown_job"):
-                why = f"the transient result of '{command.job}' is gone, and its run is archived"
-                raise TransientResult(why) from None
+        except NotFound:
+            why = f"the transient result of '{command.job}' is gone, and its run is archived"
+            raise TransientResult(why) from None
+        except Conflict as error:
             if error.reason != RESULT_GONE:
                 raise
             raise TransientResult(str(error)) from None
