@@ -13,6 +13,7 @@ import contextvars
 import os
 import threading
 from collections.abc import Callable, Hashable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from titan.common.singletons import OverlappingCall, for_thread
@@ -45,6 +46,7 @@ class Carrier:
             self.loop.call_soon_threadsafe(self._next.put_nowait, (sender, ended))
             return ended.wait
         self.loop = new_loop()
+        self.loop.set_default_executor(ThreadPoolExecutor(thread_name_prefix="titan-sdk"))
         self._next.put_nowait((sender, ended))
         # A call may leave only threads whose names begin with "titan-sdk".
         name = "titan-open-run" if self._key is None else "titan-sdk-open-run"
