@@ -196,7 +196,7 @@ check-constraints: $(TITAN)
 	@mkdir -p build
 	printf '%s\n' $(FRAMEWORKS) | $(BIN)/uv pip compile --quiet --no-header --no-annotate --all-extras \
 		--python $(BIN)/python --python-version 3.11 -c constraints.txt pyproject.toml - > build/constraints.txt
-	sed 's/ *#.*//' constraints.txt | diff -u - build/constraints.txt
+	sed 's/ *[#;].*//' constraints.txt | diff -u - build/constraints.txt
 
 format: $(STAMP)
 	$(BIN)/python -m tools.generate_sync

@@ -1118,5 +1118,7 @@ WORKER_SHUTDOWN_TIMEOUT_S: Final = 60.0  # short jobs finish, and a reboot does 
 LOCAL_STOP_TIMEOUT_S: Final = (
     120.0  # for `titan down`; `titan up` kills its members well before that
 )
+GPU_HANDOVER_S: Final = 15.0  # a retired process is killed before that; a driver may hang
+MISSING_PYTHONS_MAX: Final = 256  # one for each version of callers, namespace and set of variables
 FUNCTION_IMPORT_S: Final = 300  # to read a task's signature; large libraries import slowly
 DESCRIPTION_CHARS_MAX: Final = 1000  # of a pipeline or job; every run keeps a copy

@@ -197,6 +197,31 @@ async def test_jobs_side_by_side_see_a_card_each_of_those_their_worker_has(
         assert seen == (TWO if gpus == 1 else f"{TWO},{THREE}")
 
 
+HOLDER = """
+import atexit, os, time
+def train() -> int:
+    real_exit = os._exit  # Its exit is slow, as when a driver frees the card.
+    os._exit = lambda code: (time.sleep(0.5), real_exit(code))
+    atexit.register(time.sleep, 0.5)
+    return os.getpid()
+def is_alive(pid: int) -> bool:
+    return os.path.exists(f"/proc/{pid}")
+"""
+
+
+async def test_a_process_has_exited_before_another_function_gets_its_gpu(
+    master: FakeMaster, start: StartWorker
+) -> None:
+    await start(resources={"gpus": 1})
+    files, values = bundle(master, model_py=HOLDER), []
+    for attempt, name in enumerate(("train", "train", "is_alive"), start=1):
+        args = encode_call(tuple(values[1:]), {})
+        call = Call(module="model", name=name, path="model.py", args=args)
+        master.say(order(attempt, call=call, bundle=files, resources={"gpus": 1}))
+        values.append(decode_result((await result(master, attempt)).output))
+    assert values[1:] == [values[0], False]
+
+
 CARDS = (Card("GPU-a", 1, "/dev/nvidia0"), Card("GPU-b", 1, "/dev/nvidia3"))
 
 
@@ -219,3 +244,34 @@ def test_a_container_is_given_its_cards_by_name() -> None:
     amd = (Card("GPU-c", 1, "/dev/dri/renderD128"),)
     assert options("podman", cards=amd) == ["--device=/dev/kfd", "--device=/dev/dri/renderD128"]
     assert options("docker", "--gpus=all") == []  # who runs the worker has decided
+
+
+ALL_OF_NVIDIA = [["--gpus", "all"], ["--device=nvidia.com/gpu=all"]]
+
+
+@pytest.mark.parametrize(
+    ("found", "expected"),
+    [
+        (Cards(cards=(Card(ONE, 8192),)), ALL_OF_NVIDIA),  # as in WSL
+        (Cards(cards=(Card("0"), Card("1"))), ALL_OF_NVIDIA),
+        (
+            Cards("HIP_VISIBLE_DEVICES", (Card("1", 1, "/dev/dri/renderD129"),)),
+            [["--device=/dev/kfd", "--device=/dev/dri"]] * 2,
+        ),
+        (Cards(), [[], []]),  # only declared
+    ],
+)
+def test_a_container_gets_all_cards_if_its_own_cannot_be_passed_alone(found, expected) -> None:
+    cards = GpuCards(found, count=1)
+    assert cards.devices(AttemptId(1)) == ()
+    assert cards.take(AttemptId(1), asks(1))
+    engines = (
+        Engine([name], worker="w", options=(), network="", pull="never", pull_s=1)
+        for name in ("docker", "podman")
+    )
+    assert [one.card_options(cards.devices(AttemptId(1))) for one in engines] == expected
+
+
+def test_a_sandbox_has_the_gpu_device_of_wsl(tmp_path: Path) -> None:
+    (tmp_path / "dxg").touch()
+    assert list(sandbox.gpu_devices([], dev=tmp_path))[1::3] == [str(tmp_path / "dxg")]

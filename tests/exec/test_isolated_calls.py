@@ -43,6 +43,8 @@ async def test_calls_share_an_isolated_process_with_their_own_logs_and_values(ma
         ended = await calls.end(call("run", source, keeps_files=True))
         assert ended.log == f"{word} /job/cwd False\n".encode()
         assert [file.path for file in ended.artifacts.files] == [word]
+        reopened = await calls.end(call("run", f"open('/dev/stderr', 'a').write({word!r})"))
+        assert (reopened.exit_code, reopened.log) == (0, word.encode())
     large = {"results": (b"",), "large_results": {0: put(master, encode_result(BIG))}}
     for isolated in (False, True):
         ended = await calls.end(call("twice", Ref(0), inputs=("a",), isolated=isolated), **large)

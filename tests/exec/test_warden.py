@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -105,6 +106,26 @@ async def test_exit_codes_and_signals_are_told_as_a_shell_tells_them(jobs: Harne
     jobs.sh(3, "kill -SEGV $$")
     assert [await jobs.code(n) for n in (1, 2, 3)] == [0, 7, 139]
     assert jobs.exits[1]["duration_us"] > 0
+
+
+@pytest.mark.parametrize("program", [b"/bin/true", b"/missing"])
+async def test_the_worker_holds_a_socket_until_the_warden_has_it(
+    jobs: Harness, program: bytes
+) -> None:
+    """macOS empties a socket to which only a message in transit refers."""
+
+    def copies() -> int:
+        links = [os.path.realpath(fd) for fd in Path("/proc/self/fd").iterdir()]
+        return sum(link.endswith(name) for link in links)
+
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        name = f"socket:[{os.fstat(theirs.fileno()).st_ino}]"
+        jobs.warden.spawn(1, argv=[program], cwd=jobs.root, env={}, log=jobs.log(1), door=theirs)
+        jobs.warden.forget(2)  # This sends both orders, and reads no report.
+        assert copies() == 2
+        await until(lambda: 1 in jobs.pids or 1 in jobs.failures)
+        assert copies() == 1
 
 
 async def test_what_cannot_be_executed_is_reported(jobs: Harness) -> None:

@@ -6,16 +6,19 @@ from msgspec.structs import replace
 from tests.fsm.driver import MachineDriver, job
 from titan.api.mutations import ChangeEdit, Fields, MutateRun
 from titan.api.security import AddAccessToken, SetUser, TrustRoot
+from titan.calls.by_value import INVOKE
 from titan.exec.lifecycle.idle_processes import key_of
 from titan.limits import DAY_MS
 from titan.master.dispatch.orders import run_message
+from titan.spec.call_marks import BY_VALUE
 from titan.spec.environments import EnvironmentSpec, SetupSpec
-from titan.spec.model import Call, CallSetup
+from titan.spec.model import BlobRef, Call, CallSetup
 from titan.spec.namespaces import VARIABLE
 from titan.wire.messages import RunAttempt
 
 CALL = Call(module="tasks", name="work")
 WARM = {"call.keep_warm_ms": 1000}
+GPU = {"spec.resources": {"gpus": 1}}
 SANDBOX = {"spec.isolation": "sandbox"}
 SECRET = {"spec.secrets": {"KEY": "key"}, "secrets": {"key": "old"}}
 DECLARED = {"spec.environment": EnvironmentSpec(source="uv.lock")}
@@ -41,6 +44,12 @@ DIFFERENCES = {
     "image": ({"spec.isolation": "container", "spec.image": "a"}, {"spec.image": "b"}),
     "network": ({**SANDBOX, "spec.network": False}, {"spec.network": True}),
     "function-with-artifacts": ({"spec.artifacts_out": ("out",)}, {"call.name": "other"}),
+    "function-with-gpu": (GPU, {"call.name": "other"}),
+    "warm-function-with-gpu": ({**WARM, "spec.resources": {"gpu_milli": 5}}, {"call.name": "b"}),
+    "script-function-with-gpu": (
+        {**GPU, "call.module": BY_VALUE, "call.blobs": (BlobRef("a" * 64, 1),)},
+        {"call.blobs": (BlobRef("b" * 64, 1),)},
+    ),
     "inherited-settings": ({**WARM, "process": "p"}, {"call.inherited": b"other"}),
     "console": ({**WARM, "process": "p"}, {"spec.console": b"other"}),
     "secret-variable": (SECRET, {"spec.secrets": {"OTHER": "key"}}),
@@ -75,6 +84,23 @@ def test_one_difference_separates_calls(part, has_job_users):
     first = order_with(common)
     assert share(first, order_with(common | {"call.args": b"2"}), has_job_users=has_job_users)
     assert not share(first, order_with(common | difference), has_job_users=has_job_users)
+
+
+def test_submitted_tasks_with_a_gpu_share_a_process_only_with_themselves():
+    def call_named(name):
+        order = order_with(GPU | {"call.name": INVOKE})
+        return replace(order, spec=replace(order.spec, id=name))
+
+    own = ("train", "train-2", f"flow-3.train.{'a' * 12}", f"flow.train.{'b' * 12}-2")
+    assert share(*map(call_named, own), has_job_users=False)
+    for other in ("evaluate", "train2", f"train.evaluate.{'a' * 12}"):
+        assert not share(call_named("train"), call_named(other), has_job_users=False)
+
+
+def test_functions_with_the_same_setup_share_a_process_and_its_gpu():
+    common = GPU | WARM | {"call.setup": CallSetup(module="tasks", name="load")}
+    orders = order_with(common), order_with(common | {"call.name": "other"})
+    assert share(*orders, has_job_users=False)
 
 
 @pytest.fixture

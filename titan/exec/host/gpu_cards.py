@@ -14,7 +14,7 @@ import os
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
-from titan.exec.host.gpus import Card, Cards
+from titan.exec.host.gpus import ALL_CARDS, CUDA, Card, Cards
 from titan.ids import AttemptId
 from titan.spec.gpu_shares import WHOLE, share_of
 from titan.spec.model import JobSpec
@@ -28,6 +28,8 @@ class GpuCards:
         cards = found.cards or tuple(Card(str(number)) for number in range(count))
         self._variable: Final = os.fsencode(found.variable)
         self._places = [cards[place % len(cards)] for place in range(count)]
+        every = Card(ALL_CARDS, node="" if found.variable == CUDA else "/dev/dri")
+        self._all: Final = (every,) if found.cards else ()  # not those that are only declared
         self._free = [WHOLE] * count  # thousandths of each place
         self._held: dict[AttemptId, tuple[int, ...]] = {}  # places
         self._shares: dict[AttemptId, int] = {}  # thousandths of each of them
@@ -138,9 +140,14 @@ class GpuCards:
         return {self._variable: os.fsencode(",".join(cards))} if cards else {}
 
     def devices(self, attempt: AttemptId) -> tuple[Card, ...]:
-        """The cards of an attempt where each can be shown alone: by a UUID and a device of its own."""
+        """Return what a container or sandbox needs for an attempt's cards.
+
+        A card is passed alone only if it has a UUID and a device of its own, which none has in WSL.
+        Otherwise all are passed, and the variable selects among them.
+        """
         cards = self._of(attempt)
-        return cards if all(card.node and not card.name.isdecimal() for card in cards) else ()
+        is_separate = all(card.node and not card.name.isdecimal() for card in cards)
+        return cards if is_separate else self._all
 
     @property
     def uses(self) -> tuple[CardUse, ...]:

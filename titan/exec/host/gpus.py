@@ -27,6 +27,7 @@ SMI_TIMEOUT_S: Final = (
 CUDA: Final = "CUDA_VISIBLE_DEVICES"
 AMD: Final = ("ROCR_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES")
 CUDA_ORDER: Final = "CUDA_DEVICE_ORDER"
+ALL_CARDS: Final = "all"  # as NVIDIA's container toolkit names them
 _DEVICE: Final = re.compile(r"nvidia\d+\Z")
 _UUID: Final = re.compile(r"\(UUID: ((?:GPU|MIG)-\S+)\)")
 _MIG_SIZE: Final = re.compile(r"\sMIG \S*?(\d+)gb", re.IGNORECASE)

@@ -37,6 +37,7 @@ _ENTERED: Final = (
     "installers",
     "layers",
     "releases",
+    "pythons",
     "users",
     "volumes",
 )  # by names that jobs are told; nobody lists them
@@ -133,6 +134,13 @@ class JobUser(NamedTuple):
         try:
             folders = {*path.parents, *path.resolve().parents}
             return all(map(anyone._may_enter, folders)) and anyone._may(path, stat.S_IROTH)
+        except OSError:
+            return False
+
+    def may_write(self, folder: Path) -> bool:
+        """Whether it can create files in the folder."""
+        try:
+            return self._may(folder, stat.S_IWOTH)
         except OSError:
             return False
 

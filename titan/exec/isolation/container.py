@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 
 from titan.common.system_calls import HAS_PROC, NEEDS_LINUX
 from titan.exec.attempt_errors import CannotStart, NotPrepared
-from titan.exec.host.gpus import Card
+from titan.exec.host.gpus import ALL_CARDS, Card
 from titan.exec.isolation.limits import Limits
 from titan.exec.isolation.sandbox import TMP
 from titan.exec.volumes.mounts import Mount
@@ -191,7 +191,8 @@ class Engine:
         if any(card.node.startswith("/dev/dri") for card in cards):
             return [f"--device={node}" for node in ("/dev/kfd", *(card.node for card in cards))]
         if Path(self._base[0]).name == "docker":
-            return ["--gpus", f'"device={",".join(card.name for card in cards)}"']
+            names = ",".join(card.name for card in cards)
+            return ["--gpus", names if names == ALL_CARDS else f'"device={names}"']
         return [f"--device=nvidia.com/gpu={card.name}" for card in cards]
 
     def shares_network(self) -> bool:

@@ -39,7 +39,7 @@ class ProcessContext:
         self.user = user  # None: the worker's, who also runs the container engine
         self.python = JobPython()
         self.gpus: tuple[tuple[str, int], ...] = ()  # name and share in thousandths
-        self.devices: Sequence[Card] = ()  # those GPUs, where each can be shown alone
+        self.devices: Sequence[Card] = ()  # see `GpuCards.devices`
         self.mounts: Sequence[Mount] = ()
         self.default_variables: dict[bytes, bytes] = {}  # the job's `env` overrides them
         self.variables: dict[bytes, bytes] = {}  # they override the job's `env`

@@ -338,7 +338,7 @@ class IsolationLauncher:
             volumes=context.mounts,
             has_network=bool(spec.network),
             has_gpus=bool(context.gpus),
-            cards=[card.node for card in context.devices],
+            cards=[card.node for card in context.devices if card.name != gpus.ALL_CARDS],
         )
 
     def _in_container(

@@ -34,7 +34,7 @@ ARGUMENTS_FD: Final = 3
 _APPARMOR_RESTRICTION: Final = Path("/proc/sys/kernel/apparmor_restrict_unprivileged_userns")
 TMP: Final = Path("/tmp")  # noqa: S108 - the job's own
 _OF_CARD: Final = re.compile(r"nvidia\d+\Z")
-_GPU_NODES: Final = ("nvidia*", "kfd", "dri")
+_GPU_NODES: Final = ("nvidia*", "kfd", "dri", "dxg")  # the last one in WSL
 _PATHS: Final = 3  # an interpreter, what its script asks for, and the script
 _PROBE_TIMEOUT_S: Final = 10.0
 _SYSTEM: Final = ("/bin", "/sbin", "/lib", "/lib32", "/lib64", "/libx32")  # often links into /usr
@@ -42,7 +42,7 @@ _OF_ETC: Final = (  # no more: each costs about a millisecond, for the kernel wa
     "alternatives", "group", "hosts", "ld.so.cache", "localtime", "nsswitch.conf", "os-release",
     "passwd", "pki", "protocols", "resolv.conf", "services", "ssl",
 )  # fmt: skip
-_JOB_FOLDERS: Final = ("work", "bundles", "environments", "files", "scratch", "volumes")
+_JOB_FOLDERS: Final = ("work", "bundles", "environments", "files", "scratch", "volumes", "pythons")
 
 
 class Sandbox:

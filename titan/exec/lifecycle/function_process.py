@@ -216,6 +216,9 @@ class FunctionProcess(Holder):
         if self.user is not None:  # only its owner can open it again as /dev/stdout
             with contextlib.suppress(OSError):
                 os.fchown(fd, self.user.uid, -1)
+        if self.tree.is_open:  # The image's user is unknown, and the folder keeps others out.
+            with contextlib.suppress(OSError):
+                os.fchmod(fd, 0o662)
 
     def finish_call(self) -> None:
         """Its execution needs it no more. After a call that printed, it prints to another file."""

@@ -7,8 +7,9 @@ an attempt needs that room.
 from __future__ import annotations
 
 import logging
+import re
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -29,16 +30,21 @@ from titan.limits import (
     CALL_SURPLUS_MEMORY_PERCENT,
     WORKSPACE_SPARE_FILES_MAX,
 )
-from titan.spec.call_marks import DETACHED_PREFIX
+from titan.spec import gpu_shares
+from titan.spec.call_marks import BY_VALUE, DETACHED_PREFIX, INVOKE_PREFIX
 from titan.spec.durations import in_words
 from titan.spec.edition_rules import Rule
 from titan.spec.file_names import readable
+from titan.spec.model import Call
 from titan.spec.warm_calls import setup_key
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
 
 Key = tuple[object, ...]
+GPU_KEYS = frozenset((gpu_shares.GPUS, gpu_shares.MILLI, gpu_shares.MEMORY))
+# PARENT.NAME.KEY for a call that a task makes, and otherwise NAME. Either may end in a number.
+_CALL_ID = re.compile(r"(?:(?:.*\.)?([^.]+)\.[0-9a-f]{12}|(.+?))(?:-\d+)?")
 
 
 def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
@@ -73,6 +79,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
             key += (spec.program,)  # Its request has no room for what other tasks have loaded.
     if spec.artifacts_in or spec.artifacts_out:  # What a later import creates would be removed.
         key += (call.module, call.name, call.path)
+    if call.setup is None and not GPU_KEYS.isdisjoint(spec.resources):
+        key += (_function_of(spec.id, call),)  # Frameworks keep a card's memory until they exit.
     if order.process:  # These apply to the whole process.
         key += (call.inherited, spec.console)
     if spec.secrets:
@@ -80,6 +88,15 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
     if call.keep_warm_ms:
         return (*key, setup_key(call), frozenset(spec.resources.items()))
     return (*key, limits_of(spec))
+
+
+def _function_of(job: str, call: Call) -> object:
+    """Return what the calls of one function have in common."""
+    if call.name.startswith(INVOKE_PREFIX):
+        # The function is a pickled argument, but the SDK names the job after it.
+        named = _CALL_ID.fullmatch(job)
+        return job if named is None else named[1] or named[2]
+    return call.blobs[:1] if call.module == BY_VALUE else (call.module, call.name, call.path)
 
 
 def _may_be_surplus(process: FunctionProcess) -> bool:
@@ -95,6 +112,7 @@ class IdleProcesses:
         # By key and GPUs, since a process is shown its GPUs before its imports; the longest idle first.
         self._by_kind: dict[Any, list[FunctionProcess]] = {}
         self._reasons: dict[int, str] = {}  # why a warm process exited, by the hash of its key
+        self._leaving: list[FunctionProcess] = []  # retired ones that may still hold a GPU
 
     def put(self, process: FunctionProcess) -> None:
         """It waits for a call."""
@@ -179,6 +197,13 @@ class IdleProcesses:
         process.is_retired = True
         process.close()
         self.note_exit(process, reason)
+        if process.gpus:
+            self._leaving = [one for one in (*self._leaving, process) if not one.has_exited]
+
+    def have_left(self, cards: Container[str]) -> bool:
+        """Tell whether all retired processes on these GPUs have exited."""
+        holders = (one for one in self._leaving if not one.has_exited)
+        return not any(card in cards for one in holders for card, _ in one.gpus)
 
     def note_exit(self, process: FunctionProcess, reason: str) -> None:
         """Log the reason now, and keep it for the log of the call that has to start a new process."""

@@ -7,10 +7,11 @@ processes, which outlive their calls.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass
 from functools import partial
 
+from titan.common.polling import Poll
 from titan.exec.core_events import Event, TurnAwaited
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.call_values import CallValues, large_values
@@ -23,7 +24,7 @@ from titan.exec.host.namespace_users import NamespaceUsers
 from titan.exec.isolation import left_processes
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.lifecycle.execution import Execution, Holder, Resource, Wait
-from titan.exec.lifecycle.idle_processes import IdleProcesses
+from titan.exec.lifecycle.idle_processes import GPU_KEYS, IdleProcesses
 from titan.exec.lifecycle.log_lines import append_to_log
 from titan.exec.logs.shipping import Finished, LogShipper
 from titan.exec.logs.store import LogStore
@@ -40,11 +41,9 @@ from titan.exec.workspaces.fingerprint import next_tick
 from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.working_copy import Tenant
 from titan.ids import Digest
-from titan.spec import gpu_shares
+from titan.limits import GPU_HANDOVER_S
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
-
-_GPU_KEYS = frozenset((gpu_shares.GPUS, gpu_shares.MILLI, gpu_shares.MEMORY))
 
 
 @dataclass
@@ -57,7 +56,7 @@ class GpuResource(Resource[Execution]):
 
     def acquire(self, execution: Execution) -> Wait | None:
         order = execution.order
-        if _GPU_KEYS.isdisjoint(order.spec.resources):
+        if GPU_KEYS.isdisjoint(order.spec.resources):
             return None
         prefers = self.idle.cards_for(order)
         if self.cards.take(order.attempt, order.spec, borrows=order.borrows_cards, prefers=prefers):
@@ -109,7 +108,7 @@ class MemoryResource(Resource[Execution]):
     idle: IdleProcesses
     free_mb: int  # what the worker offers, less what attempts have declared
 
-    def acquire(self, execution: Execution) -> None:
+    def acquire(self, execution: Execution) -> Wait | None:
         order = execution.order
         if "memory_mb" in order.spec.resources or execution.gpus:
             self.free_mb -= order.spec.resources.get("memory_mb", 0)
@@ -118,6 +117,12 @@ class MemoryResource(Resource[Execution]):
                 free_shares=self.cards.free_beside(order.attempt),
                 spared=self.idle.next_for(order, self.cards.of(order.attempt)),
             )
+        if execution.gpus and not self.idle.have_left(cards := dict(execution.gpus)):
+            return self._await_exits(cards)
+        return None
+
+    async def _await_exits(self, cards: Container[str]) -> None:
+        await Poll(0.02, timeout_s=GPU_HANDOVER_S).until(lambda: self.idle.have_left(cards))
 
     def adopt(self, execution: Execution, record: Record) -> None:
         self.free_mb -= execution.order.spec.resources.get("memory_mb", 0)

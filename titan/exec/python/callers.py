@@ -6,6 +6,7 @@ it runs in the usual Python, which refuses pickled code and imports the rest by 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 import re
@@ -18,11 +19,13 @@ from msgspec.structs import replace
 
 from titan.calls.python_version import caller_of
 from titan.exec.attempt_errors import CannotStart, NotPrepared
+from titan.exec.host.job_user import JobUser
 from titan.exec.python import installers
 from titan.exec.python.builds import JobLog, Recipe
 from titan.exec.python.provisioning import Target
 from titan.exec.python.virtualenvs import Virtualenvs
 from titan.ids import Digest
+from titan.limits import MISSING_PYTHONS_MAX
 from titan.project.environment import Declaration
 from titan.spec.call_marks import BY_VALUE, CALLER_VARIABLE
 from titan.wire.messages import RunAttempt
@@ -31,7 +34,7 @@ log = logging.getLogger(__name__)
 
 _NO_LOG: Final = JobLog(Path(os.devnull))  # The call may succeed even if the search fails.
 _SUPPORTED: Final = re.compile(r"cpython (3\.(?:1[1-9]|[2-9][0-9]))")
-_LOOK_AGAIN_S: Final = 60.0  # Without a network, each try makes a call wait.
+_LOOK_AGAIN_S: Final = 60.0
 
 
 class CallerPythons:
@@ -40,7 +43,8 @@ class CallerPythons:
     def __init__(self, store: Virtualenvs, *, own_version: str) -> None:
         self._store = store
         self._own = "cpython " + ".".join(own_version.split(".")[:2])
-        self._missing: dict[str, float] = {}  # by the recipe's digest, until when
+        self._missing: dict[str, float] = {}  # by the recipe's digest, when to look again
+        self._retries: dict[str, asyncio.Task[bool]] = {}
 
     def marked(self, order: RunAttempt, paths: Mapping[Digest, str]) -> RunAttempt:
         """Return the order with the caller's version as a variable, which also keeps processes apart."""
@@ -53,25 +57,42 @@ class CallerPythons:
         return replace(order, spec=replace(spec, env={**spec.env, CALLER_VARIABLE: found[1]}))
 
     async def can_build(self, recipe: Recipe, target: Target) -> bool:
-        """Return whether an environment of only that Python can be built, and can run calls."""
-        self._missing = {
-            key: until_s for key, until_s in self._missing.items() if until_s > time.monotonic()
-        }
-        if recipe.digest in self._missing:
-            return False
-        target.report(f"looking for {recipe.source}")
+        """Return whether an environment of only that Python can be built, and can run calls.
+
+        After a failure, no call waits for a further try: without a network, each takes up to a minute.
+        """
+        digest = recipe.digest
+        if digest not in self._missing:
+            target.report(f"looking for {recipe.source}")
+            return await self._look(recipe, user=target.user)
+        if self._missing[digest] <= time.monotonic() and digest not in self._retries:
+            retry = asyncio.create_task(self._look(recipe, user=target.user), name="find a Python")
+            self._retries[digest] = retry
+            retry.add_done_callback(lambda _: self._retries.pop(digest))
+        return False
+
+    async def close(self) -> None:
+        """Stop the searches that no call waits for."""
+        for retry in (retries := list(self._retries.values())):
+            retry.cancel()
+        await asyncio.gather(*retries, return_exceptions=True)
+
+    async def _look(self, recipe: Recipe, *, user: JobUser | None) -> bool:
         try:
-            built = await self._store.acquire(recipe, log=_NO_LOG, user=target.user)
-        except (CannotStart, NotPrepared) as error:
+            built = await self._store.acquire(recipe, log=_NO_LOG, user=user)
+        except (CannotStart, NotPrepared, OSError) as error:
             problem = str(error)
         else:
             problem = "msgspec cannot be installed" if built.contents.lacks_msgspec else ""
             if problem:
                 self._store.discard(built)
             self._store.release(built)
+        self._missing.pop(recipe.digest, None)
         if problem:
             log.info("calls cannot run in their caller's %s: %s", recipe.source, problem)
             self._missing[recipe.digest] = time.monotonic() + _LOOK_AGAIN_S
+            if len(self._missing) > MISSING_PYTHONS_MAX:
+                del self._missing[next(iter(self._missing))]
         return not problem
 
 

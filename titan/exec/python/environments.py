@@ -23,8 +23,8 @@ from titan.exec.host.job_user import JobUser
 from titan.exec.host.trees import remove_tree
 from titan.exec.launch import command_line, secret_env
 from titan.exec.launch.command_line import Launch
+from titan.exec.python import installers, job_variables, local_needs
 from titan.exec.python import interpreters as pythons
-from titan.exec.python import job_variables, local_needs
 from titan.exec.python.builds import JobLog, Recipe, public_text
 from titan.exec.python.callers import CallerPythons, chooses_python
 from titan.exec.python.interpreters import Interpreter, Interpreters
@@ -133,7 +133,10 @@ class Environments:
             kept=kept,
         )
         store = partial(Virtualenvs, tools=tools, env=env, build_s=build_timeout_s)
-        self.store = store(root, count_max=count_max, on_removed=self._layers.drop_clones)
+        homeless = installers.folder_for_pythons(tools.user, root.with_name("pythons"), env=env)
+        self.store = store(
+            root, count_max=count_max, on_removed=self._layers.drop_clones, of_named_user=homeless
+        )
         self.callers = CallerPythons(self.store, own_version=self._own.version)
         projects = store(
             private / "projects", count_max=PROJECT_BUILDS_MAX, on_removed=lambda _: None
@@ -409,6 +412,7 @@ class Environments:
 
     async def close(self) -> None:
         """Stop building."""
+        await self.callers.close()
         await self._setups.close()
         await self._projects.close()
         await self.store.close()

@@ -87,6 +87,8 @@ class WardenLink:
         self._inbox = bytearray()
         self._outbox = bytearray()
         self._doors: deque[tuple[int, int]] = deque()  # where in the outbox, which descriptor
+        # Kept until the warden reports: macOS empties a socket that only a message refers to.
+        self._in_transit: dict[AttemptId, socket.socket] = {}
         self._flush_scheduled = False
         self._is_closing = False
         self._sessions: dict[AttemptId, int] = {}  # of the processes that are running
@@ -152,6 +154,8 @@ class WardenLink:
             self._socket.close()
             while self._doors:
                 os.close(self._doors.popleft()[1])
+            while self._in_transit:
+                self._in_transit.popitem()[1].close()
 
     # --- frames -----------------------------------------------------------------------------
 
@@ -220,6 +224,8 @@ class WardenLink:
             self._report(frame)
 
     def _report(self, frame: tuple[Any, ...]) -> None:
+        if frame[0] in ("started", "failed") and (door := self._in_transit.pop(frame[1], None)):
+            door.close()
         match frame:
             case ("started", attempt, pid, is_warm):
                 self.warm_starts += is_warm
@@ -301,6 +307,8 @@ class WardenClient(WardenLink):
         if door is not None:
             given["has_door"] = True
             self._doors.append((len(self._outbox), os.dup(door.fileno())))
+            if not self._is_closing:
+                self._in_transit[attempt] = door.dup()
         paths = os.fsencode(cwd), dict(env), os.fsencode(log)
         self._order("spawn", attempt, list(argv), *paths, given)
 
