@@ -80,11 +80,13 @@ async def ann(secure_run_as, tmp_path):
         yield Operator(secure_run_as, client, tmp_path)
 
 
-async def test_a_cancelled_job_records_its_compensation_and_nothing_else(ann):
+@pytest.mark.parametrize("options", [[], ["--clean-up"]])
+async def test_a_cancelled_job_records_its_compensation_and_nothing_else(ann, options):
     await ann.deploy("busy")
     await ann.until("RUNNING", attempts=0)
     await wait_until(lambda: ann.effects(1), lambda seen: "working" in seen, timeout_s=60)
-    await ann.titan("cancel", ann.run)
+    _, err = await ann.titan("cancel", ann.run, *options)
+    assert ("SIGTERM" in err) == bool(options)
     await wait_until(ann.steps, ["rent", "release"].__eq__, timeout_s=60)
     assert await ann.effects(1) == ["rented", "working", "finally", "attempt_not_live", "released"]
     await ann.titan("rerun", ann.run)
@@ -95,7 +97,7 @@ async def test_a_cancelled_job_records_its_compensation_and_nothing_else(ann):
 async def test_a_suspended_job_cleans_up_only_when_it_is_cancelled(ann):
     await ann.deploy()
     await ann.until("PENDING", attempts=1)
-    await ann.titan("cancel", ann.run, "--clean-up")
+    assert "SIGTERM" not in (await ann.titan("cancel", ann.run, "--clean-up"))[1]
     await ann.until("CANCELLED", attempts=2)
     assert [await ann.effects(1), await ann.effects(2)] == [["rented"], ["finally", "released"]]
     assert await ann.steps() == ["rent", "release"]

@@ -145,7 +145,8 @@ def rerun(
 
 
 def _note_kept(before: Sequence[JobView]) -> None:
-    if kept := [one.id for one in before if one.state == "COMPLETED"]:
+    """A gate's decision depends on no code."""
+    if kept := [one.id for one in before if one.state == "COMPLETED" and not one.decisions]:
         note(f"the results of {output.some(kept)} are from the earlier code; --from JOB redoes one")
 
 

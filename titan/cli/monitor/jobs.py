@@ -437,8 +437,15 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
             ended = run.state if run.over else ""
         may_skip = ended == "CANCELLED" if clean_up else not ended
         is_skipped = may_skip and await _has_suspended(client, found, state=ended or "PENDING")
+        running = await _running(client, found) if clean_up and not ended else []
         if not ended:
             await client.cancel(found.job or found.run, found.run, reason=reason, clean_up=clean_up)
+        if running:
+            output.say(
+                f"note: --clean-up does not apply to {output.some(running)}: a running task gets"
+                " SIGTERM, and compensates only if it handles that signal",
+                err=True,
+            )
         if is_skipped:
             output.say(
                 "hint: a suspended task runs no compensations without --clean-up; if it has any,"
@@ -453,6 +460,11 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         **found._asdict(),
         cancelled=not ended,
     )
+
+
+async def _running(client: AsyncClient, target: Target) -> list[str]:
+    jobs = await client._read(ListJobs(run=RunId(target.run), state="RUNNING"), list[JobView])
+    return [job.id for job in jobs if job.live and target.job in ("", job.id)]
 
 
 async def _has_suspended(client: AsyncClient, target: Target, *, state: str) -> bool:
