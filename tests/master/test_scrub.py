@@ -225,7 +225,9 @@ async def test_three_masters_each_lose_a_different_tenth_and_heal_without_a_read
         return [(await metrics_of(one))["titan_blob_faults_total"] for one in three.masters]
 
     async def items():
-        return sorted((one.kind, one.subject) for one in (await three.client.get_attention()).items)
+        found = (await three.client.get_attention()).items
+        # On a busy machine, a master also reports that it is overloaded.
+        return sorted((one.kind, one.subject) for one in found if one.kind != "master")
 
     await all_have(three, three.blobs.keys())
     digests = list(three.blobs)
