@@ -62,7 +62,7 @@ def _trap_function() -> str:
 
 
 def _with_checked_redirections(text: str) -> str:
-    added = {}
+    added: dict[int, str] = {}
     for start, end in shell_syntax.parse(Word(text)).block_redirections:
         added |= {start: _BEFORE_REDIRECTIONS, end: _AFTER_REDIRECTIONS}
     for at in sorted(added, reverse=True):
