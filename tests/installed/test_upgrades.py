@@ -171,9 +171,15 @@ async def test_jobs_keep_their_release_through_an_upgrade_in_place(
 ) -> None:
     venv, gate = machine.folder / "venv", str(machine.gate)
     install(ROOT, venv)
+    # Jobs of another user cannot write bytecode, so each would compile the SDK.
+    (sdk,) = venv.glob("lib/*/site-packages/titan")
+    unused = "/titan/(master|fsm|sched|consensus|cli|mcp|integrations)/"
+    command = [venv / "bin/python", "-m", "compileall", "-q", "-x", unused, sdk]
+    await asyncio.to_thread(subprocess.run, command, check=True)
     machine.start(venv / "bin/titan")
     await machine.assert_ran_with(__version__, [await machine.script()])
-    shutil.rmtree(releases := machine.folder / "data/releases")  # as a cleanup tool might
+    releases = machine.folder / "data/releases"
+    releases.rename(machine.folder / "trash")  # as a cleanup tool might
 
     async def restored() -> list[Path]:
         return list(releases.glob(f"*/{PACKAGES}/__pycache__/{FINDER}.*.pyc"))

@@ -196,6 +196,8 @@ class Warden:
             case ("listen",):
                 self._custody.listen(self._doors.popleft())
             case ("linger", wait_ms):
+                if wait_ms:
+                    own_release.hold()  # The worker may have restored a copy that was deleted.
                 self._custody.linger(wait_ms)
             case ("keep", attempt, key, record, term_ms, kill_ms):
                 self._custody.keep(attempt, key, record, term_ms, kill_ms)
