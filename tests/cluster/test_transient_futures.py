@@ -15,8 +15,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 REUSED = {"masters": 3, "workers": 1, "slots": 2}
 SIZE = 1_000_000
 TASKS = f"""
-import gc, hashlib, json, os, pathlib, sys, time
-from titan.sdk import TitanClient, task, use_edition
+import hashlib, json, os, pathlib, sys, time
+from titan.sdk import OpenRun, TitanClient, task, use_edition
 
 use_edition(3)
 
@@ -49,7 +49,7 @@ def parent():
     return summary.submit(made).result() == summary(made.result())
 
 def until(holds):
-    deadline = time.monotonic() + 90
+    deadline = time.monotonic() + 60
     while not holds():
         assert time.monotonic() < deadline
         time.sleep(0.02)
@@ -89,6 +89,7 @@ async def test_no_intermediate_result_reaches_the_masters(reused: Cluster, tmp_p
         ended.exception()
         first = summary.submit(ended).result()
         assert at_once.result() and after_start.result()
+        assert len(set(summary.map(turn.map(seeded.map("ab"))).result())) == 2
         del running
         until(lambda: len(held()) <= 1)  # The results of dropped futures are freed.
         assert summary.submit(ended).result() == first
@@ -110,6 +111,9 @@ async def test_every_reader_gets_the_value_that_consumers_got(
         assert summary.options(detach=True).submit(passed).result() == taken[1]
         assert summary(wrote.result()) == taken[3]
         assert parent.submit().result()
+        assert seeded.map("ab").result() == [seeded("a"), seeded("b")]
+        with OpenRun("explicit") as run:
+            assert run.submit(seeded, "c").result() == seeded("c")
         final = noise.submit()
         print(json.dumps([named.id, taken[2], made.job_id, wrote.job_id, final.job_id]))
     """
@@ -127,7 +131,7 @@ async def test_every_reader_gets_the_value_that_consumers_got(
     assert note.read_text() == "written"
     _, out, _ = await titan("status", run, env=_env(reused))
     assert f"`transient` had no effect on {wrote}: the call wrote files" in out
-    assert f"`transient` had no effect on {final}: no job consumed the result" in out
+    assert (await explained())[final] == "no job consumed the result"
 
 
 async def test_a_lost_result_is_recomputed_for_its_reader_even_after_a_failover(

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import io
 import os
 import stat
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
 from titan.common.system_calls import HAS_PROC, O_REFER, copy_range
 
@@ -42,7 +43,7 @@ def path_of(fd: int) -> Path:
     return Path(f"/proc/self/fd/{fd}" if HAS_PROC else f"/dev/fd/{fd}")
 
 
-def open_file(path: Path, *, top: Path) -> BinaryIO:
+def open_file(path: Path, *, top: Path) -> io.BufferedReader:
     """Open a regular file for reading. Raises `OSError` for a link, a FIFO or a device."""
     with pinned(path, top=top) as fd:
         if not stat.S_ISREG(os.fstat(fd).st_mode):

@@ -827,6 +827,8 @@ def _note_seen(calls: Iterable[CallFuture[Any]]) -> None:
 def _when_all(futures: Sequence[Future[Any]], then: Callable[[Future[Any]], None]) -> None:
     """Call `then` once: with the first that ends without a result, or else when all have one."""
     lock, left = threading.Lock(), len(futures)
+    # Futures keep their callbacks. A cycle through `then` would delay the release of transient results.
+    uncalled = [then]
 
     def on_done(one: Future[Any]) -> None:
         nonlocal left
@@ -836,7 +838,7 @@ def _when_all(futures: Sequence[Future[Any]], then: Callable[[Future[Any]], None
             left = 0 if one.cancelled() or Future.exception(one) is not None else left - 1
             is_last = not left
         if is_last:
-            then(one)
+            uncalled.pop()(one)
 
     for one in futures:
         Future.add_done_callback(one, on_done)
