@@ -8,7 +8,7 @@ import operator
 import os
 import re
 import uuid
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor, Future
 from itertools import chain, islice, repeat
 from pathlib import Path
@@ -53,7 +53,7 @@ class TitanExecutor(Executor):
       a script.
     """
 
-    def __init__(
+    def __init__(  # type: ignore[misc]  # `labels` are the run's here, and a call's in `TaskOptions`
         self,
         max_workers: int | None = None,
         *,
@@ -62,11 +62,11 @@ class TitanExecutor(Executor):
         client: TitanClient | None = None,
         name: str = "executor",
         project: str | os.PathLike[str] | None = None,
+        labels: Mapping[str, str] | None = None,
         **options: Unpack[TaskOptions],
     ) -> None:
         if max_workers is not None and max_workers <= 0:
             raise ValueError("max_workers must be greater than 0")
-        labels = options.pop("labels", None)  # They belong to the run.
         self._limit, self._client = max_workers, client
         self._may_import = options.get("serializer") == "pickle"
         # Older editions have ignored that option, so they import only what cannot be copied.

@@ -6,10 +6,11 @@ import asyncio
 from functools import partial
 from typing import Any, Final
 
+from titan.api import repairs
 from titan.api.code import GetCode
 from titan.api.mutations import UseCode
 from titan.api.repair_batches import Repairer
-from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairRun, RepairView
+from titan.api.repairs import PlanRepair, RepairPlan, RepairRun, RepairView
 from titan.api.rules import Can
 from titan.api.runs import GetRun
 from titan.api.schedules import StopBackfill
@@ -19,14 +20,15 @@ from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 
 
-class RepairRequest(Repair, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class RepairRequest(repairs.Repair, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A repair, as for the preview, with who asks for it and why."""
 
     by: str = ""
     reason: str = ""
 
 
-class PreviewRequest(Repair, frozen=True, kw_only=True, forbid_unknown_fields=True):
+# Generated clients know the schema by this name.
+class Repair(repairs.Repair, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A repair to preview. With `in_batches`, a selection of any size is listed in `batches`."""
 
     in_batches: bool = False
@@ -34,7 +36,7 @@ class PreviewRequest(Repair, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 async def preview(api: Api, call: Call) -> RepairView:
     """What would happen to each run."""
-    request: PreviewRequest = call.body
+    request: Repair = call.body
     return (await _repairer(api, request).plan(in_batches=request.in_batches)).view()
 
 
@@ -49,7 +51,7 @@ async def repair(api: Api, call: Call) -> RepairView:
     return await repairer.finish(plan)
 
 
-def _repairer(api: Api, asked: Repair, *, by: str = "", note: str = "") -> Repairer:
+def _repairer(api: Api, asked: repairs.Repair, *, by: str = "", note: str = "") -> Repairer:
     async def read(query: PlanRepair) -> RepairPlan:
         await api.catch_up()  # a run that was just repaired at another master is not selected again
         plan: RepairPlan = await api.history.answer(query)
@@ -77,7 +79,7 @@ async def _code_of(api: Api, source: RunId, target: RunId) -> UseCode:
 
 ENDPOINTS: Final = (
     Endpoint("POST", "/api/v1/repairs/preview", Can.VIEW, preview, "Preview a repair", RepairView,
-             body=PreviewRequest),
+             body=Repair),
     Endpoint("POST", "/api/v1/repairs", Can.CHANGE_RUNS, repair,
              "Rerun, skip, mark as succeeded or cancel jobs in one run or many", RepairView,
              body=RepairRequest),
