@@ -22,6 +22,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator
 from concurrent.futures import ProcessPoolExecutor
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -38,7 +39,7 @@ from titan.api.runs import SubmitRun
 from titan.cli.local import LocalCluster, Member, quiet_ports
 from titan.fsm.rules.retry_policy import encode_spec
 from titan.fsm.state.packed import PackedCall, as_run, packed, stripped
-from titan.ids import JobId, new_run_id
+from titan.ids import JobId, RunId, new_run_id
 from titan.sdk import AsyncClient
 from titan.spec.model import Call, JobSpec
 
@@ -47,8 +48,9 @@ PATIENCE_S: Final = 600
 IDLE_S: Final = 10
 ROUNDS: Final = 5
 ROUND_CALLS: Final = limits.UNPACKED_RUNS_MAX * 9 // 10  # A queue of so many is not packed.
+KNOWN_CALLS: Final = 50_000  # more than all rounds finish
 CALLS_PER_ENTRY: Final = 10
-LOOK_EVERY_S: Final = 0.03
+LOOK_EVERY_S: Final = 0.2
 Figures = dict[str, float]
 
 
@@ -58,7 +60,7 @@ def call_of(number: int, *, name: str = TASK, priority: int = 0) -> SubmitRun:
     return SubmitRun(run=new_run_id(), name=name, jobs=(spec,), is_detached=True)
 
 
-async def _fill(folder: Path, calls: int) -> None:
+async def _fill(folder: Path, calls: int) -> list[RunId]:
     async with open_site(folder, namespaces=1) as site:
         await site.commit([(0, PauseStarts(pipeline=TASK))])
         real = min(calls, 2 * limits.UNPACKED_RUNS_MAX)
@@ -78,19 +80,20 @@ async def _fill(folder: Path, calls: int) -> None:
                 state.runs[call.id], state.next_job_seq = as_run(call), seq + 1
             state.now_ms = max(state.now_ms, at_ms)
         await site.master.raft.backup(timeout_s=PATIENCE_S)
+        return list(islice(state.runs, KNOWN_CALLS))
 
 
-def fill(folder: Path, calls: int) -> None:
-    """Leave the data of one master, whose task is paused and has so many calls."""
+def fill(folder: Path, calls: int) -> list[RunId]:
+    """Leave the data of one master, whose task is paused and has so many calls. Return the first."""
     logging.disable(logging.WARNING)
-    uvloop.run(_fill(folder, calls))
+    return uvloop.run(_fill(folder, calls))
 
 
 class Queue:
     """A cluster with the task, and the number of calls that it must have."""
 
-    def __init__(self, folder: Path, *, calls: int) -> None:
-        self.folder, self.calls, self.is_exact = folder, calls, True
+    def __init__(self, folder: Path, *, calls: int, first: list[RunId]) -> None:
+        self.folder, self.calls, self.first, self.is_exact = folder, calls, first, True
         self.local = LocalCluster(folder, masters=0, workers=0, slots=0, ports=())
         self.cluster = BenchCluster(self.local)
 
@@ -120,7 +123,10 @@ class Queue:
     async def add_master(self) -> None:
         leader = await self.cluster.leader(timeout_s=PATIENCE_S)
         new = self.start_master(f"master-{len(self.local.masters)}", "--join", leader)
-        async with self.client() as client, asyncio.timeout(PATIENCE_S):
+        async with (
+            AsyncClient([leader], deadline_s=PATIENCE_S) as client,
+            asyncio.timeout(PATIENCE_S),
+        ):
             while (new.address, "follower") not in (
                 (one.address, one.role) for one in (await client.cluster_info()).masters
             ):
@@ -177,19 +183,21 @@ class Queue:
     async def _work(self, client: AsyncClient) -> Figures:
         paused = [await _urgent_ms(client) for _ in range(4 * ROUNDS)]
         rates, cpu_ms, urgent = [], [], list[float]()
+        done = ROUND_CALLS * 2 // 3  # The calls of a task start in order.
         for number in range(2 * ROUNDS):
             before = await client.tasks.get(TASK)
             more = range(self.calls, self.calls + max(0, ROUND_CALLS - before.waiting))
-            await asyncio.gather(*(client._write(call_of(one)) for one in more))
-            self.calls += len(more)
-            began_s, cpu_s, done = time.perf_counter(), await self.leader_cpu_s(), 0
+            commands = list(map(call_of, more))
+            await asyncio.gather(*map(client._write, commands))
+            self.calls += len(commands)
+            self.first += [command.run for command in commands]
+            began_s, cpu_s = time.perf_counter(), await self.leader_cpu_s()
             await client._write(PauseStarts(pipeline=TASK, is_paused=False))
-            while done < ROUND_CALLS * 3 // 4:
-                if number % 2:
-                    urgent.append(await _urgent_ms(client))
-                await asyncio.sleep(LOOK_EVERY_S)
-                done = (await client.tasks.get(TASK)).completed - before.completed
-            if not number % 2:
+            if number % 2:
+                await client.wait(self.first[before.completed + done // 4], timeout=PATIENCE_S)
+                urgent.append(await _urgent_ms(client))
+            else:
+                await client.wait(self.first[before.completed + done], timeout=PATIENCE_S)
                 rates.append(done / (time.perf_counter() - began_s))
                 cpu_ms.append(1000 * (await self.leader_cpu_s() - cpu_s) / done)
             await client._write(PauseStarts(pipeline=TASK))
@@ -241,8 +249,8 @@ async def _urgent_ms(client: AsyncClient) -> float:
 async def queue_of(calls: int) -> AsyncIterator[Queue]:
     with tempfile.TemporaryDirectory(prefix="titan-bench-") as folder:
         with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
-            await asyncio.wrap_future(pool.submit(fill, Path(folder), calls))
-        queue = Queue(Path(folder), calls=calls)
+            first = await asyncio.wrap_future(pool.submit(fill, Path(folder), calls))
+        queue = Queue(Path(folder), calls=calls, first=first)
         try:
             yield queue
         except BaseException:

@@ -1492,7 +1492,7 @@ def _call(state: State, dice: Dice) -> Command:
             *[{}] * 4,
             *[{"delay_ms": dice.choice([1, 700, 5000, 60_000])}] * 3,
             {"queue_timeout_ms": dice.choice([3000, 50_000])},
-            {"priority": 5},
+            {"priority": 5, "bundle": DIGESTS[0]},
             {"concurrency": (Concurrency(key=dice.choice("kl")),)},
         ]
     )

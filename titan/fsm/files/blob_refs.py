@@ -233,16 +233,15 @@ def with_parts(
 
 
 def _shared_by(form: Form) -> Iterator[Digest]:
-    """Return the blobs that each call of the form refers to, apart from those of its job."""
-    return of_run(msgspec.structs.replace(form.run, jobs={}))
+    """Return the blobs that each call of the form refers to."""
+    return of_run(msgspec.structs.replace(form.run, jobs={}) if form.has_blobs else form.run)
 
 
 def _of_runs(state: State) -> Iterator[tuple[Owner, Iterable[Digest]]]:
     runs = [*reversed(list(whole_runs(state))), *(stage.run for stage in state.stages.values())]
     # A call that is unpacked between two batches must not be missed, so these are listed now too.
     forms = [
-        (form, list(form.calls) if form.job.features & Feature.BLOBS else [])
-        for form in state.backlog.forms.values()
+        (form, list(form.calls) if form.has_blobs else []) for form in state.backlog.forms.values()
     ]
     for form, _ in forms:
         yield Owner(form.run.namespace, OwnerKind.CALLS, form.run.name), _shared_by(form)

@@ -58,13 +58,14 @@ class Form:
 
     __slots__ = (
         *("calls", "changes", "created_ms", "data_bytes", "job", "key", "last"),
-        *("ready", "record", "run"),
+        *("has_blobs", "ready", "record", "run"),
     )
 
     def __init__(self, record: FormRecord) -> None:
         self.record, self.run = record, _decode_run(record.template)
         (self.job,) = self.run.jobs.values()
         self.key = form_key(self.run, self.job, phase=record.phase, is_ready=record.is_ready)
+        self.has_blobs = _has_blobs(_decode_spec(self.job.spec))  # Each call has its own then.
         self.calls: Line[PackedCall] = Line(_BY_DUE)
         self.ready: Line[PackedCall] = Line(_BY_SEQ)  # all of them or none
         self.changes = self.data_bytes = 0
@@ -198,11 +199,16 @@ def form_key(run: Run, job: Job, *, phase: str, is_ready: bool) -> bytes:
     call = spec.call and replace(spec.call, args=b"", notes=b"", blobs=(), key=(), alias=())
     return _encode(
         (
-            (phase, is_ready, _shared_of(run), [value and 1 for value in _own_of(run)]),
+            (phase, is_ready, _has_blobs(spec)),
+            (_shared_of(run), [value and 1 for value in _own_of(run)]),
             [(old.bundle, old.bundle_times, old.source_file) for old in run.replaced_code],
             (_shared_of_job(job), replace(spec, call=call, delay_ms=0, concurrency=())),
         )
     )
+
+
+def _has_blobs(spec: JobSpec) -> bool:
+    return spec.call is not None and bool(spec.call.blobs)
 
 
 def stripped(run: Run, job: Job) -> bytes:
