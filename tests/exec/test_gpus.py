@@ -200,9 +200,9 @@ async def test_jobs_side_by_side_see_a_card_each_of_those_their_worker_has(
 HOLDER = """
 import atexit, os, time
 def train() -> int:
-    real_exit = os._exit  # Its exit is slow, as when a driver frees the card.
-    os._exit = lambda code: (time.sleep(0.5), real_exit(code))
-    atexit.register(time.sleep, 0.5)
+    real_exit = os._exit  # Its exit hangs, so it holds the card until the worker kills it.
+    os._exit = lambda code: (time.sleep(60), real_exit(code))
+    atexit.register(time.sleep, 60)
     return os.getpid()
 def is_alive(pid: int) -> bool:
     return os.path.exists(f"/proc/{pid}")
