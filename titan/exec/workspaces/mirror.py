@@ -45,7 +45,7 @@ class Tree(NamedTuple):
     def digest(self, name: str) -> bytes:
         """Hash a regular file."""
         with open_file(self.path / name, top=self.path.parent) as file:
-            return hashlib.file_digest(file, "sha256").digest()  # type: ignore[arg-type]
+            return hashlib.file_digest(file, "sha256").digest()
 
     def remove(self, names: Iterable[str]) -> None:
         """Remove those of the entries that exist. A folder must be named with all that is in it."""
