@@ -44,7 +44,7 @@ REVIEWED = {
         spec.values.whole:int spec.globs._one_of:int api.base.Command:int api.triggers.SetTriggers:int
         spec.messages.quantity:int""",
     "the text is ASCII": """
-        fsm.volumes.folders.origin_of:int fsm.rules.authors.named:int
+        fsm.volumes.folders.origin_of:int fsm.rules.authors.named:int fsm.backlog.phases.phase_of:lower
         fsm.coordination.kv_writes._incr:int fsm.kernel.timers._rate_ms:int fsm.sharing.rates.expire:int
         fsm.kernel.timers._cleanup_ms:int fsm.tasks.cleanups.expire:int
         fsm.inputs.scans._UNSCANNED:re spec.cache.NAMES_POSITION:re spec.cache.NAMES_PARAMETERS:re

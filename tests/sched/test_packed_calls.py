@@ -25,7 +25,9 @@ from titan.sched.pools.backlog import backlogs
 from titan.sched.ready import packed_heads
 from titan.sched.why.explain import why
 from titan.sched.why.queue_stats import queues, teams
-from titan.spec.model import Call
+from titan.spec.model import Call, Rate
+
+RATES = (Rate(name="provider", limit=4, period_ms=1000),)
 
 
 def submit(world: World, name: str = "mail", **fields: Any) -> RunId:
@@ -43,7 +45,7 @@ def step(world: World, dice: random.Random, *, names: list[str]) -> object:
     live = [run.id for run in world.state.runs.values() if not run.ended_ms]
     some = dice.choice(live) if live else submit(world, names[0])
     attempts, name = list(world.state.attempts), dice.choice(names)
-    fields = dice.choice([{}, {}, {"delay_ms": 900}, {"priority": 1}])
+    fields = dice.choice([{}, {}, {"delay_ms": 900}, {"priority": 1}, {"rates": RATES}])
     code = UseCode(bundle=Digest(dice.choice(["ab", "cd"]) * 32))
     moves: list[Callable[[], object]] = [
         *[lambda: [submit(world, name, **fields) for _ in range(6)]] * 3,
@@ -62,6 +64,8 @@ def step(world: World, dice: random.Random, *, names: list[str]) -> object:
     catch_up(world)
     state, planner, totals = world.state, world.planner, Totals.at_once(world.state)
     wanted = [(one.count, one.urgency) for one in at_once(backlogs(planner))]
+    if planner.queue.throttled:  # How many jobs a rate has let through depends on when they came.
+        wanted = []
     run = state.runs[some]
     (call,) = run.jobs.values()
     found = why(state, planner, run, call, now_ms=world.now_ms) if is_ready(call) else None

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from titan import limits
+from titan.api.states import JobState
 from titan.fsm.blockers.find import run_blocker
 from titan.fsm.kernel.events import (
     AttemptAssigned,
@@ -40,7 +41,7 @@ from titan.sched.placing.locality import parents_worker
 from titan.sched.placing.throttle import Throttle
 from titan.sched.ready.intake import Intake
 from titan.sched.ready.lane import Lane
-from titan.sched.ready.packed_heads import PackedHeads
+from titan.sched.ready.packed_heads import PackedHeads, job_to_queue
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.queue import ReadyQueue
 from titan.sched.ready.turns import Turns, flow_of
@@ -100,7 +101,7 @@ class Feed:
 
     def on_repacked(self, event: CallRepacked) -> None:
         """The call may have joined or left those that wait outside the queue."""
-        if (run := self._state.runs.get(event.run)) is not None and not run.ended_ms:
+        if (run := self._state.runs.get(event.run)) is not None and JobState.PENDING in run.counts:
             self.on_job(JobReady(run.id, next(iter(run.jobs))))
 
     def on_jobs(self, event: JobsReady | JobsChanged) -> None:
@@ -184,7 +185,7 @@ class Feed:
             self._enqueue(run, job)
 
     def _offer(self, call: PackedCall) -> None:
-        self._enqueue(as_run(call), call.jobs[call.form.job.id])
+        self._enqueue(as_run(call), job_to_queue(call))
 
     def _enqueue(self, run: Run, job: Job) -> None:
         is_held = (self._state.pauses or run.concurrency or run.date) and run_blocker(

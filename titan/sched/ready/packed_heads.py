@@ -12,9 +12,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final
 
+from msgspec.structs import replace
+
 from titan import limits
 from titan.fsm.state.features import Feature
-from titan.fsm.state.model import Run, State
+from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.packed import Form, PackedCall, packed
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
@@ -23,6 +25,17 @@ from titan.sched.ready.turns import flow_of
 
 _OWN_LANES: Final = Feature.EXPRESSIONS | Feature.VOLUME
 _OFFERS_PER_PLAN: Final = limits.INTAKE_PER_PLAN_MAX // 4
+
+
+def _has_one_lane(form: Form) -> bool:
+    """Return whether nothing but their numbers tells the places of the form's calls apart."""
+    return not (form.run.caller_run or form.job.features & _OWN_LANES)
+
+
+def job_to_queue(call: PackedCall) -> Job:
+    """Return a job that has the place of the call's own, without unpacking that if possible."""
+    form = call.form
+    return replace(form.job, seq=call.seq) if _has_one_lane(form) else call.jobs[form.job.id]
 
 
 @dataclass(slots=True)
@@ -89,7 +102,7 @@ class PackedHeads:
     def _resize(self, form: Form, *, size: int, most: int) -> int:
         """Offer or withdraw at most so many calls of the form, and return how many."""
         head, line = self._heads[form], form.ready
-        if form.run.caller_run or form.job.features & _OWN_LANES:  # Each has its own place.
+        if not _has_one_lane(form):
             size = len(line)
         count = line.count_up_to(head.last)
         if count > 2 * size + _OFFERS_PER_PLAN:  # Delayed calls have become ready ahead of others.
