@@ -19,7 +19,7 @@ _CALLS_PER_REQUEST = 100
 
 def follow(trial: Trial, command: str, *, group: str = "", page: Path = PAGE) -> str:
     """Run a command that the page shows."""
-    lines = [line.removeprefix("$ ") for line in page.read_text().splitlines()]
+    lines = [line.strip().removeprefix("$ ") for line in page.read_text().splitlines()]
     trial.expect(command in lines, True, what=f"whether the page has `{command}`")
     return trial.titan(*shlex.split(command.replace("GROUP", group))[1:])
 

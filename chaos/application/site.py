@@ -43,8 +43,13 @@ def install(commit: str, folder: Path, *, beside: str) -> str:
         ["git", "archive", commit, "titan"], cwd=Path(__file__).parents[2]
     )
     subprocess.run(["tar", "-x", "-C", own], input=archive, check=True)
-    Path(own, "others.pth").write_text(others)
-    subprocess.run([python, "-m", "compileall", "-q", own], check=True)
+    # Titan takes a package outside the environment for a project, so a `.pth` file would not do.
+    packages = [
+        one for one in Path(others).iterdir() if one.name != "titan" and one.suffix != ".pth"
+    ]
+    is_linkable = Path(own).stat().st_dev == Path(others).stat().st_dev
+    subprocess.run(["cp", "-al" if is_linkable else "-a", *packages, own], check=True)
+    subprocess.run([python, "-m", "compileall", "-q", Path(own, "titan")], check=True)
     return python
 
 
