@@ -7,7 +7,10 @@ from typing import Any
 import pytest
 
 from tests.master.one_master import one_master
+from titan.api import commands
 from titan.api.cluster import RaiseVersion
+from titan.api.security import Bar
+from titan.api.upgrades import hold_of
 from titan.errors import Conflict
 from titan.master.duties.version_upgrade import VersionUpgrade
 from titan.master.state.replica import Replica
@@ -72,3 +75,15 @@ async def test_a_held_version_refuses_a_new_feature_at_once_and_names_the_master
             await client.submit_dag("new", [TitanJob("a", command="true", lost_after=60)])
     assert refused.value.reason == "not_yet"
     assert f"{master.config.listen} without --hold-version" in refused.value.hint
+
+
+async def test_a_stored_hold_keeps_a_newer_master_at_the_version(tmp_path, monkeypatch):
+    async with (
+        one_master(tmp_path, http="") as master,
+        AsyncClient([master.config.listen], deadline_s=10) as client,
+    ):
+        version = await client._transport.cluster_version()
+        await client._write(Bar(holder=hold_of(version)))
+        monkeypatch.setattr(commands, "VERSION", version + 1)
+        (own,) = (await client.cluster_info()).masters
+    assert (own.version, own.supports, own.holds_version) == (version, version + 1, True)
