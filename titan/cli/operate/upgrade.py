@@ -67,7 +67,7 @@ def upgrade(*, rollback: bool) -> None:
         return
     held = "is held, so a rollback stays possible" if progress.is_held else "is not held"
     output.say(f"cluster version {progress.version} {held}\n")
-    names = {one.id: one.name for one in progress.workers}
+    names: dict[str, str] = {one.id: one.name for one in progress.workers}
     rows = [
         (machine, names.get(machine) or "-", kind, output.styled(state), release or "-")
         for machine, kind, state, release in _machines(progress)
