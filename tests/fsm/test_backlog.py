@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import random
+import sys
 import tracemalloc
 from collections.abc import Iterator
 from typing import Any
@@ -165,6 +166,15 @@ def test_delayed_calls_leave_the_heap_of_timers_and_stay_packed_when_they_are_du
         machine.do(AdvanceTime())
     (form,) = machine.state.backlog.forms.values()
     assert len(form.ready) == 400
+
+
+def test_a_snapshot_frees_the_calls_of_the_state_that_it_replaces(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "UNPACKED_RUNS_MAX", 0)
+    submit_calls(machine := MachineDriver().machine, 100)
+    (form,) = machine.state.backlog.forms.values()
+    machine.restore(machine.freeze())
+    gc.collect()
+    assert sys.getrefcount(form) == 2  # the variable and the argument
 
 
 def test_a_reader_cannot_change_a_packed_call(machine: MachineDriver, monkeypatch) -> None:

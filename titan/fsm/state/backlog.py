@@ -33,6 +33,11 @@ class Backlog:
 
     __hash__ = None  # type: ignore[assignment]
 
+    def __del__(self) -> None:
+        # Calls and forms refer to each other, and the collector does not track calls.
+        for form in self.forms.values():
+            form.clear()
+
     def add(self, call: PackedCall) -> None:
         """Index a call."""
         self.changes += 1

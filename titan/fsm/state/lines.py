@@ -61,6 +61,10 @@ class Line(Generic[T]):
         if not self._chunks[at]:
             del self._chunks[at]
 
+    def clear(self) -> None:
+        """Remove all rows."""
+        self._chunks, self._length = [], 0
+
     def count_up_to(self, key: Any) -> int:
         """Return the number of rows whose key is at most this one."""
         at, place = self._position_after(key)

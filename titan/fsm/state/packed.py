@@ -97,6 +97,12 @@ class Form:
         self.data_bytes -= len(call.data)
         self.last = None  # It refers back to the form.
 
+    def clear(self) -> None:
+        """Let go of all calls, because their state is no longer used."""
+        self.calls.clear()
+        self.ready.clear()
+        self.last = None
+
     def compress(self, encoded: bytes) -> bytes:
         """Reduce a call that `stripped` has encoded to its difference from the template."""
         packer = zlib.compressobj(
