@@ -54,11 +54,12 @@ def stage_changes(state: State, cmd: StagePipelineChanges, at: Stamp) -> Sliced[
     staged = refusal or _staged(state, cmd.batch, at, count=cmd.part)
     if isinstance(staged, Rejected):
         return staged
+    encoded = yield from each(cmd.steps, _as_released)
     revisions = (msgspec.msgpack.encode(cmd.revisions),) if cmd.revisions else ()
     batches = _unexpired(state, at)
     batches[cmd.batch] = PipelineBatch(
         client=at.client,
-        parts=(*staged.parts, msgspec.msgpack.encode(list(map(_as_released, cmd.steps)))),
+        parts=(*staged.parts, msgspec.msgpack.encode(encoded)),
         expires_ms=at.now_ms + STAGE_TTL_MS,
         revisions=staged.revisions + revisions,
     )
