@@ -5,7 +5,7 @@ import errno
 import hashlib
 import os
 import random
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from types import SimpleNamespace
 
 import aiohttp
@@ -25,8 +25,10 @@ from titan.fsm.state.model import Blob
 from titan.fsm.state.records import LogPack
 from titan.limits import BLOB_BLOCK_BYTES, BLOB_CACHED_BYTES_MAX, SCRUB_STEP_BYTES
 from titan.master.blobs import health, packs, scrub
+from titan.master.blobs.uploads import Uploads
 from titan.master.leader import lost_blobs, problems
 from titan.sdk import AsyncClient
+from titan.wire.messages import GetBlob
 
 
 def content_of(number, size):
@@ -267,3 +269,27 @@ async def test_what_has_lost_a_file_is_named_in_its_namespace_until_it_is_upload
         await until(losses, [])
         await all_have(three, {digest})
         assert await lost_at_the_leader() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", [errno.EACCES, errno.ENOSPC])
+async def test_a_master_that_cannot_store_a_copy_passes_on_that_of_another(
+    three, monkeypatch, code
+):
+    async def receive(self, *args, **options):
+        if self._store.folder.is_relative_to(leader):
+            raise errors.DiskFull("full") if code == errno.ENOSPC else OSError(code, "refused")
+        await original(self, *args, **options)
+
+    await all_have(three, three.blobs.keys())
+    leader, (digest, content) = three.masters[0].config.data_dir, list(three.blobs.items())[1]
+    original = Uploads.receive
+    monkeypatch.setattr(Uploads, "receive", receive)
+    (leader / "blobs" / digest[:2] / digest).unlink()
+    async with asyncio.timeout(20):
+        assert await three.client._cluster.fetch(digest) == content
+        connection = await three.client._transport._greet(three.masters[0].config.listen)
+        with closing(connection):
+            channel = connection.open(GetBlob(digest=digest, offset=7, length=20))
+            assert b"".join([piece async for piece in channel]) == content[7:27]
+    assert digest not in good_digests_in(leader)

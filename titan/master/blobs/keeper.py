@@ -98,6 +98,10 @@ class _NobodyHasIt(Unavailable):
     """No reachable master has the blob, but one that is down may."""
 
 
+class _CannotStore(Unavailable):
+    """This master's disk does not take its copy of the blob."""
+
+
 async def _is_caught_up() -> None:
     """A master without others has nothing to wait for."""
 
@@ -310,10 +314,16 @@ class BlobKeeper:
         """
         end = offset + length
         for again in range(_REFETCHES_MAX + 1):
+            left = end - offset if length else 0
             if may_fetch and not self.store.has(digest) and not self._in_bucket(digest):
                 self._notice(digest)
-                await self.fetch(digest)
-            left = end - offset if length else 0
+                try:
+                    await self.fetch(digest)
+                except _CannotStore as error:
+                    async with aclosing(self._relayed(digest, offset, left, error)) as pieces:
+                        async for piece in pieces:
+                            yield piece
+                    return
             blob = self._in_bucket(digest) if may_fetch else None
             stored = blob and blob.stored
             size = known.size if (known := self._published(digest)) else None
@@ -339,6 +349,26 @@ class BlobKeeper:
                 if digest in self.store.health.lost:  # An operator has brought its file.
                     self.store.health.clear(digest)
                 return
+
+    async def _relayed(
+        self, digest: Digest, offset: int, length: int, cause: _CannotStore
+    ) -> AsyncGenerator[bytes, None]:
+        """Pass on the bytes that another master has checked. Raises `cause` if none provides them."""
+        sent = 0
+        for address in self._peers.addresses:
+            request = GetBlob(digest=digest, offset=offset + sent, length=length and length - sent)
+            with contextlib.suppress(TitanError):
+                channel = (await self._peers.connect(address)).open(request)
+                try:
+                    async for piece in channel:
+                        yield piece
+                        sent += len(piece)
+                finally:
+                    channel.cancel()
+                return
+            if length and sent == length:
+                return
+        raise cause
 
     # --- fetching -----------------------------------------------------------------------------
 
@@ -386,7 +416,7 @@ class BlobKeeper:
                     return
                 except DiskFull:  # ours: sending needs no space
                     self._note_lacking(digest, "this master has no disk space for them")
-                    raise Unavailable(
+                    raise _CannotStore(
                         f"this master has no disk space for its copy of blob {digest[:12]}…",
                         hint="free space in its data directory",
                     ) from None
@@ -394,7 +424,7 @@ class BlobKeeper:
                     problems[address] = error
                 except OSError as error:
                     self._note_lacking(digest, f"this master cannot store them: {error.strerror}")
-                    raise Unavailable(
+                    raise _CannotStore(
                         f"this master cannot store blob {digest[:12]}…: {error.strerror}"
                     ) from None
         with contextlib.suppress(OSError):  # Its permissions may have been corrected.
