@@ -14,10 +14,11 @@ from titan.api.calls import GetCall
 from titan.api.cluster import SetRetention
 from titan.api.files import PublishBlob
 from titan.api.mutations import ChangeEdit, Fields, MutateRun
-from titan.api.repairs import RepairRun
+from titan.api.repairs import PlanRepair, Repair, RepairRun
 from titan.api.retention import ExpireRuns
 from titan.api.runs import CancelRun, SubmitRun
 from titan.api.submission import split
+from titan.api.tasks import ListTasks
 from titan.api.waits import LendSlot, Wait
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.jobs import lifecycle
@@ -202,3 +203,21 @@ def test_a_deadlock_is_found_across_a_dependency(machine: MachineDriver) -> None
     machine.do(LendSlot(waits=(Wait(run=reader),)), attempt=machine.assign(holder, "a"))
     (found,) = read(machine.state, ListDeadlocks())
     assert {member.run for member in found.cycle} == {holder, source, reader}
+
+
+def test_a_call_counts_as_failed_while_its_other_input_still_waits(machine: MachineDriver) -> None:
+    def counts() -> tuple[int, int]:
+        (total,) = (task for task in read(machine.state, ListTasks()) if task.name == "total")
+        return total.delayed, total.failed
+
+    first, second = detached(machine), detached(machine)
+    total = machine.submit(call_jobs(first, second), is_detached=True, owner="ann", name="total")
+    follow(machine)
+    assert counts() == (1, 0)
+    machine.do(CancelRun(run=first))
+    follow(machine)
+    assert counts() == (0, 1)
+    plan = read(machine.state, PlanRepair(repair=Repair(task="total", calls="failed")))
+    assert [one.run for one in plan.runs] == [total]
+    finish(machine, second)
+    assert counts() == (0, 1)

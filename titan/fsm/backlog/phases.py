@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from titan.api.states import JobState
-from titan.api.tasks import DELAYED, RETRYING, RUNNING, WAITING
+from titan.api.states import JobState, RunState
+from titan.api.tasks import DELAYED, FAILED, RETRYING, RUNNING, WAITING
 from titan.fsm.jobs.lifecycle import retry_delay_ms
 from titan.fsm.rules.retry_policy import may_be_timed, policy_of
 from titan.fsm.state.inputs import BLOCKED_MS
@@ -22,6 +22,8 @@ def phase_of(run: Run, *, now_ms: int) -> str:
     if run.ended_ms:
         return run.state.value.lower()
     job = job_of(run)
+    if job.state is JobState.SKIPPED and run.state is RunState.FAILED:  # Other inputs still wait.
+        return FAILED
     if job.waiting_for or job.state is JobState.SKIPPED:
         return DELAYED
     if job.state is not JobState.PENDING:
