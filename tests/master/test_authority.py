@@ -110,6 +110,7 @@ def test_a_memory_limit_does_not_have_to_hold_another_task():
 
 class IdleProcess:
     is_warm = is_container = is_closed = False
+    gpus = ()
     order = SimpleNamespace(spec=SimpleNamespace(call=Call(module="m", name="f")))
 
     def __init__(self, kind, program):

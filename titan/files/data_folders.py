@@ -53,7 +53,7 @@ _KINDS: Final = (
             *("worker-id*", "lock", "outbox*", "logs", "work", "bundles", "environments"),
             *("private", "files", "scratch", "containers", "layers", "wardens", CREDENTIALS),
             *("transient", "left", "volumes", "proxy", "installers", "users", "port-uses"),
-            *("masters.json*", "pythons"),
+            *("masters.json*", "pythons", "releases"),
         ),
     ),
     _Kind(

@@ -31,6 +31,7 @@ Runs and jobs:
   not_own_run: A job can change only its own run.
   not_ready: The job or object is not in the required state yet.
   cannot_mark: The job is a gate or a service, or would run again anyway, so it cannot be skipped or marked as succeeded.
+  result_gone: The transient result of a future is no longer on a worker, and cannot be computed again.
   result_needed: A later job needs an output or artifact of the job that was to be skipped or marked as succeeded.
   not_saved: The run is not of a saved pipeline, so it has no latest version.
   needs_new_run: The run cannot take the latest version in place, and cannot be replaced by a new run.
