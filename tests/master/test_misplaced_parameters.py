@@ -53,6 +53,7 @@ async def test_a_reason_is_recorded_and_other_arguments_are_refused(shared, send
     for path, body in (
         (f"runs/{run}/cancel", {"job": "a"}),
         (f"runs/{run}/cancel", {"dry_run": True}),
+        (f"runs/{run}/cancel", {"clean_up": "yes"}),
         (f"runs/{run}/cancel", {"if_state": "PENDING"}),
         ("schedules/p/pause", {"until": "2h"}),
         ("schedules/p/run", {"parameters": {"k": 1}}),

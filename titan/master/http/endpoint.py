@@ -65,6 +65,7 @@ class ReadQuery(msgspec.Struct, frozen=True, kw_only=True):
 class ChangeReason(msgspec.Struct, frozen=True):
     """`reason` is recorded in the audit log, from cluster version 8 on."""
 
+    # A subclass can add only flags: see `unread_bodies.py`.
     reason: str = ""
 
 
@@ -116,7 +117,8 @@ async def take(endpoint: Endpoint, request: web.Request) -> Call:
         )
     query = _convert(given, endpoint.query, where="query string")
     path = dict(request.match_info)
-    if endpoint.body not in (None, ChangeReason):
+    kind = endpoint.body
+    if kind is not None and not (isinstance(kind, type) and issubclass(kind, ChangeReason)):
         body = await _body(request, functools.partial(_decode_json, kind=endpoint.body))
         return Call(request, path, query, body)
     # A webhook needs no permission, and reads its own body.
@@ -127,10 +129,12 @@ async def take(endpoint: Endpoint, request: web.Request) -> Call:
         unread_bodies.examine,
         route=f"{endpoint.method} {endpoint.path.removeprefix('/api/v1')}",
         query={PARAMETER: namespace, **msgspec.structs.asdict(query)},
-        takes_reason=endpoint.body is not None,
+        takes_reason=kind is not None,
+        flags=kind.__struct_fields__[1:] if kind else (),
     )
-    reason, ignored = await _body(request, examine)
-    return Call(request, path, query, ChangeReason(reason) if endpoint.body else None, ignored)
+    reason, ignored, flags = await _body(request, examine)
+    taken = kind(reason, **dict.fromkeys(flags, True)) if kind else None
+    return Call(request, path, query, taken, ignored)
 
 
 def _check_text(request: web.Request) -> None:

@@ -1,4 +1,4 @@
-"""The body of a route that takes none, or only a reason.
+"""The body of a route that takes none, or only a reason and some flags.
 
 Released masters did not read these, so programs send anything, such as another service's event. A field
 is refused only if the route would otherwise do something else than it asks for. The response names the
@@ -7,7 +7,7 @@ other fields in a header.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
@@ -46,18 +46,29 @@ MISREAD: Final[Mapping[str, str]] = {
 
 
 class Unread(NamedTuple):
-    """The reason to record, and the value of `IGNORED_HEADER`."""
+    """The reason to record, the value of `IGNORED_HEADER`, and the flags that are set."""
 
     reason: str
     ignored: str
+    flags: tuple[str, ...] = ()
 
 
-def examine(raw: bytes, *, route: str, query: Mapping[str, Any], takes_reason: bool) -> Unread:
+def examine(
+    raw: bytes,
+    *,
+    route: str,
+    query: Mapping[str, Any],
+    takes_reason: bool,
+    flags: Sequence[str] = (),
+) -> Unread:
     """Raises `UserError` for a field that must not be ignored. `query` has the values in effect."""
     try:
         given = msgspec.json.decode(text_of(raw), type=dict[str, msgspec.Raw])
     except (msgspec.DecodeError, NotText, UnicodeError, RecursionError):
         return Unread("", "")
+    values = {name: _value(given.pop(name)) for name in flags if name in given}
+    if wrong := [name for name, value in values.items() if not isinstance(value, bool | None)]:
+        raise UserError(f"body: {wrong[0]!r} must be true or false")
     misread = ("dry_run", *MISREAD.get(route, "").split())
     for name, field in given.items():
         if name in query:
@@ -67,13 +78,15 @@ def examine(raw: bytes, *, route: str, query: Mapping[str, Any], takes_reason: b
                     hint=f"send it as ?{name}=…",
                 )
         elif _is_condition(name) or (name in misread and _value(field)):
-            hint = "its only field is 'reason'" if takes_reason else "it takes no body"
+            fields = " and ".join(map(repr, ("reason", *flags)))
+            hint = f"it takes only {fields}" if takes_reason else "it takes no body"
             raise UserError(f"body: this route does not take {name[:_NAME_CHARS_MAX]!r}", hint=hint)
     reason = _value(given["reason"]) if takes_reason and "reason" in given else None
     if isinstance(reason, str):
         del given["reason"]
     names = (quote(one[:_NAME_CHARS_MAX], safe="") for one in sorted(given)[:_NAMED_MAX])
-    return Unread(reason if isinstance(reason, str) else "", ", ".join(names))
+    chosen = tuple(name for name, value in values.items() if value)
+    return Unread(reason if isinstance(reason, str) else "", ", ".join(names), chosen)
 
 
 def _is_condition(name: str) -> bool:
