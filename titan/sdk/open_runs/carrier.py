@@ -36,11 +36,16 @@ class Carrier:
         self._key = key
         self._next: asyncio.Queue[tuple[Sender, threading.Event] | None] = asyncio.Queue()
         self._ended = threading.Event()  # of the latest sender
+        self._owner: object = None
 
     def start(
-        self, sender: Sender, *, new_loop: Callable[[], asyncio.AbstractEventLoop]
+        self, sender: Sender, *, owner: object, new_loop: Callable[[], asyncio.AbstractEventLoop]
     ) -> Callable[[], object]:
-        """Begin to serve the sender. Returns a function that waits for its end."""
+        """Begin to serve the sender. Returns a function that waits for its end.
+
+        `owner` is kept alive until then, because the program's exit waits only for live ones.
+        """
+        self._owner = owner
         self._ended = ended = threading.Event()
         if self.loop is not None:
             self.loop.call_soon_threadsafe(self._next.put_nowait, (sender, ended))
@@ -74,6 +79,7 @@ class Carrier:
             ):
                 runner.run(self._serve())
         finally:
+            self._owner = None
             self._ended.set()
 
     async def _serve(self) -> None:
@@ -88,8 +94,11 @@ class Carrier:
         context = contextvars.copy_context()  # Callbacks of futures may set variables.
         await asyncio.create_task(sender.serve(), name="sender", context=context)
         await self.cluster.start_over()
+        owner, self._owner = self._owner, None  # The next sender may come as soon as it is offered.
         if is_kept := self._offer():
             ended.set()
+        else:
+            self._owner = owner
         return is_kept
 
 

@@ -280,7 +280,9 @@ class _SenderThread:
             self._sender.note_context()
             self._sender.queue.append(call)
             if self._await_end is None:
-                self._await_end = self._carrier.start(self._sender, new_loop=_SenderLoop)
+                self._await_end = self._carrier.start(
+                    self._sender, owner=self, new_loop=_SenderLoop
+                )
                 self._sender.has_begun.wait()  # as in a pool, the first call starts at once
             elif len(self._sender.queue) == 1:  # behind others, it is sent when they are
                 self._wake()
