@@ -149,10 +149,11 @@ class Site:
         cwd: Path | None = None,
         stdin: str = "",
         codes: Sequence[int] = (0,),
+        program: Sequence[str] = ("-m", "titan"),
     ) -> str:
         """Run a command and return its standard output. Raises `Broken` if it is refused."""
         done = subprocess.run(
-            [self.python, "-m", "titan", *words],
+            [self.python, *program, *words],
             cwd=cwd or self.home,
             env={**self.env, "HOME": str(self.home / user)},
             input=stdin,

@@ -29,7 +29,6 @@ from chaos.checkers.violation import Violation
 from chaos.joins import Broken
 from chaos.network.base import free_ports
 from titan.sdk import TitanClient
-from titan.spec.version_gates import Since
 
 PROJECT = Path(__file__).with_name("project")
 MODULES = ("catalog", "mail", "orders", "payments", "reports")
@@ -198,10 +197,7 @@ class Trial:
     @functools.cached_property
     def _is_published(self) -> bool:
         """An earlier release cannot publish a port, so Gunicorn then runs beside the cluster."""
-        return (
-            min(one.version for one in self.client.cluster.status().masters)
-            >= Since.PUBLISHED_PORTS
-        )
+        return min(one.version for one in self.client.cluster.status().masters) >= 11
 
     def _start_shop(self) -> None:
         words = ["-m", "gunicorn", "--preload", "--workers", "2", "--threads", "4", "shop.wsgi"]

@@ -1,12 +1,12 @@
 """On one master at a time, files are deleted, become unreadable and are damaged. Nobody reads them."""
 
-import functools
+import contextlib
 from pathlib import Path
 
 from chaos.application.site import MASTERS, until
 from chaos.application.trial import Trial
-from titan.limits import BLOB_CACHED_BYTES_MAX
-from titan.master.blobs.packs import Packs
+
+_UNPACKED_BYTES = 300_000  # A blob of this size has a file of its own.
 
 
 def happen(trial: Trial) -> None:
@@ -15,12 +15,12 @@ def happen(trial: Trial) -> None:
 
 
 def _spoil_and_await_healing(trial: Trial, name: str) -> None:
-    large = [_publish(trial, f"invoices-{n}", BLOB_CACHED_BYTES_MAX + 1) for n in range(3)]
+    large = [_publish(trial, f"invoices-{n}", _UNPACKED_BYTES) for n in range(3)]
     contents = dict([*large, _publish(trial, "receipt", 100)])
     folders = [trial.site.home / one / "blobs" for one in MASTERS]
 
     def is_whole() -> bool:
-        return all(_copy(at, one) == contents[one] for at in folders for one in contents)
+        return all(_holder(at, *one) for at in folders for one in contents.items())
 
     def is_reported() -> bool:
         items = trial.client.get_attention().items
@@ -28,7 +28,9 @@ def _spoil_and_await_healing(trial: Trial, name: str) -> None:
 
     until(is_whole, what="three copies of the files", every_s=1)
     blobs = trial.site.home / name / "blobs"
-    deleted, unreadable, damaged, packed = map(functools.partial(_file, blobs), contents)
+    deleted, unreadable, damaged, packed = filter(
+        None, (_holder(blobs, *one) for one in contents.items())
+    )
     deleted.unlink()
     link = unreadable.with_suffix(".link")
     link.symlink_to(unreadable.name)  # Permissions do not stop root, but a link to itself does.
@@ -49,13 +51,12 @@ def _publish(trial: Trial, key: str, size: int) -> tuple[str, bytes]:
     return trial.client.publish_artifact(key, file), content
 
 
-def _file(blobs: Path, digest: str) -> Path:
-    return Packs(blobs, is_read_only=True).path_of(digest) or blobs / digest[:2] / digest
-
-
-def _copy(blobs: Path, digest: str) -> bytes | None:
-    try:
-        packed = Packs(blobs, is_read_only=True).read(digest)
-        return packed or (blobs / digest[:2] / digest).read_bytes()
-    except OSError:
-        return None
+def _holder(blobs: Path, digest: str, content: bytes) -> Path | None:
+    """Return the blob's own file, or the pack that contains it, if the copy is whole."""
+    own = blobs / digest[:2] / digest
+    for path in (own, *blobs.glob("packs/*.pack")):
+        with contextlib.suppress(OSError):
+            data = path.read_bytes()
+            if data == content if path == own else content in data:
+                return path
+    return None

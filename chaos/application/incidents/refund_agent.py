@@ -8,7 +8,6 @@ from typing import Any
 from chaos.application.checks import Call
 from chaos.application.site import until
 from chaos.application.trial import Trial
-from titan.testing import replay
 
 _MODEL, _SMALL_REFUND = 1, 2  # the steps' numbers in the ledger
 

@@ -5,6 +5,7 @@ It happens first, and only with --upgrade-from. The operator does what `titan cl
 
 import json
 import threading
+from collections.abc import Sequence
 from pathlib import Path
 
 from chaos.application.checks import Call
@@ -12,24 +13,25 @@ from chaos.application.runbook import deliveries, follow
 from chaos.application.site import MASTERS, PATIENCE_S, SLOTS, WORKERS, until
 from chaos.application.trial import Trial
 from chaos.joins import Broken
-from titan.api.commands import VERSION
-from titan.api.masters import version_of
+from titan.wire.messages import MasterInfo
 
 PAGE = Path(__file__).parents[3] / "docs/operate/upgrades.md"
 _UPGRADE = "titan cluster upgrade"
 
 
 def happen(trial: Trial) -> None:
-    site, before = trial.site, version_of(trial.client.cluster.status())
+    site, before = trial.site, _version(trial)
     older, site.python = site.python, trial.python
     backups = str(site.home / "backups")
     trial.titan("cluster", "backups", "create", "--to", backups)
     calls = _walk(trial, _UPGRADE, python=trial.python, last="finalize")
     calls += _walk(trial, f"{_UPGRADE} --rollback", python=older, last="none")
     calls += _walk(trial, _UPGRADE, python=trial.python, last="finalize")
-    trial.expect(version_of(trial.client.cluster.status()), before, what="the held version")
+    trial.expect(_version(trial), before, what="the held version")
     follow(trial, "titan cluster finalize", page=PAGE)
-    trial.expect(version_of(trial.client.cluster.status()), VERSION, what="the final version")
+    trial.expect(
+        _version(trial), max(one.supports for one in _masters(trial)), what="the final version"
+    )
     trial.restart_shop()
     trial.expect(trial.settle(calls), {"COMPLETED": len(calls)}, what="the backlog")
     repeated = [call.id for call in calls if len(trial.ledger.of(call.key)) != 1]
@@ -78,3 +80,11 @@ def _replace_under_backlog(trial: Trial, name: str, *, python: str) -> list[Call
     trial.leader()
     is_back.set()
     return calls
+
+
+def _masters(trial: Trial) -> Sequence[MasterInfo]:
+    return trial.client.cluster.status().masters
+
+
+def _version(trial: Trial) -> int:
+    return max(one.cluster_version for one in _masters(trial))
