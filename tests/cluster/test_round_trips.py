@@ -61,7 +61,7 @@ async def test_commands_ask_nothing_twice(single, tmp_path):
     assert (sent["Write"], "PutBlob" in sent) == (1, False)
     sent = await requests_of("run", "--no-files", "--", "echo", "hello")
     assert sent == {"Hello": 1, "Write": 1, "WatchRun": 1, "ReadLog": 1}
-    assert await requests_of("status") == {"Hello": 1, "GetCluster": 1, "Read": 3}
+    assert await requests_of("status") == {"Hello": 1, "GetCluster": 1, "Read": 4}
     assert await requests_of("logs", "echo") == {"Hello": 1, "Read": 2, "ReadLog": 1}
 
 

@@ -773,9 +773,7 @@ def test_no_reader_gets_a_changed_result_without_a_word(
 def test_a_client_warns_once_of_a_cluster_that_carries_no_notes(
     shared: Any, module: Any, monkeypatch: pytest.MonkeyPatch, warned: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(
-        "titan.sdk.values.Since", SimpleNamespace(VALUE_NOTES=VERSION + 1, CALL_PROGRAM=VERSION + 1)
-    )
+    monkeypatch.setattr("titan.sdk.results.Since", SimpleNamespace(VALUE_NOTES=VERSION + 1))
     with TitanClient(shared.addresses) as client:
         assert [client.submit(module.echo, n).result() for n in range(2)] == [0, 1]
     assert ["upgrade is finished" in one for one in warned.messages] == [True]
