@@ -9,6 +9,7 @@ from chaos.application.checks import Call
 from chaos.application.site import until
 from chaos.application.trial import Trial
 
+_REPLAY = "import sys, titan.testing as t; print(*t.replay(sys.argv[1]).steps, sep=',')"
 _MODEL, _SMALL_REFUND = 1, 2  # the steps' numbers in the ledger
 
 
@@ -18,8 +19,8 @@ def happen(trial: Trial) -> None:
     trial.maybe_kill()
 
     reply = _release(trial)
-    replayed = replay(calls[0].run, project=trial.project, client=trial.client)
-    trial.expect(replayed.steps, ["model", "request approval"], what="the replayed steps")
+    replayed = trial.titan(calls[0].run, program=("-c", _REPLAY))
+    trial.expect(replayed.splitlines()[-1], "model,request approval", what="the replayed steps")
     trial.titan("repair", "--task", "settle_complaint", "--code", ".", "--keep-steps", "--yes")
     trial.maybe_kill()
 
