@@ -95,8 +95,12 @@ def _print_masters(info: ClusterInfo) -> None:
     output.say(f"cluster {info.cluster_id or '(not formed yet)'}{version}")
     if held := [one.address for one in info.masters if one.holds_version]:
         output.say(f"  version held for rollback by: {', '.join(held)}")
+    # Scripts read the released columns, so releases are a line of their own.
+    releases = {one.address: one.release for one in info.masters if one.release}
+    if held or len(set(releases.values())) > 1:
+        output.say(f"  releases: {', '.join(map(' '.join, releases.items()))}")
     output.print_table(
-        ("master", "address", "http", "role", "member", "release", "#term", "#applied", "#behind"),
+        ("master", "address", "http", "role", "member", "#term", "#applied", "#behind"),
         [
             (
                 master.id or "-",
@@ -104,7 +108,6 @@ def _print_masters(info: ClusterInfo) -> None:
                 master.http or "-",
                 output.styled(master.role),
                 "learner" if master.is_learner else "voter",
-                master.release or "-",
                 str(master.term),
                 str(master.applied_index),
                 _behind(master, info),
