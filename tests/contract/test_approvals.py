@@ -12,6 +12,11 @@ from titan.sdk import TitanJob
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 
+@pytest.fixture(autouse=True)
+def jobs_of_edition_3(monkeypatch):
+    monkeypatch.setenv("TITAN_EDITION", "3")
+
+
 def file_of_guide(page: str, name: str) -> str:
     text = (Path(__file__).parents[2] / "docs/agents" / page).read_text()
     return re.findall(rf"(?s)```python\n# {name}\n(.*?)```", text)[0]

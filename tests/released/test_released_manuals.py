@@ -161,9 +161,19 @@ def save_program(place: str, folder: Path) -> str:
     return name
 
 
-@pytest.mark.parametrize("place", SCRIPTS)
+ATTENTION = "run/attention.md:42"  # It lists all namespaces, so it needs a cluster of its own.
+
+
+@pytest.mark.parametrize("place", [one for one in SCRIPTS if one != ATTENTION])
 async def test_a_script_of_0_3_prints_its_result(place: str, reused, tmp_path: Path) -> None:
-    reader = reader_on(reused, tmp_path)
+    await check_script(place, reader_on(reused, tmp_path))
+
+
+async def test_the_attention_script_of_0_3_prints_its_result(single, tmp_path: Path) -> None:
+    await check_script(ATTENTION, reader_on(single, tmp_path))
+
+
+async def check_script(place: str, reader) -> None:
     printed = await asyncio.to_thread(reader.output, f"python {save_program(place, reader.folder)}")
     assert re.search(SCRIPTS[place], printed, re.MULTILINE), printed
 
