@@ -13,17 +13,12 @@ from concurrent.futures import Executor, Future
 from itertools import chain, islice, repeat
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack, cast
+from typing import Any, ParamSpec, TypeVar, Unpack, cast
 
 from titan.errors import LimitExceeded
 from titan.integrations.editions import imports_only_on_request
 from titan.integrations.initializer import Initializer, call_initialized, initialize_imported
 from titan.sdk import OpenRun, Task, TaskOptions, TitanClient
-
-if TYPE_CHECKING:  # Here `labels` are the run's, and a signature cannot have a name twice.
-    from titan.sdk.graph.task import _CommonOptions
-else:
-    _CommonOptions = TaskOptions
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -58,7 +53,7 @@ class TitanExecutor(Executor):
       a script.
     """
 
-    def __init__(
+    def __init__(  # type: ignore[misc]  # `labels` are the run's here, and a call's in `TaskOptions`
         self,
         max_workers: int | None = None,
         *,
@@ -68,7 +63,7 @@ class TitanExecutor(Executor):
         name: str = "executor",
         project: str | os.PathLike[str] | None = None,
         labels: Mapping[str, str] | None = None,
-        **options: Unpack[_CommonOptions],
+        **options: Unpack[TaskOptions],
     ) -> None:
         if max_workers is not None and max_workers <= 0:
             raise ValueError("max_workers must be greater than 0")
@@ -172,7 +167,7 @@ class TitanExecutor(Executor):
             raise TypeError(
                 "an executor with serializer='pickle' takes only top-level functions, and no initargs"
             )
-        options: TaskOptions = {**self._options, "serializer": "pickle"}
+        options = cast("TaskOptions", {**self._options, "serializer": "pickle"})
         if self._setup is not None:
             options["setup"] = self._setup
         return self._run.submit(Task(call.func, options), *call.args, **call.keywords)

@@ -129,8 +129,8 @@ class _OlderOptions(TypedDict, total=False):
     retry_backoff_cap_ms: int
 
 
-class _CommonOptions(_OlderOptions, total=False):
-    """The options that an executor passes on to its calls."""
+class TaskOptions(_OlderOptions, total=False):
+    """The types of a task's options. `task` describes their meanings and defaults."""
 
     id: str
     qualified_name: bool
@@ -142,6 +142,7 @@ class _CommonOptions(_OlderOptions, total=False):
     detach: bool
     outlive_parent: bool
     budget: Mapping[str, Any]
+    labels: Mapping[str, str] | None
     idempotency_key: str
     submit_timeout: Duration
     project_module: str
@@ -183,12 +184,6 @@ class _CommonOptions(_OlderOptions, total=False):
     isolation: str
     image: str
     network: bool
-
-
-class TaskOptions(_CommonOptions, total=False):
-    """The types of a task's options. `task` describes their meanings and defaults."""
-
-    labels: Mapping[str, str] | None
 
 
 _OWN: Final = (
