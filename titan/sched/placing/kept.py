@@ -67,7 +67,8 @@ class KeptCapacity:
             is_proposed = run is not None and any(
                 (name, one) in self._proposed for one in run.services
             )
-            if found or is_proposed or self._rivals[name]:
+            may_wake = run is not None and any(one.sleep for one in run.services.values())
+            if found or is_proposed or may_wake or self._rivals[name]:
                 self.watched[name] = None
             else:
                 self.watched.pop(name, None)
