@@ -38,7 +38,7 @@ def take(tmp_path, monkeypatch):
 
 def serve(taken):
     sender = Sender(taken.cluster)
-    taken.start(sender, new_loop=asyncio.new_event_loop)()
+    taken.start(sender, owner=sender, new_loop=asyncio.new_event_loop)()
     return sender
 
 
