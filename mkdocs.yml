@@ -54,13 +54,15 @@ markdown_extensions:
 nav:
   - Get started:
       - Overview: index.md
-      - get-started/installation.md
       - get-started/quickstart.md
+      - get-started/tutorial-tasks.md
+      - get-started/tutorial-agent.md
+      - get-started/tutorial-service.md
+      - get-started/installation.md
       - get-started/from-cron.md
       - get-started/from-python.md
       - get-started/from-compose.md
       - get-started/tutorial-etl.md
-      - get-started/tutorial-agent.md
       - get-started/comparison.md
   - Concepts:
       - concepts/pipelines-runs-jobs.md

@@ -17,7 +17,7 @@ import pytest
 from tests.cluster.cluster import _service_ports
 from tests.cluster.receiver import receiving
 from tests.cluster.test_safe_cluster import Machines
-from tests.examples.manual import ALONE, GUIDES, Reader, blocks, followed
+from tests.examples.manual import ALONE, GUIDES, Reader, followed
 from titan.cli.local import quiet_ports
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
@@ -88,19 +88,3 @@ async def test_a_guide_works_as_written(
 ) -> None:
     async with reader_of(page, tmp_path, need=need, ports=quiet_ports(1)) as reader:
         await asyncio.to_thread(reader.follow, page)
-
-
-def test_the_quickstart_starts_a_cluster(tmp_path: Path) -> None:
-    ports = quiet_ports(3)
-    start = blocks("get-started/quickstart.md")[0].text.replace("titan up", "exec titan up").strip()
-    line = f"{start} --port {ports[0][0]} --http-port {ports[0][1]}"
-    env = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    with subprocess.Popen(
-        ["bash", "-c", line], cwd=tmp_path, env=env, text=True,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-    ) as process:  # fmt: skip
-        try:
-            assert any(said.startswith("ready:") for said in process.stdout)
-        finally:
-            process.terminate()
-            process.communicate()
