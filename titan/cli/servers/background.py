@@ -11,6 +11,7 @@ import contextlib
 import fcntl
 import os
 import signal
+import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -100,9 +101,12 @@ def already_running(home: Path) -> UserError:
 class Supervisor:
     """Holds a data directory for `titan up` until the process ends. Raises `UserError` if another does."""
 
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, *, to_starter: int | None) -> None:
         self._home = home
-        self._to_starter: int | None = None  # a pipe, while `titan up --detach` waits
+        self._to_starter = to_starter  # a pipe, while `titan up --detach` waits
+        if to_starter is not None:
+            os.set_inheritable(to_starter, False)
+            _close_inherited_files()
         try:
             self._lock = os.open(home / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -113,27 +117,6 @@ class Supervisor:
         os.ftruncate(self._lock, 0)
         (home / _STOP).unlink(missing_ok=True)
 
-    def detach(self) -> int | None:
-        """Continue in a new session, where this returns None.
-
-        In the calling process, it returns the command's exit code once the cluster is ready or has failed.
-        Until then, the new process writes to the same terminal.
-        """
-        reading, writing = os.pipe()
-        if pid := os.fork():
-            os.close(writing)
-            os.close(self._lock)
-            return _await_start(pid, reading)
-        os.setsid()
-        os.close(reading)
-        self._to_starter = writing
-        # Whoever passed a pipe or a lock to the command would otherwise wait for the cluster's end.
-        for fd in map(int, os.listdir("/dev/fd") if Path("/dev/fd").is_dir() else ()):  # noqa: PTH208
-            with contextlib.suppress(OSError):
-                if fd > 2 and os.get_inheritable(fd):
-                    os.close(fd)
-        return None
-
     def note_ready(self, options: str) -> None:
         """Record the cluster's options, and let `titan up --detach` return."""
         os.write(self._lock, options.encode())
@@ -143,9 +126,7 @@ class Supervisor:
         with Path(os.devnull).open("rb") as nothing, (self._home / _LOG).open("wb") as log:
             for fd, file in enumerate((nothing, log, log)):
                 os.dup2(file.fileno(), fd)
-        with contextlib.suppress(BrokenPipeError):
-            os.write(self._to_starter, b"\n")
-        os.close(self._to_starter)
+        release(self._to_starter)
 
     async def await_request(self, stop: Callable[[], None]) -> None:
         """Call `stop` when `titan down` asks for it."""
@@ -153,16 +134,42 @@ class Supervisor:
         stop()
 
 
-def _await_start(pid: int, pipe: int) -> int:
+def detach() -> int:
+    """Repeat this command in a new session, and return its exit code once it is ready or has failed.
+
+    Until then, it writes to the same terminal. It is a new program, because a fork is unsafe on macOS.
+    """
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    reading, writing = os.pipe()
+    os.set_inheritable(writing, True)
+    argv = [sys.executable, "-m", "titan.cli.main", *sys.argv[1:], "--ready-fd", str(writing)]
+    child = subprocess.Popen(argv, start_new_session=True, close_fds=False)  # for --env-file <(…)
+    os.close(writing)
     try:
-        if os.read(pipe, 1):
+        if os.read(reading, 1):
+            child.returncode = 0  # It outlives this process, so Popen must not warn about it.
             return 0
     except KeyboardInterrupt:
-        os.kill(pid, signal.SIGTERM)
-        os.waitpid(pid, 0)
+        child.terminate()
+        child.wait()
         raise
-    code = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    code = child.wait()
     if code <= 0:
         raise Fatal("the cluster was stopped before it was ready")
     return code
+
+
+def release(to_starter: int) -> None:
+    """Let the `titan up --detach` that waits at this pipe succeed."""
+    sys.stdout.flush()
+    with contextlib.suppress(BrokenPipeError):
+        os.write(to_starter, b"\n")
+    os.close(to_starter)
+
+
+def _close_inherited_files() -> None:
+    """Whoever passed a pipe or a lock to the command would otherwise wait for the cluster's end."""
+    for fd in map(int, os.listdir("/dev/fd") if Path("/dev/fd").is_dir() else ()):  # noqa: PTH208
+        with contextlib.suppress(OSError):
+            if fd > 2 and os.get_inheritable(fd):
+                os.close(fd)

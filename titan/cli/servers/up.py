@@ -69,12 +69,13 @@ _PORT: Final = click.IntRange(1, PORT_MAX)
               help="A folder shared by all jobs as $TITAN_SHARED; Titan v1 scripts run in it.")  # fmt: skip
 @click.option("--build-timeout", "build_timeout_s", metavar="DURATION", type=Duration(min_s=0.1),
               help="Timeout for building a virtual environment.  [default: 15m]")  # fmt: skip
+@click.option("--ready-fd", type=int, hidden=True)  # from `background.detach`
 @log_format_option()
 @json_option()
 def up(
     *, masters: int | None, workers: int, slots: int, data: Path, port: int | None,
     http_port: int | None, env_file: Path | None, shared: Path | None, log_format: str,
-    build_timeout_s: float | None, detach: bool,
+    build_timeout_s: float | None, detach: bool, ready_fd: int | None,
 ) -> int:  # fmt: skip
     """Start a local cluster.
 
@@ -90,6 +91,8 @@ def up(
       titan up -d
       titan up --num-masters 1 --num-workers 4 --data ./cluster
     """
+    if detach and ready_fd is None:
+        return background.detach()
     if masters and masters % 2 == 0:
         raise UserError(
             f"{masters} masters tolerate no more failures than {masters - 1}",
@@ -117,14 +120,13 @@ def up(
     settings = (workers, slots, env, shared, log_format, build_timeout_s)
     options = hashlib.sha256(repr(settings).encode()).hexdigest()
     if is_running:
-        if not detach or not background.is_ready_with(home, options):
+        if ready_fd is None or not background.is_ready_with(home, options):
             raise background.already_running(home)
         output.say("the cluster is already running", err=True)
         announce(cluster, as_json=output.wants_json())
+        background.release(ready_fd)
         return 0
-    supervisor = background.Supervisor(home)
-    if detach and (code := supervisor.detach()) is not None:
-        return code
+    supervisor = background.Supervisor(home, to_starter=ready_fd)
 
     async def service(stop: asyncio.Event) -> None:
         request = asyncio.create_task(supervisor.await_request(stop.set), name="titan down")
