@@ -90,7 +90,9 @@ def queued(sizes: Mapping[str, Any]) -> program.Figures:
 
 def one_chord(sizes: Mapping[str, Any]) -> program.Figures:
     def compute(count: int) -> int:
-        return int(chord([same.s(item) for item in range(count)])(total.s()).get())
+        # Read by ID: the chord's own result checks all its parents again whenever one of them ends.
+        end = chord([same.s(item) for item in range(count)])(total.s()).id
+        return int(app.AsyncResult(end).get())
 
     return program.sum_figures(compute, count=sizes["jobs"], calls=sizes["jobs"] + 1)
 
