@@ -711,6 +711,7 @@ DEEP_PREFILL_COVER_US: Final = 200_000  # the same for very short jobs of a run 
 DEEP_PREFILL_JOB_US_MAX: Final = 12_000  # beside longer jobs an entry of the log costs little
 DEEP_PREFILL_ALONE_MS: Final = 1000  # a run is alone when no competitor was seen for so long
 DURATIONS_REMEMBERED_MAX: Final = 4096  # names of runs whose typical duration is known
+NESTED_KINDS_MAX: Final = 64  # kinds of job whose duration is known, where tasks have waited
 PATH_RUNS_MAX: Final = 3  # earlier runs whose durations order the jobs of a new one
 PATH_JOB_MS_MIN: Final = 10  # what a job adds to a path at least: about the cost of starting it
 PATH_LONGEST_JOB_MS_MIN: Final = 50  # a pipeline whose jobs are all shorter is not worth ranking

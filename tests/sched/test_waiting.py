@@ -98,6 +98,24 @@ def test_a_stream_of_short_jobs_does_not_keep_a_task_from_its_slots(world):
     assert started[0] == "task"
 
 
+def test_short_calls_of_waiting_tasks_are_queued_on_a_worker_but_the_tasks_are_not(world):
+    world.join("w")
+    assert world.begin(*(job(f"task-{n}") for n in range(20))) == ["task-0"]
+    calls = [f"task-0.call-{n}" for n in range(30)]
+    world.adds("task-0", *map(job, calls))
+    world.lends("task-0", *calls)
+    assert world.go() == calls[:1]
+    world.end(world.run, calls[0], us=1000)
+    queued = world.go()
+    assert len(queued) > 10
+    for name in queued:
+        world.end(world.run, name, us=1000)
+        queued += [one for one in world.go() if one in calls]
+    assert queued == calls[1:]
+    started = [one.job for one in world.state.attempts.values()]
+    assert started == ["task-0", "task-1"]
+
+
 @pytest.mark.parametrize(("roots", "depth", "width"), [(1000, 1, 1), (3, 5, 3), (2, 150, 1)])
 @pytest.mark.slow
 def test_trees_end_on_four_slots_with_few_processes(world, roots, depth, width):

@@ -112,9 +112,8 @@ class Occupancy:
         live = self._state.attempts.get(event.attempt)
         if live is None:
             return
-        # Jobs of this name are not queued on workers for now: each might become a waiting process.
-        run = self._state.runs[live.run]
-        self._durations.observe(run.name, 4 * self._fleet.longest_cover_us, team=run.namespace)
+        run, long_us = self._state.runs[live.run], 4 * self._fleet.longest_cover_us
+        self._durations.observe_wait(run.name, live.job, team=run.namespace, as_us=long_us)
         self.count_loan(live)
 
     def on_worker(self, event: WorkerJoined | WorkerChanged | WorkerExpired) -> None:

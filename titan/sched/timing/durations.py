@@ -16,6 +16,7 @@ from titan.limits import (
     DEEP_PREFILL_JOB_US_MAX,
     DEEP_PREFILL_PER_SLOT_MAX,
     DURATIONS_REMEMBERED_MAX,
+    NESTED_KINDS_MAX,
     PREFILL_COVER_US,
     PREFILL_PER_SLOT_MAX,
 )
@@ -33,6 +34,8 @@ class Durations:
     def __init__(self) -> None:
         self._average_us: dict[tuple[str, str], int] = {}
         self._by_kind_us: dict[tuple[str, str, str], int] = {}
+        # Where tasks have waited, the same average for each kind of job.
+        self._nested_us: dict[tuple[str, str], dict[str, int]] = {}
 
     def observe(
         self, name: str, duration_us: int, *, team: str = DEFAULT_NAMESPACE, job: str = ""
@@ -45,7 +48,13 @@ class Durations:
             duration_us if before is None else _blend(before, duration_us)
         )
         if len(self._average_us) > DURATIONS_REMEMBERED_MAX:
-            del self._average_us[next(iter(self._average_us))]
+            del self._average_us[oldest := next(iter(self._average_us))]
+            self._nested_us.pop(oldest, None)
+        if job and self._nested_us and (kinds := self._nested_us.get((team, name))) is not None:
+            known_us = kinds.pop(kind := kind_of(job), duration_us)
+            kinds[kind] = _blend(known_us, duration_us)
+            if len(kinds) > NESTED_KINDS_MAX:
+                del kinds[next(iter(kinds))]
         if (
             job and max(duration_us, before or 0) > PREFILL_COVER_US
         ):  # floods of short jobs skip this
@@ -53,6 +62,21 @@ class Durations:
             self._by_kind_us[key] = (self._by_kind_us.pop(key, duration_us) + duration_us) // 2
             if len(self._by_kind_us) > DURATIONS_REMEMBERED_MAX:
                 del self._by_kind_us[next(iter(self._by_kind_us))]
+
+    def observe_wait(self, name: str, job: str, *, team: str, as_us: int) -> None:
+        """A task has begun or ended a wait, so jobs like it count as long for now.
+
+        Queued on a worker, each might become a waiting process. The calls that it waits for may be queued.
+        """
+        self.observe(name, as_us, team=team)
+        kinds = self._nested_us.setdefault((team, name), {})
+        if (kind := kind_of(job)) in kinds or len(kinds) < NESTED_KINDS_MAX:
+            kinds[kind] = max(as_us, kinds.get(kind, 0))
+
+    def nested_us(self, name: str, job: str, *, team: str) -> int | None:
+        """Return the average of such jobs, if tasks of the pipeline have waited."""
+        kinds = self._nested_us.get((team, name))
+        return kinds.get(kind_of(job)) if kinds else None
 
     def of_kind_ms(self, name: str, job: str, *, team: str) -> int | None:
         """As `of_job_ms`, but never concluded from the pipeline's other jobs."""

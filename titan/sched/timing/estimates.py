@@ -69,6 +69,7 @@ class Estimates:
             return None
         if not fast_paths.PREFILL.allows_encoded(job.spec):
             return None
+        typical_us = self._durations.nested_us(run.name, job.id, team=run.namespace) or typical_us
         own_us = 1000 * (self._paths.expected_ms(run, job) or 0)
         return own_us if own_us > PREFILL_COVER_US else typical_us
 

@@ -701,6 +701,7 @@ Scheduler internals:
   DEEP_PREFILL_JOB_US_MAX: Longest job eligible for deep prefetch
   DEEP_PREFILL_ALONE_MS: Time without competing runs before deep prefetch
   DURATIONS_REMEMBERED_MAX: Pipelines with a duration estimate
+  NESTED_KINDS_MAX: Kinds of job with a duration estimate, in a pipeline whose tasks wait
   PATH_RUNS_MAX: Earlier runs used to find the critical path
   PATH_JOB_MS_MIN: Least weight of a job on a path
   PATH_LONGEST_JOB_MS_MIN: Duration that some job must reach for its pipeline to be ranked
