@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import operator
 import os
 import re
 import sys
@@ -24,6 +25,9 @@ _CLIENT: Final = (
     "titan.sdk.async_client",
     "titan.sdk.task.async_context",
     "titan.sdk.task.steps",
+    # Most of what `submit` needs. Its session is left out, because loading it changes direct calls.
+    "titan.sdk.futures.chained_maps",
+    "titan.sdk.futures.detached",
     "titan.spec.fields",  # `@task` checks its options
     "titan.project.requirements",
     "titan.calls.console",
@@ -43,6 +47,7 @@ def _rehearse() -> None:
         sdk.edition.behavior().preload()
     for _ in range(_REHEARSALS):
         sdk.task(_rehearse)
+    sdk.task(operator.call)  # Reading the signature of a built-in function compiles a tokenizer.
 
 
 def _load() -> re.Pattern[str]:
