@@ -142,7 +142,8 @@ def detach() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     reading, writing = os.pipe()
     os.set_inheritable(writing, True)
-    argv = [sys.executable, "-m", "titan.cli.main", *sys.argv[1:], "--ready-fd", str(writing)]
+    program = sys.executable, "-P", "-m", "titan.cli.main"
+    argv = [*program, *sys.argv[1:], "--ready-fd", str(writing)]
     child = subprocess.Popen(argv, start_new_session=True, close_fds=False)  # for --env-file <(…)
     os.close(writing)
     try:
