@@ -77,7 +77,7 @@ LIVE_AT_ONCE: Final = 50
 IDLE_SHARE: Final = 0.1  # of a core
 JOBS_OF_EVERY: Final = 100  # runs; a segment has five times as many
 WORKER: Final = WorkerId("w1")
-_MASTER: Final = "master-1"
+MASTER: Final = "master-1"
 _WHOLE: Final = "search/runs?limit=1"  # its total needs every segment
 
 
@@ -89,16 +89,21 @@ class Past:
         self._replica, self._rng, self._now_ms = Replica(), random.Random(0), 0
         self.sample: list[RunId] = []
 
+    def span_ms(self, runs: int, *, days: int) -> int:
+        """Return the time over which the runs are spread."""
+        return days * DAY_MS
+
     def write(self, runs: int, *, days: int) -> None:
         """The last run ends about now."""
-        self._now_ms = first_ms = time.time_ns() // 1_000_000 - days * DAY_MS
+        span_ms = self.span_ms(runs, days=days)
+        self._now_ms = first_ms = time.time_ns() // 1_000_000 - span_ms
         self._apply([OpenEpoch(epoch=1, leader=self._address, cluster_id="history")])
         self._apply([RaiseVersion(version=VERSION)])
         offer = {"name": WORKER, "capabilities": ("GENERAL",), "slots": JOBS}
         self._apply([JoinWorker(worker=WORKER, incarnation=1, **offer)])
         day, state = "", self._replica.state
         for n in range(runs):
-            self._now_ms = first_ms + n * days * DAY_MS // runs
+            self._now_ms = first_ms + n * span_ms // runs
             today = f"{datetime.fromtimestamp(self._now_ms / 1000, UTC):%Y-%m-%d}"
             self._run(n, name="daily" if today != day else f"etl-{n % PIPELINES}", day=today)
             day = today
@@ -241,7 +246,7 @@ class History(msgspec.Struct, frozen=True):
 
 
 @contextlib.asynccontextmanager
-async def _serving(
+async def serving(
     folder: Path, ports: tuple[int, int]
 ) -> AsyncIterator[tuple[LocalCluster, aiohttp.ClientSession]]:
     local = LocalCluster(folder, masters=1, workers=0, slots=1, ports=[ports])
@@ -258,20 +263,20 @@ async def _serving(
 
 async def indexed(folder: Path, ports: tuple[int, int], *, jobs: int) -> dict[str, float]:
     """The figures of the first start."""
-    async with _serving(folder, ports) as (_, http):
+    async with serving(folder, ports) as (_, http):
         figures = {"index, s": await _answered(http, _WHOLE, is_whole=True)}
     for name, part in (("segments", "blobs"), ("index", "history")):
-        figures[f"{name}, B per job"] = _size(folder / _MASTER / part) / (jobs or 1)
+        figures[f"{name}, B per job"] = _size(folder / MASTER / part) / (jobs or 1)
     return figures
 
 
-async def made(folder: Path, *, runs: int, days: int) -> History:
+async def made(folder: Path, *, runs: int, days: int, kind: type[Past] = Past) -> History:
     """The history in this folder, which is made unless it is there."""
     note = folder / "history.json"
     if not note.exists():
         folder.mkdir(parents=True)
         (ports,), start = quiet_ports(1), time.perf_counter()
-        past = Past(folder / _MASTER, f"127.0.0.1:{ports[0]}")
+        past = kind(folder / MASTER, f"127.0.0.1:{ports[0]}")
         past.write(runs, days=days)
         figures = {"making it, s": time.perf_counter() - start}
         figures |= await indexed(folder, ports, jobs=past.archived_jobs)
@@ -282,40 +287,40 @@ async def made(folder: Path, *, runs: int, days: int) -> History:
 async def measure(folder: Path, history: History, *, live: int) -> dict[str, float]:
     """One sample of each figure. It changes the folder."""
     start = time.perf_counter()
-    async with _serving(folder, history.ports) as (local, http):
+    async with serving(folder, history.ports) as (local, http):
         master = psutil.Process(local.masters[0].pid)
         await _answered(http, "runs?limit=1", is_whole=False)
-        figures = {"restart, s": time.perf_counter() - start, "restart, CPU s": _cpu_s(master)}
+        figures = {"restart, s": time.perf_counter() - start, "restart, CPU s": cpu_s(master)}
         queries = _queries(history)
         await _answered(http, queries["a filtered page"](SAMPLES), is_whole=True)
         figures["… to a filtered page, s"] = time.perf_counter() - start
-        await _idle(master)
-        figures["… to idle, CPU s"] = _cpu_s(master)
+        await idle(master)
+        figures["… to idle, CPU s"] = cpu_s(master)
         for name, path in queries.items():
-            before_s = _cpu_s(master)
+            before_s = cpu_s(master)
             took = [await _answered(http, path(n), is_whole=True) for n in range(SAMPLES)]
             figures[f"{name}, ms"] = 1000 * statistics.median(took)
             figures[f"{name}, first"] = 1000 * took[0]
-            figures[f"{name}, CPU ms"] = 1000 * (_cpu_s(master) - before_s) / SAMPLES
+            figures[f"{name}, CPU ms"] = 1000 * (cpu_s(master) - before_s) / SAMPLES
         figures["memory, MB"] = resident_bytes(master.pid) / 10**6
-        before_s = _cpu_s(master)
+        before_s = cpu_s(master)
         figures["live, jobs/s"] = await _live_per_s(BenchCluster(local), runs=live)
-        figures["live, CPU µs per job"] = 10**6 * (_cpu_s(master) - before_s) / (live * JOBS)
+        figures["live, CPU µs per job"] = 10**6 * (cpu_s(master) - before_s) / (live * JOBS)
     return history.figures | figures | {"load": os.getloadavg()[0]}
 
 
-def _cpu_s(process: psutil.Process) -> float:
+def cpu_s(process: psutil.Process) -> float:
     used = process.cpu_times()
     return float(used.user + used.system)
 
 
-async def _idle(master: psutil.Process) -> None:
+async def idle(master: psutil.Process) -> None:
     """After a start it measures its state, whatever the size of the history."""
     async with asyncio.timeout(PATIENCE_S):
         while True:
-            before_s = _cpu_s(master)
+            before_s = cpu_s(master)
             await asyncio.sleep(1)
-            if _cpu_s(master) - before_s < IDLE_SHARE:
+            if cpu_s(master) - before_s < IDLE_SHARE:
                 return
 
 
@@ -328,7 +333,7 @@ async def compare(
     for n in range(rounds):
         for runs in list(days)[:: -1 if n % 2 else 1]:
             with tempfile.TemporaryDirectory(prefix="copy-", dir=root) as copy:
-                shutil.copytree(root / str(runs) / _MASTER, Path(copy) / _MASTER)
+                shutil.copytree(root / str(runs) / MASTER, Path(copy) / MASTER)
                 os.sync()  # or the master's first writes would wait for the copy
                 samples[runs].append(await measure(Path(copy), histories[runs], live=live))
     return samples
@@ -396,7 +401,7 @@ async def recover(folder: Path, history: History) -> dict[str, tuple[int, str]]:
             running.callback(member.kill)
             return member
 
-        first = started(_MASTER, history.ports)
+        first = started(MASTER, history.ports)
         found = {"at first": await digest_at(first)}
         await _titan("cluster", "backups", "create", "--to", backups, "--masters", first.address)
         others = [started(f"master-{n}", ports[n - 2], "--join", first.address) for n in (2, 3)]
@@ -405,7 +410,7 @@ async def recover(folder: Path, history: History) -> dict[str, tuple[int, str]]:
             async with aiohttp.ClientSession(f"http://{one.http}/api/v1/") as http:
                 await _whole(http, f"{_WHOLE}&consistent=true")
         first.kill()
-        shutil.rmtree(folder / _MASTER)
+        shutil.rmtree(folder / MASTER)
         others.append(started("master-4", ports[2], "--join", others[0].address))
         found["after a lost disk"] = await digest_at(others[-1])
         for one in others:
@@ -421,7 +426,7 @@ async def outlasts(root: Path, runs: int) -> bool:
     """Whether that history is whole and the same at each stage."""
     history = await made(root / str(runs), runs=runs, days=DAYS)
     with tempfile.TemporaryDirectory(prefix="titan-bench-") as copy:
-        shutil.copytree(root / str(runs) / _MASTER, Path(copy) / _MASTER)
+        shutil.copytree(root / str(runs) / MASTER, Path(copy) / MASTER)
         found = await recover(Path(copy), history)
     for stage, (count, digest) in found.items():
         print(f"{stage:<20}{count:>12,} runs  {digest}")
