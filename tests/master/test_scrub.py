@@ -28,7 +28,7 @@ from titan.master.blobs import health, packs, scrub
 from titan.master.blobs.uploads import Uploads
 from titan.master.leader import lost_blobs, problems
 from titan.sdk import AsyncClient
-from titan.wire.messages import GetBlob
+from titan.wire.messages import GetBlob, PutBlob
 
 
 def content_of(number, size):
@@ -293,3 +293,16 @@ async def test_a_master_that_cannot_store_a_copy_passes_on_that_of_another(
             channel = connection.open(GetBlob(digest=digest, offset=7, length=20))
             assert b"".join([piece async for piece in channel]) == content[7:27]
     assert digest not in good_digests_in(leader)
+
+
+@pytest.mark.slow
+async def test_an_upload_into_an_unwritable_folder_names_the_cause(three, monkeypatch):
+    async def receive(*_args, **_options):
+        raise OSError(errno.EACCES, "refused")
+
+    monkeypatch.setattr(Uploads, "receive", receive)
+    content = b"new"
+    connection = await three.client._transport._greet(three.masters[0].config.listen)
+    with closing(connection), pytest.raises(errors.Unavailable, match="refused"):
+        channel = connection.open(PutBlob(digest=hashlib.sha256(content).hexdigest(), size=3))
+        await channel.result(20)

@@ -263,6 +263,13 @@ class BlobKeeper:
                 else:
                     await self.uploads.receive(digest, size, pieces, offset=offset, growth=growth)
                 others = await copies.enough()
+        except (ConnectionError, TimeoutError):  # These are the sender's, and not the disk's.
+            raise
+        except OSError as error:
+            raise _CannotStore(
+                f"master {self._address} cannot store blob {digest[:12]}…: {error.strerror or error}",
+                hint="check the folder `blobs` in its data directory",
+            ) from None
         finally:
             growth.close()
         await self._publish_held(blobs, others, uploader)
