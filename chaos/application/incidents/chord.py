@@ -7,7 +7,7 @@ def happen(trial: Trial) -> None:
     calls = [trial.call("reports.count_sales") for _ in range(trial.size(short=4, full=300))]
     calls.append(trial.call("reports.close_day", *calls))
     for _ in range(trial.size(short=1, full=150)):
-        calls.append(trial.call("catalog.import_feed", delay=trial.size(short=1, full=15)))
+        calls.append(trial.call("catalog.import_feed", delay=trial.size(short=1, full=60)))
         calls.append(trial.call("catalog.update_price", calls[-1]))
         calls.append(trial.call("catalog.index_product", calls[-1]))
     trial.submit(calls)
