@@ -206,3 +206,15 @@ async def test_a_start_in_the_background_fails_if_a_member_does(tmp_path: Path) 
     code, _, err = await titan("up", "-d", *options, "--masters", "1", "--workers", "0")
     assert code == Fatal.exit_code
     assert "master-1 ended" in err
+
+
+def test_files_in_the_current_folder_do_not_replace_the_modules_of_members(tmp_path: Path) -> None:
+    ((port, http_port),) = quiet_ports(1)
+    (tmp_path / "click.py").write_text("raise SystemExit(9)\n")
+    program = sys.executable, "-P", "-m", "titan"
+    options = "--port", str(port), "--http-port", str(http_port), "--masters", "1", "--workers", "0"
+    try:
+        started = subprocess.run([*program, "up", "-d", *options], cwd=tmp_path, check=False)
+    finally:
+        subprocess.run([*program, "down"], cwd=tmp_path, check=False)
+    assert started.returncode == 0

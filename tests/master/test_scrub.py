@@ -303,6 +303,6 @@ async def test_an_upload_into_an_unwritable_folder_names_the_cause(three, monkey
     monkeypatch.setattr(Uploads, "receive", receive)
     content = b"new"
     connection = await three.client._transport._greet(three.masters[0].config.listen)
+    channel = connection.open(PutBlob(digest=hashlib.sha256(content).hexdigest(), size=3))
     with closing(connection), pytest.raises(errors.Unavailable, match="refused"):
-        channel = connection.open(PutBlob(digest=hashlib.sha256(content).hexdigest(), size=3))
         await channel.result(20)

@@ -6,6 +6,7 @@ only by their command lines and their addresses.
 
 from __future__ import annotations
 
+import contextlib
 import copy
 import os
 import random
@@ -20,6 +21,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
+import titan
 from titan.cli.forked import Fork
 from titan.config import PORT_MAX
 from titan.errors import UserError
@@ -30,6 +32,18 @@ PORTS_TRIED_MAX: Final = 1000
 QUIET_PORTS: Final = (20_000, 30_000)
 CLAIMS_MAX: Final = 64
 STOP_GRACE_S: Final = 10.0  # a worker kills its jobs' process groups in this time
+
+
+def module_command(module: str) -> list[str]:
+    """Return the command that runs a module.
+
+    A user's `click.py` in the current folder must not stand in for a library. So that folder is searched
+    only for other modules than Titan's, or if Titan itself lies there.
+    """
+    is_isolated = module.startswith("titan.")
+    with contextlib.suppress(OSError):
+        is_isolated &= not Path(titan.__file__).parents[1].samefile(os.curdir)
+    return [sys.executable, *["-P"] * is_isolated, "-m", module]
 
 
 class Member:
@@ -62,7 +76,7 @@ class Member:
                 self._process = Fork(self.module, arguments, log_fd=log.fileno(), env=self._env)
                 return
             self._process = subprocess.Popen(
-                [sys.executable, "-m", self.module, *arguments],
+                [*module_command(self.module), *arguments],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -20,6 +20,7 @@ from typing import Final
 import click
 
 from titan.cli import output
+from titan.cli.local import module_command
 from titan.cli.options import json_option
 from titan.common.polling import Poll
 from titan.errors import Fatal, UserError
@@ -142,8 +143,7 @@ def detach() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     reading, writing = os.pipe()
     os.set_inheritable(writing, True)
-    program = sys.executable, "-P", "-m", "titan.cli.main"
-    argv = [*program, *sys.argv[1:], "--ready-fd", str(writing)]
+    argv = [*module_command("titan.cli.main"), *sys.argv[1:], "--ready-fd", str(writing)]
     child = subprocess.Popen(argv, start_new_session=True, close_fds=False)  # for --env-file <(…)
     os.close(writing)
     try:
