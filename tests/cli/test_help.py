@@ -95,6 +95,8 @@ def test_examples_use_existing_commands_and_options():
         ("tokens rm", "tokens delete"),
         ("dashboard", "ui"),
         ("dev", "up"),
+        ("deny", "reject"),
+        ("result", "output"),
         ("serve", "services deploy"),
         ("ps", "status"),
         ("services logs", "logs"),

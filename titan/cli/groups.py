@@ -134,6 +134,8 @@ TOPICS: Final = {
     "jobs set --help": ("priority", "preempt", "preemption"),
     "worker --help": ("docker", "podman", "container", "containers", "sandbox"),
     "master --help": ("metrics", "prometheus"),
+    "reject": ("deny", "decline"),
+    "output": ("result", "results"),
     "ui": ("dashboard", "web", "open"),
     "up": ("dev",),
     "services deploy": ("serve",),
