@@ -131,7 +131,7 @@ async def test_every_reader_gets_the_value_that_consumers_got(
     assert note.read_text() == "written"
     _, out, _ = await titan("status", run, env=_env(reused))
     assert f"`transient` had no effect on {wrote}: the call wrote files" in out
-    assert (await explained())[final] == "no job consumed the result"
+    assert (await explained())[final] == "no job of its run consumed the result"
 
 
 async def test_a_lost_result_is_recomputed_for_its_reader_even_after_a_failover(

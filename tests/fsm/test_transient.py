@@ -361,7 +361,7 @@ async def test_a_result_is_freed_only_after_its_future_and_is_stored_without_a_c
     assert list((await collector._unneeded(run)).results) == ["a"]
     assert family_of(state, case.run) is None
     store(case, "final", attempt=state.held_results[case.run]["final"].attempt)
-    assert why_stored(state, run, case["final"]) == "no job consumed the result"
+    assert why_stored(state, run, case["final"]) == "no job of its run consumed the result"
     assert family_of(state, case.run) is not None
 
 

@@ -29,7 +29,10 @@ def _cause(run: Run, job: Job, manifest: Manifest) -> str:
         (spec.cache_ms, "the result is cached"),
         (job.nodes > 1, "the job runs on several nodes"),
         (run.is_detached and not run.is_grown, "the call is detached"),
-        (manifest.held_output and not is_intermediate(run, job), "no job consumed the result"),
+        (
+            manifest.held_output and not is_intermediate(run, job),
+            "no job of its run consumed the result",
+        ),
         (manifest.held_output, "the result was read, or its future could outlive the run"),
         (keeps_files and spec.artifacts_out, "the call of a future declares artifacts"),
         (keeps_files and not spec.has_future, "the client or the cluster was older than 0.6.0"),
