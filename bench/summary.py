@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from bench.application import KINDS
 from bench.cases import CASES
 from bench.preparing import PEERS, ROOT, TITAN
-from bench.report import durability, how_much_better
+from bench.report import durability, how_much_better, spread
 from bench.runner import CaseResult, SideResult
 
 PAGE = ROOT / "docs" / "reference" / "benchmarks.md"
@@ -32,6 +33,14 @@ _INSTALLED = [
     for (case, key), figure in _FIGURES.items()
     if case.startswith("installed-")
 ]
+_APPLICATION = (
+    *((f"Kinds of task: {kinds}", "A1", f"per_s_{kinds}") for kinds in KINDS),
+    ("A chord of 10,000 calls", "A2-chord", "per_s"),
+    ("1,000 chains of three calls", "A2-chains", "per_s"),
+    ("One `submit` in a project of 5,000 files, while calls wait", "A3", "submit_ms"),
+    ("One durable write beside it", "A3", "write_ms"),
+)
+_FUTURES = [(case.work, case.name, "took_s") for case in CASES if case.name.startswith("D")]
 _WITH_DATA = {case.name: case.work for case in CASES if case.name in ("W1", "W2", "W3", "W4")}
 _TLS = [
     (work, f"TLS-{case}", key)
@@ -47,6 +56,11 @@ def rewritten(page: str, results: Results) -> str:
     blocks = {
         "peers": (_beside_peers(results), [case for _, case, _ in _BESIDE_PEERS]),
         "installed": (_beside_peers(results, _INSTALLED), [case for _, case, _ in _INSTALLED]),
+        "application": (
+            _beside_peers(results, _APPLICATION),
+            [case for _, case, _ in _APPLICATION],
+        ),
+        "futures": (_beside_peers(results, _FUTURES), [case for _, case, _ in _FUTURES]),
         "durability": (durability(measured), [case for _, case, _ in _BESIDE_PEERS]),
         "commands": (_commands(results), ["B10"]),
         "data": (_data(results), list(_WITH_DATA)),
@@ -64,11 +78,11 @@ def rewritten(page: str, results: Results) -> str:
 
 
 def _value(results: Results, case: str, key: str) -> str:
-    median = results[case].sides[TITAN].median(key)
-    if median is None:
+    if not (values := results[case].sides[TITAN].figures.get(key)):
         return "not measured"
     figure = _FIGURES[case, key]
-    return f"{median:,.{figure.digits}f} {'per second' if figure.unit == '/s' else figure.unit}"
+    unit = "per second" if figure.unit == "/s" else figure.unit
+    return f"{spread(values, digits=figure.digits)} {unit}"
 
 
 def _ratios(results: Results, case: str, key: str) -> str:

@@ -39,6 +39,14 @@ def test_data_workloads_are_written_with_every_side() -> None:
     assert "| A 200 MiB file through five jobs | 90000.00 (90,000) | – | – | 60000.00 " in page
 
 
+def test_a_median_is_written_with_its_range() -> None:
+    results = _results("A1,A2,A3,D1,D2,D3,D4")
+    results["A1"].sides["titan"].figures["per_s_30"] += [30_000, 120_000]
+    page = summary.rewritten(summary.PAGE.read_text(), results)
+    assert "| Kinds of task: 30 | 90,000 (30,000–120,000) per second | 1.50× Celery |" in page
+    assert "| 30 calls that each wait for ten | 90,000.00 s | 0.67× Ray |" in page
+
+
 def test_a_partial_run_keeps_the_published_tables() -> None:
     page = summary.PAGE.read_text()
     assert summary.rewritten(page, _results("B1")) == page
