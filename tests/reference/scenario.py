@@ -308,7 +308,7 @@ class Scenario:
         self.counts["recomputed"] += job.id in self.machine.state.artifacts.get(run.id, ())
         peers = ("w2",) * (job.nodes - 1)
         if self.order(AssignAttempt(run=run.id, job=job.id, worker="w1", peers=peers)) and job.live:
-            with suppress(ExpressionError):  # the attempt has no result then, and fails
+            with suppress(ExpressionError, FileNotFoundError):  # The attempt then fails.
                 for rank in range(job.nodes):
                     self.worker.start(self.machine.state.attempts[job.live + rank])
 

@@ -28,6 +28,10 @@ def test_every_run_ends_with_the_results_of_the_interpreter(seed, kind):
     play(seed, kind)
 
 
+def test_an_item_whose_file_new_code_has_removed_is_gone_after_a_rerun():
+    assert play(5690, TolerantScenario)["new code"]
+
+
 def test_the_scenarios_exercise_every_disturbance():
     counts = sum(map(play, range(12)), Counter())
     wanted = {"cache hit", "rerun", "retry", "pause", "preempted", "suspended", "failed", "sub-run"}

@@ -72,6 +72,12 @@ class Worker:
         if "READS" not in order.spec.env:
             self.resumable.add(attempt.id)
 
+    def _project_file(self, order, path):
+        """New code may lack the file of an item that was listed before."""
+        if path not in self.blobs[order.bundle]:
+            raise FileNotFoundError(path)
+        return self.blobs[order.bundle][path]
+
     def _given(self, order):
         spec, form = order.spec, job_form(order.spec)
         env = {name: text for name, text in spec.env.items() if not name.startswith("TITAN_")}
@@ -86,7 +92,7 @@ class Worker:
         return {
             "id": spec.id,
             "code": [form.get("file"), form.get("command")],
-            "project": [self.blobs[order.bundle][path] for path in opened(env, item)],
+            "project": [self._project_file(order, path) for path in opened(env, item)],
             "plain": {key: form[key] for key in PLAIN_INPUTS if key in form},
             "args": [one.decode() for one in spec.args],
             "env": env,
