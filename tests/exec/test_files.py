@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -13,10 +14,13 @@ from titan.api.files import PublishCheckpoint
 from titan.errors import Conflict, ConnectionLost, NotFound
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.cache import FileCache
+from titan.exec.files.call_values import CallValues
 from titan.exec.files.checkpoints import Checkpoints
 from titan.exec.files.inputs import choose, place
 from titan.ids import AttemptId, Digest, JobId
+from titan.limits import BLOB_SMALL_BYTES, CALLS_PREFETCHED_MAX
 from titan.spec.manifest import FileEntry, Manifest, encode_listing, manifest_of
+from titan.spec.model import BlobRef, Call, JobSpec
 
 
 class Blobs:
@@ -62,6 +66,25 @@ async def read(cache: FileCache, digest: Digest) -> bytes:
 
 
 # --- the cache ------------------------------------------------------------------------------------
+
+
+async def test_small_arguments_of_the_next_calls_are_fetched_once_and_a_failure_does_not_last(
+    tmp_path: Path, blobs: Blobs
+) -> None:
+    def queued(digest: Digest, size: int = 1) -> SimpleNamespace:
+        call = Call("tasks", "f", blobs=(BlobRef(digest, size),))
+        return SimpleNamespace(order=SimpleNamespace(spec=JobSpec(id=JobId("a"), call=call)))
+
+    cache, late = cache_in(tmp_path, blobs), Digest(hashlib.sha256(b"late").hexdigest())
+    large, *small = (blobs.put(b"%d" % n) for n in range(CALLS_PREFETCHED_MAX + 1))
+    calls = [queued(large, BLOB_SMALL_BYTES + 1), queued(late), *map(queued, small)]
+    for _ in range(2):
+        CallValues(cache, transient=None).prefetch(calls)
+    await asyncio.gather(*cache._fetches._tasks.values(), return_exceptions=True)
+    assert {one.name for one in (tmp_path / "files").glob("?" * 64)} == set(small[:-2])
+    assert await read(cache, small[0]) == b"1"
+    assert len(blobs.offsets) == CALLS_PREFETCHED_MAX - 1
+    assert await read(cache, blobs.put(b"late")) == b"late"
 
 
 async def test_many_users_share_one_resumed_fetch_and_a_restart_checks_what_it_finds(

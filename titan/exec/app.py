@@ -291,6 +291,7 @@ class Worker:
                 for instruction in self._standby.handle(self._events.popleft(), now_ms=now_ms()):
                     self._carry_out(instruction)
             self._standby.fill()
+            self._parts.files.values.prefetch(self._core.queued)
         except Exception as error:  # half-done instructions are no state to go on from
             log.exception("the worker cannot continue")
             self._fatal = error

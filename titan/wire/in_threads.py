@@ -61,8 +61,15 @@ class BatchWriter:
         if is_last or is_full or len(self._batch) >= _BATCH_PIECES_MAX:
             await self._start()
 
-    async def close(self) -> None:
-        """Write the rest. However this ends, no thread uses the file afterwards."""
+    async def close(self, *, unthreaded_bytes: int = 0) -> None:
+        """Write the rest. However this ends, no thread uses the file afterwards.
+
+        A whole transfer of at most `unthreaded_bytes` is written in the calling thread.
+        """
+        if self._writing is None and 0 < sum(map(len, self._batch)) <= unthreaded_bytes:
+            batch, self._batch = self._batch, []
+            for consumer in self._consumers:
+                consumer(batch)
         await self._start()
         await self._wait()
 

@@ -70,6 +70,11 @@ class FileCache:
         until.enter_context(self._kept.in_use(digest))
         return self._root / digest
 
+    def prefetch(self, digest: Digest) -> None:
+        """Start to fetch a blob that is not here. Only a later use reports a failure."""
+        if digest not in self._kept and is_digest(digest):
+            self._fetches.start(digest)
+
     def pin(self, digest: Digest, *, until: contextlib.ExitStack) -> int:
         """Keep a file until this stack is closed, unverified. Returns its size; 0 if it is not here."""
         if digest in self._kept:

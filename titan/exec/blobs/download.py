@@ -14,7 +14,7 @@ from titan.errors import NotFound, Unavailable
 from titan.exec.attempt_errors import CannotStart
 from titan.files.fast_digests import is_fast_digest
 from titan.ids import Digest
-from titan.limits import OBJECT_OUTAGE_S, OBJECT_RECHECK_MS
+from titan.limits import BLOB_UNTHREADED_BYTES, OBJECT_OUTAGE_S, OBJECT_RECHECK_MS
 from titan.wire.blob_transfer import HashedFile
 from titan.wire.in_threads import BatchWriter, remove_file
 from titan.wire.object_transfer import StoreOutage
@@ -89,4 +89,4 @@ async def _append(
                 raise CannotStart(f"{what} {digest} is larger than {bytes_max} bytes")
             await writer.add(piece)
     finally:
-        await writer.close()
+        await writer.close(unthreaded_bytes=BLOB_UNTHREADED_BYTES)

@@ -19,12 +19,16 @@ class SingleFlight:
 
     async def join(self, digest: Digest) -> None:
         """Wait for the one fetch of this blob. A waiter that gives up leaves it running."""
+        await asyncio.shield(self.start(digest))
+
+    def start(self, digest: Digest) -> asyncio.Task[None]:
+        """Return the one fetch of this blob, which need not be awaited."""
         task = self._tasks.get(digest)
         if task is None:
             name = f"fetch {self._what} {digest[:12]}"
             self._tasks[digest] = task = asyncio.create_task(self._fetch(digest), name=name)
             task.add_done_callback(lambda done: self._over(digest, done))
-        await asyncio.shield(task)
+        return task
 
     async def close(self) -> None:
         """Stop fetching."""

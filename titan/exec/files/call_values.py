@@ -6,15 +6,17 @@ Owns what is held for each attempt. What a call returns goes the other way, by `
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
+from titan.exec.attempt import Attempt
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.blobs.cache import FileCache
 from titan.exec.transient.results import TransientResults
 from titan.ids import AttemptId, Digest
-from titan.limits import CALL_BLOBS_BYTES_MAX
+from titan.limits import BLOB_SMALL_BYTES, CALL_BLOBS_BYTES_MAX, CALLS_PREFETCHED_MAX
 from titan.spec.model import BlobRef
 from titan.wire.messages import RunAttempt
 
@@ -39,6 +41,17 @@ class CallValues:
         self._transient = transient
         self._cache = cache
         self._held: dict[AttemptId, _Held] = {}
+
+    def prefetch(self, queued: Iterable[Attempt]) -> None:
+        """Fetch the arguments of the next calls, so that no slot waits for them.
+
+        Large ones are left alone: they could evict what running jobs need, and a queued call may move.
+        """
+        for attempt in islice(queued, CALLS_PREFETCHED_MAX):
+            call = attempt.order.spec.call
+            if call and call.blobs and sum(one.size for one in call.blobs) <= BLOB_SMALL_BYTES:
+                for blob in call.blobs:
+                    self._cache.prefetch(blob.digest)
 
     async def bring(self, order: RunAttempt) -> Mapping[Digest, str]:
         """Fetch what the call is given, and hold it. Raises `CannotStart`, `Unavailable`."""

@@ -776,6 +776,8 @@ Master internals:
   BLOB_BLOCK_BYTES: File I/O block
   BLOB_UNASKED_BYTES: Result that a worker uploads without asking whether it is stored
   OBJECT_PLACE_KNOWN_S: How long an uploader remembers which sizes go to the masters
+  BLOB_UNTHREADED_BYTES: Download that a worker writes without a thread
+  CALLS_PREFETCHED_MAX: Queued calls whose arguments a worker fetches ahead
   BLOB_GROUP_BYTES_MAX: Total size of small blobs that share one upload
   BLOB_GROUP_BLOBS_MAX: Small blobs that share one upload
   BLOB_GROUPS_AT_ONCE: Shared uploads of a worker at once
