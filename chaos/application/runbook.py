@@ -6,6 +6,7 @@ import contextlib
 import re
 import shlex
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -15,6 +16,7 @@ from chaos.application.trial import Trial
 
 PAGE = Path(__file__).parents[2] / "docs/operate/queues.md"
 _CALLS_PER_REQUEST = 100
+_REQUESTS_AT_ONCE = 7  # The shop has eight threads, and its customers need one.
 
 
 def follow(trial: Trial, command: str, *, group: str = "", page: Path = PAGE) -> str:
@@ -26,8 +28,9 @@ def follow(trial: Trial, command: str, *, group: str = "", page: Path = PAGE) ->
 
 def deliveries(trial: Trial, count: int, **options: Any) -> list[Call]:
     calls = [trial.call("shipping.deliver", **options) for _ in range(count)]
-    for at in range(0, count, _CALLS_PER_REQUEST):
-        trial.submit(calls[at : at + _CALLS_PER_REQUEST])
+    parts = [calls[at : at + _CALLS_PER_REQUEST] for at in range(0, count, _CALLS_PER_REQUEST)]
+    with ThreadPoolExecutor(_REQUESTS_AT_ONCE) as threads:
+        list(threads.map(trial.submit, parts))
     return calls
 
 
