@@ -17,6 +17,7 @@ import titan.consensus.snapshots
 import titan.exec.leader_handler
 import titan.exec.lifecycle.function_process
 import titan.exec.volumes.archive
+import titan.fsm.blockers.find
 import titan.fsm.coordination.effects
 import titan.fsm.coordination.kv
 import titan.fsm.coordination.locks
@@ -38,6 +39,7 @@ from titan.fsm.kernel.handlers import HANDLERS, Stamp, Turn
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.state.model import State
 from titan.fsm.state.records import Lock
+from titan.fsm.state.sharing import WHOLE_RUN
 from titan.master.blobs import packs
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.duties.object_upkeep import ObjectCollector
@@ -229,7 +231,11 @@ def shared_names() -> None:
 
 def crowded_keys() -> None:
     """Runs that start while they wait for their concurrency keys."""
+    honest = titan.fsm.blockers.find.key_blocker
     titan.fsm.sharing.claims.is_queued = lambda _state, _run: False
+    titan.fsm.blockers.find.key_blocker = lambda state, run, job: (
+        None if job == WHOLE_RUN else honest(state, run, job)
+    )
 
 
 def repeated_tokens() -> None:
