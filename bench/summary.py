@@ -99,13 +99,16 @@ def _ratios(results: Results, case: str, key: str) -> str:
 def _method(results: Results, *cases: str) -> Iterator[str]:
     """Yields one paragraph for each distinct setup, with the versions that were measured."""
     setups: dict[str, list[str]] = {}
-    for one in (results[case] for case in cases):
+    names: dict[str, list[str]] = {}
+    for case in dict.fromkeys(cases):
+        one = results[case]
         how = (
             f"Medians of {one.repetitions} repetitions"
             if one.repetitions > 1
             else "One measurement"
         )
         setup = f"{how}, {one.date[:7]}; {one.machine}."
+        names.setdefault(setup, []).append(case)
         setups.setdefault(setup, []).extend(
             f"{name} {version}"
             for side in one.sides.values()
@@ -113,7 +116,8 @@ def _method(results: Results, *cases: str) -> Iterator[str]:
             if name != "python"
         )
     for setup, versions in setups.items():
-        yield f"\n{setup}\nVersions: {', '.join(dict.fromkeys(versions))}."
+        which = f"{', '.join(names[setup])}: " if len(setups) > 1 else ""
+        yield f"\n{which}{setup}\nVersions: {', '.join(dict.fromkeys(versions))}."
 
 
 def _beside_peers(
