@@ -37,7 +37,7 @@ STOP_GRACE_S: Final = 10.0  # a worker kills its jobs' process groups in this ti
 def module_command(module: str) -> list[str]:
     """Return the command that runs a module.
 
-    A user's `click.py` in the current folder must not stand in for a library. So that folder is searched
+    A file in the current folder must not stand in for a library of its name. So that folder is searched
     only for other modules than Titan's, or if Titan itself lies there.
     """
     is_isolated = module.startswith("titan.")
