@@ -19,7 +19,7 @@ from tests.sched.test_properties import (
 from tests.sched.world import World, job
 from titan.api.base import Command
 from titan.api.jobs import AssignAttempt, FinishAttempt
-from titan.api.runs import AddJobs, SubmitRun
+from titan.api.runs import AddJobs, CancelJob, SubmitRun
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.ids import AttemptId, RunId
 from titan.sched.lookahead import foresee
@@ -158,6 +158,12 @@ def test_a_submission_that_is_refused_takes_no_room(world: World) -> None:
     assert len(foreseen) == 1  # the second has the name of the first
     assert isinstance(outcomes[0], Rejected)
     check_counts(world)
+
+
+def test_an_addition_to_a_run_that_ended_as_cancelled_foresees_nothing(world: World) -> None:
+    run = world.submit(job("a"))
+    world.commit([], before=[CancelJob(run=run, job="a")])
+    assert with_foresight(world, AddJobs(run=run, jobs=(job("b"),))) == ([], [])
 
 
 def test_a_repeated_submission_foresees_nothing(world: World) -> None:

@@ -14,7 +14,7 @@ from titan.api.base import Command
 from titan.api.blockers import BlockerKind
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import AddJobs, SubmitRun
-from titan.api.states import JobState
+from titan.api.states import JobState, RunState
 from titan.fsm.blockers.find import blockers
 from titan.fsm.rules.admission import demand_of
 from titan.fsm.rules.pauses import may_be_paused
@@ -147,7 +147,9 @@ def _after_submit(state: State, planner: Planner, command: SubmitRun) -> list[As
 def _after_addition(state: State, planner: Planner, command: AddJobs) -> list[AssignAttempt]:
     """One new job without parents, such as a call whose caller waits for it."""
     run = state.runs.get(command.run)
-    if run is None or len(command.jobs) != 1 or run.id in state.unsettled or run.cancelled:
+    if run is None or len(command.jobs) != 1 or run.id in state.unsettled:
+        return []
+    if run.cancelled or run.state is RunState.CANCELLED:
         return []
     if state.pauses or run.date or run.concurrency or run.services or run.budgets:
         return []
