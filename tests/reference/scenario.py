@@ -596,6 +596,8 @@ class CallScenario(Scenario):
         for _ in range(TURNS_MAX):
             if not self.unsent:
                 return
+            if self.run.cancelled:  # It takes no calls, although all that it has are completed.
+                self.counts["idle open run cancelled"] += self.rerun(self.jobs[-1]["id"])
             self.serve_open_run()
             super().finish()
         raise AssertionError(f"calls are never sent: {self.unsent}")

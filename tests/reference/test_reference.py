@@ -32,6 +32,10 @@ def test_an_item_whose_file_new_code_has_removed_is_gone_after_a_rerun():
     assert play(5690, TolerantScenario)["new code"]
 
 
+def test_an_open_run_that_is_cancelled_between_two_calls_goes_on_after_a_rerun():
+    assert play(6278093, CallScenario)["idle open run cancelled"]
+
+
 def test_the_scenarios_exercise_every_disturbance():
     counts = sum(map(play, range(12)), Counter())
     wanted = {"cache hit", "rerun", "retry", "pause", "preempted", "suspended", "failed", "sub-run"}
