@@ -1,78 +1,96 @@
-"""A master's CPU time for each call of a large repair: `python -m bench.titan.repairs [--calls N]`.
+"""The masters' CPU time for each call of a large repair: `python -m bench.titan.repairs [--calls N]`.
 
-One master without workers takes detached calls, 100 at a time. They then get new code, are cancelled and
-are rerun. All but about 10,000 are archived between the last two, which the cancellation's time includes.
+Three masters with TLS and without workers take detached calls from four request handlers. The calls then get
+new code, are cancelled and are rerun. All but about 10,000 are archived between the last two, which the
+cancellation's time includes. The last line shows the cheapest submission there is: a hundred bare commands at
+a time, which share their log entry and their sync.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
-import tempfile
-from collections.abc import Awaitable
+import os
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psutil
 
+from bench.titan.backlog import TASK, call_of
 from bench.titan.cluster import bench_cluster
-from titan.api.runs import SubmitRun
-from titan.ids import JobId, new_run_id
+from bench.titan.installed import project_with
 from titan.sdk import AsyncClient
-from titan.spec.model import JobSpec
 
+HANDLERS = 4
 AT_ONCE = 100
-IDLE_SHARE = 0.05  # of a core
-WAIT_S = 10
+IDLE_SHARE = 0.1  # of a core, for all masters together
+SOURCE = """
+from titan.sdk import task
+
+@task(detach=True)
+def mail(number, address):
+    return {!r}
+"""
 
 
-async def measure(calls: int, project: Path) -> None:
+def submit_from_handlers(submit: Callable[..., object], calls: int) -> None:
+    def handle(first: int) -> None:
+        for number in range(first, calls, HANDLERS):
+            submit(number, f"user{number}@example.com")
+
+    with ThreadPoolExecutor(HANDLERS) as pool:
+        list(pool.map(handle, range(HANDLERS)))
+
+
+async def submit_in_bulk(client: AsyncClient, calls: int) -> None:
+    todo = iter(range(calls))
+
+    async def submit() -> None:
+        for number in todo:
+            await client._write(call_of(number))
+
+    await asyncio.gather(*(submit() for _ in range(AT_ONCE)))
+
+
+async def measure(calls: int, submit: Callable[..., object]) -> None:
     async with (
-        bench_cluster(masters=1, workers=0) as cluster,
+        bench_cluster(workers=0, is_safe=True) as cluster,
         AsyncClient(cluster.addresses, deadline_s=600) as client,
     ):
-        master = psutil.Process(cluster.local.masters[0].pid)
+        os.environ["TITAN_MASTERS"] = ",".join(cluster.addresses)
+        masters = [psutil.Process(one.pid) for one in cluster.local.masters]
 
-        async def share_during(seconds: float) -> float:
-            master.cpu_percent()
-            await asyncio.sleep(seconds)
-            return float(master.cpu_percent()) / 100
+        def cpu_s() -> float:
+            return float(sum(sum(master.cpu_times()[:2]) for master in masters))
 
         async def timed(title: str, work: Awaitable[object]) -> None:
-            before_s = sum(master.cpu_times()[:2])
+            before_s = cpu_s()
             await work
-            while await share_during(1) > IDLE_SHARE:
-                pass
-            each_ms = 1000 * (sum(master.cpu_times()[:2]) - before_s) / calls
-            task, (namespace,) = await client.tasks.get("mail"), await client.namespaces.list()
+            busy_until_s = -1.0
+            while cpu_s() - busy_until_s > IDLE_SHARE:
+                busy_until_s = cpu_s()
+                await asyncio.sleep(1)
+            each_ms = 1000 * (cpu_s() - before_s) / calls
+            task, (namespace,) = await client.tasks.get(TASK), await client.namespaces.list()
             after = f"{task.waiting} waiting, {namespace.archived_runs} archived"
-            print(f"{title:10}{each_ms:.2f} ms per call; then {after}", flush=True)
+            print(f"{title:16}{each_ms:.2f} ms per call; then {after}", flush=True)
 
-        bundle = (await client._code(await client.runs.submit_yaml(project / "p.yaml"))).bundle
-        jobs, todo = (JobSpec(id=JobId("mail"), argv=(b"true",)),), iter(range(calls))
-
-        async def submit() -> None:
-            for _ in todo:
-                await client._write(
-                    SubmitRun(
-                        run=new_run_id(), name="mail", jobs=jobs, bundle=bundle, is_detached=True
-                    )
-                )
-
-        await timed("submit", asyncio.gather(*(submit() for _ in range(AT_ONCE))))
-        print(f"waiting   {await share_during(WAIT_S):.1%} of a core")
-        (project / "fix.py").write_text("FIXED = True\n")
-        await timed("new code", client.runs.repair(task="mail", code=project))
-        await timed("cancel", client.runs.repair(task="mail", action="cancel"))
-        await timed("rerun", client.runs.repair(task="mail", calls="cancelled"))
+        await timed("submit", asyncio.to_thread(submit_from_handlers, submit, calls))
+        Path("mailing.py").write_text(SOURCE.format("fixed"))
+        await timed("new code", client.runs.repair(task=TASK, code=Path.cwd()))
+        await timed("cancel", client.runs.repair(task=TASK, action="cancel"))
+        await timed("rerun", client.runs.repair(task=TASK, calls="cancelled"))
+        await timed("submit in bulk", submit_in_bulk(client, calls))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--calls", type=int, default=100_000)
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "p.yaml").write_text("name: p\njobs: [{id: a, command: 'true'}]\n")
-        Path(folder, "fix.py").write_text("FIXED = False\n")
-        asyncio.run(measure(parser.parse_args().calls, Path(folder)))
+    calls = parser.parse_args().calls
+    os.environ["TITAN_EDITION"] = "3"
+    with project_with("mailing", SOURCE.format("broken")) as tasks:
+        asyncio.run(measure(calls, tasks.mail.submit))
 
 
 if __name__ == "__main__":
