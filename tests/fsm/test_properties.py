@@ -17,7 +17,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from tests.fsm.invariants import validate
-from tests.fsm.logs import encoded, entry_logs, long_log, steps_at_most
+from tests.fsm.logs import encoded, entry_logs, grow, long_log, steps_at_most
 from tests.sizes import LONG
 from titan.api.commands import Entry, Proposal
 from titan.api.jobs import ListJobs
@@ -236,6 +236,13 @@ def test_a_listener_knows_which_jobs_are_ready(each_max: int, steps: int) -> Non
             _check_ready_jobs_are_heard(log)
 
     check()
+
+
+@pytest.mark.parametrize("steps", [0, 1])
+def test_a_listener_follows_a_cancelled_root_job_that_is_skipped(steps: int) -> None:
+    log = grow([8630, 0, 0, 0, 0, 0, 0, 0, 3798, 13954], steps=steps)
+    with steps_at_most(steps):
+        _check_ready_jobs_are_heard(log)
 
 
 def _check_ready_jobs_are_heard(log: list[Entry]) -> None:

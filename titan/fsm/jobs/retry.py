@@ -18,12 +18,13 @@ from titan.fsm.graph import propagation, revisions, subrun_links
 from titan.fsm.inputs import progress, sources
 from titan.fsm.jobs import attempts, foreach, lifecycle
 from titan.fsm.jobs.bulk import BulkReopen
+from titan.fsm.kernel.events import JobReady
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
 from titan.fsm.results import callers
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.rules.trigger_rules import TriggerVerdict, as_parent, assess, why_never
-from titan.fsm.state.model import Job, Run, State
+from titan.fsm.state.model import Job, Run, State, is_ready
 from titan.fsm.state.propagation import Retrying
 from titan.fsm.state.records import Revision
 from titan.ids import JobId
@@ -151,6 +152,8 @@ def begin_blocked(turn: Turn, run: Run, job: Job, *, keeps_files: bool = False) 
         progress.job_is_reopened(turn, run, job)
     reopened.add(job, waiting_for=min(1, len(job.parents)), keeps_result=keeps_files)
     reopened.done()
+    if is_ready(job):  # It has no parents. Nothing is assigned in the run until it is withdrawn.
+        turn.events.append(JobReady(run.id, job.id))
     work = Retrying(turn.at.now_ms, job.id, found=[job.id], above={job.id: 0}, ordered=[job.id])
     work.is_decided = work.is_reopened = work.is_whole = True
     work.is_deep = is_deep
