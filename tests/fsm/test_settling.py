@@ -11,7 +11,7 @@ from hypothesis import given
 
 from tests.fsm.driver import START_MS, MachineDriver, chain, job
 from tests.fsm.invariants import validate
-from tests.fsm.logs import entry_logs, long_log, steps_at_most
+from tests.fsm.logs import entry_logs, grow, long_log, steps_at_most
 from tests.fsm.test_properties import slowly
 from tests.sizes import LONG
 from titan import limits
@@ -33,8 +33,9 @@ from titan.fsm.kernel.events import JobReady, RunChanged, RunSettled
 from titan.fsm.kernel.outcomes import SETTLING, Applied, Outcome, Rejected
 from titan.fsm.kernel.timers import counts
 from titan.fsm.machine import Machine
+from titan.fsm.results.callers import progress_of
 from titan.fsm.state.model import State
-from titan.ids import Digest, JobId, RunId, WorkerId
+from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId
 from titan.limits import CHECKPOINT_KEEP_MS
 from titan.spec.budgets import BudgetSpec
 from titan.spec.manifest import FileEntry, manifest_of
@@ -109,11 +110,21 @@ class Twins:
             if isinstance(command, OpenEpoch) and self.slow.state.unsettled:
                 # The grace after downtime goes by the runs that had been settled before it.
                 self.has_raced |= self.slow.state.retention != self.fast.state.retention
+            self.has_raced |= self._outlives_its_command(proposal.attempt)
             if self.has_raced:
                 return
             assert verdict(outcome) == verdict(other), alone
             if isinstance(alone.command, AdvanceTime):
                 self.settle(steps=steps)
+
+    def _outlives_its_command(self, attempt_id: AttemptId) -> bool:
+        """An attempt that ends itself is marked as uncacheable only if that takes a further entry."""
+        attempt = self.slow.state.attempts.get(attempt_id)
+        if attempt is None or attempt_id in self.fast.state.attempts:
+            return False
+        slow, fast = (one.state.runs[attempt.run] for one in (self.slow, self.fast))
+        job = slow.jobs[attempt.job]
+        return progress_of(slow, job) is not None and progress_of(fast, job) is None
 
     def settle(self, *, steps: int) -> None:
         """Time stands still for the slow one until it is through; timers that are due fire in both.
@@ -209,6 +220,12 @@ def test_a_budget_says_when_and_never_what(steps: int) -> None:
         _compare(log, steps=steps)
 
     check()
+
+
+def test_an_attempt_that_replaces_its_own_code_ends_in_small_steps_too() -> None:
+    twins = _compare(grow([2132998, 0, 0, 0, 1, 1, 1, 9391, 0, 149], steps=7), steps=7)
+    assert not twins.slow.state.attempts
+    assert not twins.slow.state.unsettled
 
 
 @pytest.mark.timeout(180)
