@@ -73,14 +73,16 @@ async def test_small_arguments_of_the_next_calls_are_fetched_once_and_a_failure_
 ) -> None:
     def queued(digest: Digest, size: int = 1) -> SimpleNamespace:
         call = Call("tasks", "f", blobs=(BlobRef(digest, size),))
-        return SimpleNamespace(order=SimpleNamespace(spec=JobSpec(id=JobId("a"), call=call)))
+        order = SimpleNamespace(attempt=digest, spec=JobSpec(id=JobId("a"), call=call))
+        return SimpleNamespace(order=order)
 
     cache, late = cache_in(tmp_path, blobs), Digest(hashlib.sha256(b"late").hexdigest())
     large, *small = (blobs.put(b"%d" % n) for n in range(CALLS_PREFETCHED_MAX + 1))
     calls = [queued(large, BLOB_SMALL_BYTES + 1), queued(late), *map(queued, small)]
-    for _ in range(2):
-        CallValues(cache, transient=None).prefetch(calls)
-    await asyncio.gather(*cache._fetches._tasks.values(), return_exceptions=True)
+    values = CallValues(cache, transient=None)
+    for _ in range(3):
+        values.prefetch(calls)
+        await asyncio.gather(*cache._fetches._tasks.values(), return_exceptions=True)
     assert {one.name for one in (tmp_path / "files").glob("?" * 64)} == set(small[:-2])
     assert await read(cache, small[0]) == b"1"
     assert len(blobs.offsets) == CALLS_PREFETCHED_MAX - 1

@@ -41,14 +41,18 @@ class CallValues:
         self._transient = transient
         self._cache = cache
         self._held: dict[AttemptId, _Held] = {}
+        self._prefetched: set[AttemptId] = set()
 
     def prefetch(self, queued: Iterable[Attempt]) -> None:
         """Fetch the arguments of the next calls, so that no slot waits for them.
 
         Large ones are left alone: they could evict what running jobs need, and a queued call may move.
+        Each call gets one try, so a failing master is not asked again at every event.
         """
+        before, self._prefetched = self._prefetched, set()
         for attempt in islice(queued, CALLS_PREFETCHED_MAX):
-            call = attempt.order.spec.call
+            self._prefetched.add(attempt.order.attempt)
+            call = None if attempt.order.attempt in before else attempt.order.spec.call
             if call and call.blobs and sum(one.size for one in call.blobs) <= BLOB_SMALL_BYTES:
                 for blob in call.blobs:
                     self._cache.prefetch(blob.digest)
