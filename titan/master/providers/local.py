@@ -143,7 +143,7 @@ class LocalProvider(Provider):
         write_token(order, token_file)
         command = worker_command(
             order,
-            program=(sys.executable, "-m", "titan.cli.main"),
+            program=(sys.executable, "-P", "-m", "titan.cli.main"),
             data=str(folder.path / "data"),
             extra=("--launched-in", str(folder.path), "--log-file", str(folder.log)),
         )

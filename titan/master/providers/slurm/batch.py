@@ -178,7 +178,7 @@ def script(order: WorkerOrder) -> str:
             order, pool=msgspec.structs.replace(order.pool, resources=resources)
         ),
         data=_DATA,
-        program=_words("titan", options.titan) or (sys.executable, "-m", "titan.cli.main"),
+        program=_words("titan", options.titan) or (sys.executable, "-P", "-m", "titan.cli.main"),
         extra=("--advertise", _HOST),
     )
     command = " ".join(_EXPANDED.get(word) or shlex.quote(word) for word in words)
