@@ -1,8 +1,8 @@
 """A long queue of detached calls on three masters: `python -m bench.titan.backlog [--calls N]`.
 
-The same measurements run on a cluster without a backlog and on one with it. Simulated workers answer at
-once, so the masters are what is measured. The backlog then goes through a snapshot, a leader kill, a new
-master, and a backup with its restore, and is counted after each. It exits with 1 if a count is wrong.
+The same measurements run in turns on a cluster without a backlog and on one with it. Simulated workers
+answer at once, so the masters are what is measured. The backlog then goes through a snapshot, a leader
+kill, a new master, and a backup with its restore, and is counted after each. A wrong count exits with 1.
 
 The backlog is written straight into a snapshot, because submitting a million calls takes a quarter of an
 hour. On a busy machine, set TITAN_RTT_BUDGET_MS=200.
@@ -20,6 +20,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import AsyncIterator
 from concurrent.futures import ProcessPoolExecutor
 from itertools import islice
@@ -46,9 +47,10 @@ from titan.spec.model import Call, JobSpec
 TASK: Final = "mail"
 PATIENCE_S: Final = 600
 IDLE_S: Final = 10
-ROUNDS: Final = 5
+ROUNDS: Final = 15
 ROUND_CALLS: Final = limits.UNPACKED_RUNS_MAX * 9 // 10  # A queue of so many is not packed.
-KNOWN_CALLS: Final = 50_000  # more than all rounds finish
+ROUND_DONE: Final = ROUND_CALLS * 2 // 3  # The calls of a task start in order.
+KNOWN_CALLS: Final = 100_000  # more than all rounds finish
 CALLS_PER_ENTRY: Final = 10
 LOOK_EVERY_S: Final = 0.2
 Figures = dict[str, float]
@@ -96,6 +98,7 @@ class Queue:
         self.folder, self.calls, self.first, self.is_exact = folder, calls, first, True
         self.local = LocalCluster(folder, masters=0, workers=0, slots=0, ports=())
         self.cluster = BenchCluster(self.local)
+        self.samples, self.term = defaultdict[str, list[float]](list), 0.0
 
     def start_master(self, data: str, *options: str, addresses: list[str] | None = None) -> Member:
         listen, http = addresses or _new_addresses()
@@ -157,57 +160,55 @@ class Queue:
         await _titan("cluster", "restore", str(source), "--data", target, "--listen", addresses[0])
         self.start_master(data, addresses=addresses)
 
-    async def measure(self) -> Figures:
+    async def start(self) -> None:
         # This drops the log, which lacks the backlog, so that new masters get the snapshot.
         await self.restore(self.folder / "master", data="master-0")
         await self.add_master()
         await self.add_master()
         async with self.client() as client:
             await client.tasks.get(TASK)
-            term = await self.gauge("titan_raft_term")  # Every master now counts calls by task.
-            await asyncio.sleep(2)
-            began_s, cpu_s = time.perf_counter(), await self.leader_cpu_s()
-            await asyncio.sleep(IDLE_S)
-            idle = (await self.leader_cpu_s() - cpu_s) / (time.perf_counter() - began_s)
-            memory = max(resident_bytes(one.pid) for one in self.local.masters)
-            async with answering(self.local.addresses, count=4):
-                figures = await self._work(client)
-            stall_ms = await self.gauge("titan_loop_busy_recent_max_ms")
-            return figures | {
-                "idle leader, % of a core": 100 * idle,
-                "largest master, MB": memory / 1e6,
-                "longest recent turn, ms": stall_ms,
-                "elections": await self.gauge("titan_raft_term") - term,
-            }
+        self.term = await self.gauge("titan_raft_term")  # Every master now counts calls by task.
 
-    async def _work(self, client: AsyncClient) -> Figures:
-        paused = [await _urgent_ms(client) for _ in range(4 * ROUNDS)]
-        rates, cpu_ms, urgent = [], [], list[float]()
-        done = ROUND_CALLS * 2 // 3  # The calls of a task start in order.
-        for number in range(2 * ROUNDS):
-            before = await client.tasks.get(TASK)
-            more = range(self.calls, self.calls + max(0, ROUND_CALLS - before.waiting))
-            commands = list(map(call_of, more))
-            await asyncio.gather(*map(client._write, commands))
-            self.calls += len(commands)
-            self.first += [command.run for command in commands]
+    async def measure_idle(self) -> None:
+        await asyncio.sleep(2)
+        began_s, cpu_s = time.perf_counter(), await self.leader_cpu_s()
+        await asyncio.sleep(IDLE_S)
+        idle = (await self.leader_cpu_s() - cpu_s) / (time.perf_counter() - began_s)
+        self.samples["idle leader, % of a core"].append(100 * idle)
+        memory = max(resident_bytes(one.pid) for one in self.local.masters)
+        self.samples["largest master, MB"].append(memory / 1e6)
+
+    async def measure_round(self, client: AsyncClient) -> None:
+        self.samples["urgent call, queue paused, ms"].append(await _urgent_ms(client))
+        async with self._draining(client) as calls:
             began_s, cpu_s = time.perf_counter(), await self.leader_cpu_s()
-            await client._write(PauseStarts(pipeline=TASK, is_paused=False))
-            if number % 2:
-                await client.wait(self.first[before.completed + done // 4], timeout=PATIENCE_S)
-                urgent.append(await _urgent_ms(client))
-            else:
-                await client.wait(self.first[before.completed + done], timeout=PATIENCE_S)
-                rates.append(done / (time.perf_counter() - began_s))
-                cpu_ms.append(1000 * (await self.leader_cpu_s() - cpu_s) / done)
-            await client._write(PauseStarts(pipeline=TASK))
-            while (await client.tasks.get(TASK)).running:
-                await asyncio.sleep(LOOK_EVERY_S)
-        return {
-            "calls a second": statistics.median(rates),
-            "leader's CPU for each, ms": statistics.median(cpu_ms),
-            "urgent call, queue paused, ms": statistics.median(paused),
-            "urgent call, queue draining, ms": statistics.median(urgent),
+            await client.wait(calls[ROUND_DONE], timeout=PATIENCE_S)
+            self.samples["calls a second"].append(ROUND_DONE / (time.perf_counter() - began_s))
+            each_ms = 1000 * (await self.leader_cpu_s() - cpu_s) / ROUND_DONE
+            self.samples["leader's CPU for each, ms"].append(each_ms)
+        async with self._draining(client) as calls:
+            await client.wait(calls[ROUND_DONE // 4], timeout=PATIENCE_S)
+            self.samples["urgent call, queue draining, ms"].append(await _urgent_ms(client))
+
+    @contextlib.asynccontextmanager
+    async def _draining(self, client: AsyncClient) -> AsyncIterator[list[RunId]]:
+        """Resume the task with at least `ROUND_CALLS` waiting calls, and yield them in their order."""
+        before = await client.tasks.get(TASK)
+        more = range(self.calls, self.calls + max(0, ROUND_CALLS - before.waiting))
+        commands = list(map(call_of, more))
+        await asyncio.gather(*map(client._write, commands))
+        self.calls += len(commands)
+        self.first += [command.run for command in commands]
+        await client._write(PauseStarts(pipeline=TASK, is_paused=False))
+        yield self.first[before.completed :]
+        await client._write(PauseStarts(pipeline=TASK))
+        while (await client.tasks.get(TASK)).running:
+            await asyncio.sleep(LOOK_EVERY_S)
+
+    async def figures(self) -> Figures:
+        return {name: statistics.median(values) for name, values in self.samples.items()} | {
+            "longest recent turn, ms": await self.gauge("titan_loop_busy_recent_max_ms"),
+            "elections": await self.gauge("titan_raft_term") - self.term,
         }
 
     async def survive(self) -> None:
@@ -261,15 +262,28 @@ async def queue_of(calls: int) -> AsyncIterator[Queue]:
             await asyncio.to_thread(queue.local.stop)
 
 
+async def measure_in_turns(*queues: Queue) -> list[Figures]:
+    async with contextlib.AsyncExitStack() as stack:
+        clients = {}
+        for queue in queues:
+            await queue.start()
+            await queue.measure_idle()
+            clients[queue] = await stack.enter_async_context(queue.client())
+            await stack.enter_async_context(answering(queue.local.addresses, count=4))
+        for number in range(ROUNDS):
+            for queue in queues[:: -1 if number % 2 else 1]:
+                await queue.measure_round(clients[queue])
+        return [await queue.figures() for queue in queues]
+
+
 async def compare(calls: int) -> bool:
-    async with queue_of(1) as queue:
-        short = await queue.measure()
     async with queue_of(calls) as queue:
-        long = await queue.measure()
+        async with queue_of(1) as empty:
+            short, long = await measure_in_turns(empty, queue)
         print(f"{'':32}{'no backlog':>12}{calls:>12,}{'ratio':>8}")
         for name, value in short.items():
             ratio = f"{long[name] / value:.2f}" if value else ""
-            print(f"{name:32}{value:12.1f}{long[name]:12.1f}{ratio:>8}")
+            print(f"{name:32}{value:12.2f}{long[name]:12.2f}{ratio:>8}")
         grown = 1e6 * (long["largest master, MB"] - short["largest master, MB"])
         print(f"memory for each waiting call: {grown / calls:.0f} bytes", flush=True)
         await queue.survive()

@@ -1,9 +1,9 @@
 """The masters' CPU time for each call of a large repair: `python -m bench.titan.repairs [--calls N]`.
 
-Three masters with TLS and without workers take detached calls from four request handlers. The calls then get
-new code, are cancelled and are rerun. All but about 10,000 are archived between the last two, which the
-cancellation's time includes. The last line shows the cheapest submission there is: a hundred bare commands at
-a time, which share their log entry and their sync.
+Three masters with TLS and without workers take detached calls from four request handlers. The calls then
+get new code, are cancelled and are rerun. All but about 10,000 are archived between the last two, which the
+cancellation's time includes. The last line shows the cheapest submission there is: a hundred bare commands
+at a time, which share their log entry and their sync.
 """
 
 from __future__ import annotations
