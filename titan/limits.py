@@ -224,6 +224,7 @@ HISTORY_SEGMENT_JOBS: Final = 5000  # which one entry removes from the state, or
 HISTORY_EXPIRING_RUNS_MAX: Final = 100_000  # successes of a pipeline deleted in a minute
 HISTORY_SEGMENT_BYTES: Final = 16 * MIB  # before compression; it is written from memory
 HISTORY_BLOCK_BYTES: Final = 128 * KIB  # decompressed to read one run
+HISTORY_HEADS_BYTES: Final = 64 * KIB  # of heads that the index packs together: 50 calls
 FORGET_JOBS_PER_ENTRY: Final = 2000  # jobs forgotten at a time, or one run when it has more
 WORKERS_MAX: Final = 20_000
 LIST_PAGE_MAX: Final = 1000  # rows in one answer; `after` asks for the next page

@@ -59,7 +59,7 @@ from titan.consensus.disk import OsDisk
 from titan.consensus.restore import found
 from titan.fsm.kernel.outcomes import Applied
 from titan.ids import AttemptId, Digest, JobId, RunId, WorkerId, run_id_of
-from titan.master.history.archiver import expired_files
+from titan.master.history.archiver import expired_files, in_segment_order
 from titan.master.history.writing import Draft
 from titan.master.peers.identity import load_identity, save_identity
 from titan.master.state.replica import Replica
@@ -95,13 +95,17 @@ class Past:
 
     def write(self, runs: int, *, days: int) -> None:
         """The last run ends about now."""
+        self._live_through(runs, days=days)
+        self._save()
+
+    def _live_through(self, runs: int, *, days: int) -> None:
         span_ms = self.span_ms(runs, days=days)
         self._now_ms = first_ms = time.time_ns() // 1_000_000 - span_ms
         self._apply([OpenEpoch(epoch=1, leader=self._address, cluster_id="history")])
         self._apply([RaiseVersion(version=VERSION)])
         offer = {"name": WORKER, "capabilities": ("GENERAL",), "slots": JOBS}
         self._apply([JoinWorker(worker=WORKER, incarnation=1, **offer)])
-        day, state = "", self._replica.state
+        day = ""
         for n in range(runs):
             self._now_ms = first_ms + n * span_ms // runs
             today = f"{datetime.fromtimestamp(self._now_ms / 1000, UTC):%Y-%m-%d}"
@@ -109,6 +113,9 @@ class Past:
             day = today
             if self._is_due():
                 self._archive()
+
+    def _save(self) -> None:
+        state = self._replica.state
         self._apply([ExpireWorker(worker=WORKER, incarnation=1), AdvanceTime()])
         for command in list(expired_files(state, now_ms=self._now_ms)):
             self._apply([command])
@@ -165,15 +172,20 @@ class Past:
             for at, root in enumerate(roots[: limits.HISTORY_SEGMENT_RUNS])
             if at < excess or state.runs[root].ended_ms <= until_ms
         ]
-        for _ in draft.fill(state, due):
+        for _ in draft.fill(state, in_segment_order(state.runs[root] for root in due)):
             pass
-        data = draft.packed()
+        publish = self._stored(draft.packed())
+        archive = ArchiveRuns(segment=publish.digest, runs=tuple(draft.stamps))
+        self._apply([publish, archive, AdvanceTime()])
+
+    def _stored(self, data: bytes) -> PublishBlob:
         digest = Digest(hashlib.sha256(data).hexdigest())
-        path = self._data / "blobs" / digest[:2] / digest
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(data)
-        publish = PublishBlob(digest=digest, size=len(data), holders=(self._address,))
-        self._apply([publish, ArchiveRuns(segment=digest, runs=tuple(draft.stamps)), AdvanceTime()])
+        self._path(digest).parent.mkdir(parents=True, exist_ok=True)
+        self._path(digest).write_bytes(data)
+        return PublishBlob(digest=digest, size=len(data), holders=(self._address,))
+
+    def _path(self, digest: Digest) -> Path:
+        return self._data / "blobs" / digest[:2] / digest
 
     @property
     def archived_jobs(self) -> int:

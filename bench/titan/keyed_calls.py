@@ -1,9 +1,11 @@
 """Keyed calls beside a long history: `python -m bench.titan.keyed_calls [--history N ...] [--seconds S]`.
 
-Each history has successful detached calls of thirty tasks with short arguments. One master starts from a
-new copy of each in turn, and takes calls with idempotency keys at 230 a second, which is 20 million a
-day. A simulated worker answers at once. A line for each period shows the master's CPU time per call,
-which includes archiving and indexing, and its resident memory.
+Each history has successful detached calls of thirty tasks with short arguments. The last 20,000 go through
+the state machine, and earlier ones are copies of a segment with other IDs and times.
+
+One master starts from a new copy of each history in turn, and takes calls with idempotency keys at 230 a
+second, which is 20 million a day. A simulated worker answers at once. A line for each period shows the
+master's CPU time per call, which includes archiving and indexing, and its resident memory.
 """
 
 from __future__ import annotations
@@ -26,13 +28,17 @@ from bench.titan.backlog import call_of
 from bench.titan.cluster import has_workers
 from bench.titan.history import MASTER, WORKER, History, Past, cpu_s, idle, made, serving
 from bench.titan.scale import answering, resident_bytes
+from bench.titan.segment_copies import Original, earlier
+from titan import limits
 from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import SubmitRun
+from titan.fsm.files import blob_refs
 from titan.ids import run_id_of
 from titan.sdk import AsyncClient
 
 PER_S: Final = 230
 TASKS: Final = 30
+APPLIED_CALLS: Final = 20_000
 PERIODS: Final = 6
 PATIENCE_S: Final = 3600
 
@@ -42,6 +48,24 @@ class PastCalls(Past):
 
     def span_ms(self, runs: int, *, days: int) -> int:
         return runs * 1000 // PER_S
+
+    def _live_through(self, runs: int, *, days: int) -> None:
+        size = limits.HISTORY_SEGMENT_RUNS
+        count = max(0, runs - APPLIED_CALLS) // size
+        super()._live_through(runs - count * size, days=days)
+        if count:
+            self._prepend_copies(count, each_ms=self.span_ms(size, days=days))
+
+    def _prepend_copies(self, count: int, *, each_ms: int) -> None:
+        state, copies = self._replica.state, {}
+        first = next(iter(state.segments.values()))
+        original = Original(self._path(first.digest).read_bytes())
+        for by_ms in range(count * each_ms, 0, -each_ms):
+            publish = self._stored(original.copy(self._rng, earlier_ms=by_ms))
+            self._apply([publish])
+            copy = copies[publish.digest] = earlier(first, digest=publish.digest, by_ms=by_ms)
+            blob_refs.hold(state, blob_refs.of_segment(copy))
+        state.segments = copies | state.segments
 
     def _run(self, n: int, *, name: str, day: str) -> None:
         rng, attempt = self._rng, self._replica.state.next_attempt

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import reduce
+from operator import attrgetter
 from typing import NamedTuple
 
 from titan import limits
@@ -157,7 +158,12 @@ def batches(
         if is_much or is_urgent or min(run.ended_ms for run in waiting[shelf]) <= late_ms:
             found.append(waiting.pop(shelf))
             del jobs[shelf]
-    return [[run.id for run in runs] for runs in found]
+    return list(map(in_segment_order, found))
+
+
+def in_segment_order(runs: Iterable[Run]) -> list[RunId]:
+    """Return the IDs with the runs of each name together, because a segment then compresses better."""
+    return [run.id for run in sorted(runs, key=attrgetter("name"))]
 
 
 @dataclass

@@ -1,7 +1,7 @@
 """The index's sums of archived detached calls, so that counting a task reads none of its calls.
 
-Each segment has sums by minute and by failure. `call_totals` has those of all segments. Everything here
-blocks.
+Each segment has sums by minute and by failure. `call_totals` has those of all segments, and
+`call_minutes` the last minute of each. Everything here blocks.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ CREATE TABLE call_sums (
     took_ms INT, longest_ms INT, created_ms INT, error TEXT, place TEXT, last_ms INT, example TEXT,
     message TEXT, PRIMARY KEY (segment, task, state, minute, failure)
 ) WITHOUT ROWID;
-CREATE INDEX by_minute ON call_sums (minute);
+CREATE TABLE call_minutes (minute INT, segment INT, PRIMARY KEY (minute, segment)) WITHOUT ROWID;
 CREATE INDEX by_failure ON call_sums (minute, task) WHERE failure != '';
 """
 _CHANGE_TOTALS: Final = """
@@ -33,6 +33,9 @@ INSERT INTO call_totals SELECT namespace, task, state, ? * count, created_ms FRO
 WHERE segment = ? ON CONFLICT (namespace, task, state)
 DO UPDATE SET count = count + excluded.count, created_ms = max(created_ms, excluded.created_ms)
 """
+_LAST_MINUTE: Final = (
+    "SELECT max(minute), segment FROM call_sums WHERE segment = ? GROUP BY segment"
+)
 _GROUP: Final = ("id", "error", "place", "count", "last_ms", "example", "message")
 
 
@@ -45,6 +48,7 @@ def add(db: sqlite3.Connection, segment: int, endings: Iterable[Ending]) -> None
     rows = [(segment, *key, *_sums(calls), *_example(calls)) for key, calls in groups.items()]
     db.executemany(f"INSERT INTO call_sums VALUES (?{', ?' * 15})", rows)
     db.execute(_CHANGE_TOTALS, (1, segment))
+    db.execute(f"INSERT INTO call_minutes {_LAST_MINUTE}", (segment,))
 
 
 def _sums(calls: list[Ending]) -> tuple[int, ...]:
@@ -64,6 +68,7 @@ def remove(db: sqlite3.Connection, segment: int) -> None:
     """Subtract the calls of a segment."""
     db.execute(_CHANGE_TOTALS, (-1, segment))
     db.execute("DELETE FROM call_totals WHERE count = 0")
+    db.execute(f"DELETE FROM call_minutes WHERE (minute, segment) = ({_LAST_MINUTE})", (segment,))
     db.execute("DELETE FROM call_sums WHERE segment = ?", (segment,))
 
 
@@ -82,10 +87,11 @@ def add_counts(
     recent = f"""(
         SELECT namespace, task, minute, state, sum(count) AS n, sum(timed) AS timed,
             sum(took_ms) AS took, max(longest_ms) AS longest
-        FROM call_sums WHERE minute >= ? AND segment NOT IN ({hidden}) GROUP BY 3, 1, 2, 4
+        FROM call_sums WHERE segment IN (SELECT segment FROM call_minutes WHERE minute >= ?)
+        AND minute >= ? AND segment NOT IN ({hidden}) GROUP BY 3, 1, 2, 4
     )"""
     columns = "namespace, task, minute, state, n, timed, took, longest"
-    for namespace, task, minute, *sums in at_once(db, columns, recent, (minutes.start,)):
+    for namespace, task, minute, *sums in at_once(db, columns, recent, (minutes.start,) * 2):
         totals[namespace, task].minutes[minute].add(*sums)
 
 

@@ -13,13 +13,11 @@ import math
 import shutil
 import sqlite3
 import zlib
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain, islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
-
-import msgspec
 
 from titan import limits
 from titan.api.activity import SearchRuns
@@ -30,39 +28,22 @@ from titan.api.states import JobState
 from titan.fsm.activity.calls import Ending
 from titan.fsm.activity.search import wanted_labels
 from titan.fsm.dates.superseded import span_of
-from titan.fsm.rules.origin import origin_of, wanted_parameters
+from titan.fsm.rules.origin import wanted_parameters
 from titan.fsm.state.model import Run
 from titan.ids import Digest, RunId
-from titan.master.history import call_sums, summaries
+from titan.master.history import call_sums, id_starts, summaries, tables
 from titan.master.history.checked_file import CheckedFile
-from titan.master.history.segments import Entry, Head, read_head
-from titan.master.history.summaries import ANY, COLUMN, LABEL, MARK, OTHER, TEXT, Part, Term
+from titan.master.history.segments import Entry, Head
+from titan.master.history.summaries import ANY, COLUMN, LABEL, MARK, OTHER, TEXT, Part, Tag, Term
+from titan.master.history.tables import ALL_DAY, INT_MAX, Indexed, bounded, tail_of
 from titan.spec.dates import ranges_of
 from titan.spec.shown_values import as_text, masked, shortened
 
-_VERSION: Final = 7  # an index of another version is rebuilt
+_VERSION: Final = 8  # an index of another version is rebuilt
 _SCHEMA: Final = f"""
-CREATE TABLE segments (segment INTEGER PRIMARY KEY, digest TEXT UNIQUE, sample BLOB);
-CREATE TABLE runs (
-    n INTEGER PRIMARY KEY, segment INT, namespace TEXT, id TEXT, created_ms INT, seq INT, name TEXT,
-    state TEXT, owner TEXT, version INT, date TEXT, origin TEXT, origin_name TEXT, agent TEXT,
-    words TEXT, root TEXT, pipeline TEXT, ended_ms INT, jobs INT, from_ms INT, to_ms INT,
-    user TEXT, cpu_ms INT, used_ms INT, gpu_ms INT, first_ms INT, last_ms INT, start INT, end INT
-);
-CREATE TABLE heads (n INTEGER PRIMARY KEY, head BLOB);
-CREATE TABLE tags (n INT, key TEXT, kind INT, value TEXT, PRIMARY KEY (n, key, kind, value))
-    WITHOUT ROWID;
-CREATE INDEX by_segment ON runs (segment);
-CREATE INDEX by_id ON runs (id);
-CREATE INDEX by_short_id ON runs (substr(id, -{SHORT_ID_CHARS}));
-CREATE INDEX by_time ON runs (namespace, created_ms, seq, state, segment, date);
-CREATE INDEX by_name ON runs (namespace, name, created_ms, seq, state, segment, date);
-CREATE INDEX by_agent ON runs (agent, namespace, created_ms, segment) WHERE agent != '';
-CREATE INDEX by_date ON runs (namespace, name, date, from_ms, to_ms) WHERE date != '';
-CREATE INDEX by_root ON runs (root) WHERE root != id;
-CREATE INDEX by_success ON runs (namespace, name, ended_ms) WHERE state = 'COMPLETED' AND root = id;
-CREATE INDEX by_value ON tags (value);
-CREATE INDEX by_label ON tags (key) WHERE kind = 0;
+CREATE TABLE segments (segment INTEGER PRIMARY KEY, digest TEXT UNIQUE);
+{tables.SCHEMA}
+{id_starts.SCHEMA}
 {summaries.SCHEMA}
 {call_sums.SCHEMA}
 PRAGMA user_version = {_VERSION};
@@ -70,8 +51,7 @@ PRAGMA user_version = {_VERSION};
 DEAD, TOLERANT, SERVICE = "has dead jobs", "has tolerated failures", "revision of "
 FAILURE: Final = "failure "
 _DIGEST: Final = "SELECT digest FROM segments WHERE segments.segment = runs.segment"
-_INT_MAX: Final = 2**63 - 1
-_ALL_DAY: Final = (-_INT_MAX, _INT_MAX)
+_ROWS_AT_ONCE: Final = 10_000  # whose keys `each` holds in memory
 
 Key = tuple[int, int]  # `created_ms` and `Head.seq`: lists are in this order
 DAMAGED: Final = (sqlite3.DatabaseError, zlib.error, ValueError)
@@ -79,14 +59,19 @@ _OF_THE_MACHINE: Final = ("SQLITE_FULL", "SQLITE_IOERR", "SQLITE_CANTOPEN", "SQL
 
 
 class Where(NamedTuple):
-    """A condition on the table `runs`. `sieve` is a faster form of it, which `&` drops."""
+    """A condition on the view `runs`. `sieve` is a faster form of it, which `&` drops.
+
+    `picks`: it has a term `n IN (…)`, from whose rows a query is to start.
+    """
 
     sql: str
     values: tuple[Any, ...] = ()
     sieve: Sieve | None = None
+    picks: bool = False
 
     def __and__(self, other: Where) -> Where:
-        return Where(f"{self.sql} AND ({other.sql})", (*self.values, *other.values))
+        values = (*self.values, *other.values)
+        return Where(f"{self.sql} AND ({other.sql})", values, picks=self.picks or other.picks)
 
 
 class Sieve(NamedTuple):
@@ -99,8 +84,9 @@ class Sieve(NamedTuple):
 
 
 _UNIQUE: Final = Where(  # an id can be used again once its run is archived
-    "NOT EXISTS (SELECT 1 FROM runs AS later INDEXED BY by_id WHERE later.id = runs.id "
-    "AND later.namespace = runs.namespace AND later.created_ms > runs.created_ms)"
+    f"NOT EXISTS (SELECT 1 FROM entries AS later WHERE {tail_of('later.id')} = {tail_of('runs.id')} "
+    "AND later.n != runs.n AND later.id = runs.id AND (SELECT created_ms FROM picked_runs "
+    "WHERE n = later.n AND namespace = runs.namespace) > runs.created_ms)"
 )
 
 
@@ -201,25 +187,15 @@ class Index:
     ) -> None:
         """All runs of a segment, in one transaction."""
         self.verify(until_s=math.inf)
-        db, sample = self.db, bytes(entries[0][0].head)[-32768:]
         if digest in self._numbers:
             return
-        first = db.execute("SELECT coalesce(max(n), 0) + 1 FROM runs").fetchone()[0]
-        runs, heads, tags = [], [], []
-        for n, (entry, head) in enumerate(entries, start=first):
-            runs.append((n, namespace, *_columns(head), entry.start, entry.end))
-            packer = zlib.compressobj(zdict=sample)
-            heads.append((n, packer.compress(entry.head) + packer.flush()))
-            tags += [(n, *tag) for tag in _tags(head.outline)]
-            if (call := calls.get(head.outline.id)) and call.failure:
-                tags.append((n, "", MARK, FAILURE + call.failure.id))
-        with self._file.writing():
-            added = db.execute("INSERT INTO segments VALUES (NULL, ?, ?)", (digest, sample))
-            number = added.lastrowid or 0
-            db.executemany(f"INSERT INTO runs VALUES (?, {number}{', ?' * 27})", runs)
-            db.executemany("INSERT INTO heads VALUES (?, ?)", heads)
-            db.executemany("INSERT INTO tags VALUES (?, ?, ?, ?)", tags)
-            summaries.add(db, number)
+        runs = [
+            Indexed(list(_tags(head.outline, calls.get(head.outline.id))), entry, head)
+            for entry, head in entries
+        ]
+        with self._file.writing() as db:
+            number = db.execute("INSERT INTO segments VALUES (NULL, ?)", (digest,)).lastrowid or 0
+            tables.add(db, number, namespace, runs)
             call_sums.add(db, number, calls.values())
         self._numbers[digest], self._limited = number, None
 
@@ -227,11 +203,8 @@ class Index:
         """All runs of a segment."""
         with self._file.writing() as db:
             number = (self._numbers.get(digest, 0),)
-            summaries.remove(db, *number)
+            tables.remove(db, *number)
             call_sums.remove(db, *number)
-            for table in ("heads", "tags", "runs"):
-                own = "SELECT n FROM runs WHERE segment = ?"
-                db.execute(f"DELETE FROM {table} WHERE n IN ({own})", number)
             db.execute("DELETE FROM segments WHERE segment = ?", number)
         self._numbers.pop(digest, None)
         self._limited = None
@@ -247,9 +220,13 @@ class Index:
             self._limited = segments, segments.keys() - known
         return self._limited[1]
 
+    def _query(self, columns: str, where: Where, rest: str = "") -> str:
+        source = "picked_runs AS runs" if where.picks else "runs"
+        seen = f"+segment NOT IN ({self.hidden})"
+        return f"SELECT {columns} FROM {source} WHERE {where.sql} AND {seen} {rest}"
+
     def _select(self, columns: str, where: Where, rest: str = "") -> list[Any]:
-        sql = f"SELECT {columns} FROM runs WHERE {where.sql} AND +segment NOT IN ({self.hidden})"
-        return self.db.execute(f"{sql} {rest}", _bound(where.values)).fetchall()
+        return self.db.execute(self._query(columns, where, rest), _bound(where.values)).fetchall()
 
     def _parts(self, sieve: Sieve) -> list[Part]:
         if self._sifted is None or self._sifted[0] is not sieve:
@@ -260,44 +237,75 @@ class Index:
 
     def count(self, where: Where) -> int:
         """How many runs match."""
-        known, sieve = 0, where.sieve
-        if sieve is not None and sieve.rest is None:
-            across = []
-            for part in self._parts(sieve):
-                if part.oldest_ms in sieve.period and part.newest_ms in sieve.period:
-                    known += part.bits.bit_count()
-                else:
-                    across.append(part)
-            where = _among(across, sieve)
-        return known + int(self._select("count(*)", where)[0][0])
+        if where.sieve is not None and where.sieve.rest is None:
+            return self._count_in(self._parts(where.sieve), where.sieve)
+        return int(self._select("count(*)", where)[0][0])
+
+    def _count_in(self, parts: Iterable[Part], sieve: Sieve) -> int:
+        known, across = 0, []
+        for part in parts:
+            if part.oldest_ms in sieve.period and part.newest_ms in sieve.period:
+                known += part.bits.bit_count()
+            else:
+                across.append(part)
+        return known + self.count(_among(across, sieve))
 
     def keys(self, where: Where, *, limit: int, offset: int = 0) -> list[tuple[int, int, int]]:
         """The key and the row of each run that matches, newest first."""
-        order = f"ORDER BY 1 DESC, 2 DESC LIMIT {_bounded(limit)} OFFSET {_bounded(offset)}"
-        if where.sieve is None or not where.sieve.terms or not limit:
+        if not limit:
+            return []
+        if where.sieve is not None and (where.sieve.terms or offset):
+            return self._sifted_keys(where.sieve, limit=limit, offset=offset)
+        if where.picks or limit < 0:
+            order = f"ORDER BY 1 DESC, 2 DESC LIMIT {bounded(limit)} OFFSET {bounded(offset)}"
             return self._select("created_ms, seq, n", where, order)
-        parts = self._parts(where.sieve)
-        sizes = list(accumulate(part.bits.bit_count() for part in parts))
-        taken = len(parts) if limit < 0 else bisect_left(sizes, offset + limit) + 2
+        return self._newest_keys(where, count=offset + limit)[offset:]
+
+    def _newest_keys(self, where: Where, *, count: int) -> list[tuple[int, int, int]]:
+        """Read forms by their newest run, until no other can have a run among the newest `count`."""
+        columns, narrowed, taken = "created_ms, seq, n, newest_ms", where, count
+        while True:
+            sql = self._query(columns, narrowed, f"ORDER BY newest_ms DESC LIMIT {bounded(taken)}")
+            rows = summaries.at_once(self.db, columns, f"({sql})", _bound(narrowed.values))
+            best = [(at_ms, seq, n) for at_ms, seq, n, _ in sorted(rows, reverse=True)[:count]]
+            if len(rows) < taken or best[-1][0] > min(row[3] for row in rows):
+                return best
+            narrowed = Where("newest_ms >= ? AND created_ms >= ?", (best[-1][0],) * 2) & where
+            taken *= 4
+
+    def _sifted_keys(self, sieve: Sieve, *, limit: int, offset: int) -> list[tuple[int, int, int]]:
+        parts = self._parts(sieve)
+        if parts and offset and sieve.rest is None:
+            parts, sieve, offset = self._skipping(parts, sieve, offset=offset)
+        taken = len(parts) if limit < 0 else bisect_left(_sizes(parts), offset + limit) + 2
         while True:  # until no other segment can have a run that belongs on the page or before it
-            page = self._select("created_ms, seq, n", _among(parts[:taken], where.sieve), order)
+            page = self.keys(_among(parts[:taken], sieve), limit=limit, offset=offset)
             if taken >= len(parts) or (len(page) == limit and page[-1][0] > parts[taken].newest_ms):
                 return page
             taken *= 2
 
+    def _skipping(
+        self, parts: list[Part], sieve: Sieve, *, offset: int
+    ) -> tuple[list[Part], Sieve, int]:
+        """Return the same page with a smaller offset, by counting runs that are surely before it."""
+        at = min(bisect_right(_sizes(parts), offset), len(parts) - 1)
+        start, stop = sieve.period.start, sieve.period.stop
+        cut_ms = min(parts[at].newest_ms + 1, stop)
+        skipped = self._count_in(parts[:at], sieve._replace(period=range(cut_ms, stop)))
+        older = [part for part in parts if part.oldest_ms < cut_ms]
+        return older, sieve._replace(period=range(start, cut_ms)), offset - skipped
+
     def found(self, rows: Iterable[int]) -> list[Found]:
         """The runs in these rows."""
-        sql = (
-            "SELECT head, sample, digest, start, end FROM runs "
-            "JOIN heads USING (n) JOIN segments USING (segment) WHERE n = ?"
-        )
-        found = []
-        for n in rows:
-            ((packed, sample, *place),) = self.db.execute(sql, (n,))
-            found.append(
-                Found(read_head(zlib.decompressobj(zdict=sample).decompress(packed)), *place)
-            )
-        return found
+        rows = list(rows)
+        read = dict(tables.read(self.db, rows))
+        return [Found(*read[n]) for n in rows]
+
+    def each(self, rows: Iterable[int]) -> Iterator[Found]:
+        """Yield the runs in any number of rows, in any order."""
+        left = iter(rows)
+        while some := list(islice(left, _ROWS_AT_ONCE)):
+            yield from (Found(*one) for _, one in tables.read(self.db, some))
 
     def newest(self, where: Where, *, limit: int) -> list[Found]:
         """The runs that match, newest first."""
@@ -305,7 +313,7 @@ class Index:
 
     def names(self, namespace: str, *, limit: int) -> list[str]:
         """The names of its runs. Each is one step in an index."""
-        sql = "SELECT min(name) FROM runs WHERE namespace = ? AND name {} ?"
+        sql = "SELECT min(name) FROM forms WHERE namespace = ? AND name {} ?"
         found: list[str] = []
         name = self.db.execute(sql.format(">="), (namespace, "")).fetchone()[0]
         while name is not None and len(found) < limit:
@@ -318,30 +326,37 @@ class Index:
         where = Where("agent != '' AND +namespace = ?", (namespace,))
         return dict(self._select("agent, min(created_ms)", where, "GROUP BY 1"))
 
-    def usage(self, namespaces: Iterable[str], period: range) -> tuple[list[Any], list[int]]:
-        """The sums by namespace, user and name, and the rows of the runs whose jobs have to be read.
+    def usage(self, namespaces: Iterable[str], period: range) -> tuple[list[Any], Iterator[int]]:
+        """Return the sums by namespace, user and name, and the rows of the runs that they leave out.
 
-        The sums have the times only of the runs that lie wholly in the period.
+        Those are the runs of each form that lies across an end of the period, or has no sums.
         """
-        since, until = _bounded(period.start), _bounded(period.stop)
-        segments = (
-            "SELECT segment FROM spans WHERE namespace IN (SELECT value FROM json_each(?)) "
-            "AND begin_ms < ? AND end_ms >= ?"
+        since, until = bounded(period.start), bounded(period.stop)
+        forms = (
+            "forms WHERE segment IN (SELECT segment FROM spans WHERE namespace IN "
+            f"(SELECT value FROM json_each(?)) AND begin_ms < {until} AND end_ms >= {since} "
+            f"AND segment NOT IN ({self.hidden}))"
         )
-        where = Where(f"segment IN ({segments})", (json.dumps(sorted(namespaces)), until, since))
-        new = f"(created_ms >= {since} AND created_ms < {until})"
+        new = f"(oldest_ms >= {since} AND newest_ms < {until})"
         whole = f"(first_ms >= {since} AND last_ms < {until})"
-        counts = ("1", "(state = 'FAILED')", "(first_ms > 0)", "max(0, first_ms - created_ms)")
+        clear = (
+            f"last_ms IS NOT NULL AND ({new} OR newest_ms < {since} OR oldest_ms >= {until}) "
+            f"AND ({whole} OR last_ms < {since} OR first_ms >= {until})"
+        )
+        counts = ("size", "size * (state = 'FAILED')", "started", "waited_ms")
         sums = [f"total({new} * {one})" for one in counts]
         sums += [f"total({whole} * {one})" for one in ("cpu_ms", "used_ms", "gpu_ms")]
-        known = where & Where(f"last_ms IS NOT NULL AND ({new} OR {whole} AND last_ms > 0)")
-        rows = self._select(f"namespace, user, name, {', '.join(sums)}", known, "GROUP BY 1, 2, 3")
-        partly = f"last_ms IS NULL OR first_ms < {until} AND last_ms >= {since} AND NOT {whole}"
-        return rows, [n for (n,) in self._select("n", where & Where(partly))]
+        sql = f"SELECT namespace, user, name, {', '.join(sums)} FROM {forms} AND {clear}"
+        values = (json.dumps(sorted(namespaces)),)
+        rows = self.db.execute(f"{sql} GROUP BY 1, 2, 3", values).fetchall()
+        rest = summaries.at_once(
+            self.db, "first, first + size", f"{forms} AND NOT ({clear})", values
+        )
+        return rows, chain.from_iterable(range(*one) for one in rest)
 
     def families(self, where: Where) -> list[Family]:
         """Those that match, the last to end first."""
-        member = "json_array(name, max(ended_ms, created_ms, coalesce(last_ms, 0)))"
+        member = "json_array(name, ended_ms + late_ms)"
         others = f"group_concat(CASE WHEN id != root OR name != pipeline THEN {member} END)"
         columns = f"({_DIGEST}), root, count(*), namespace, pipeline, ended_ms, sum(jobs), {others}"
         rows = self._select(columns, where, "GROUP BY segment, 2 ORDER BY 6 DESC, 2 DESC")
@@ -355,48 +370,39 @@ class Index:
 
     def oldest_successes(self, namespace: str, name: str, *, until_ms: int) -> list[Digest]:
         """Return the segments with the first top-level runs of a name that had completed by then."""
-        rows = (
-            "SELECT segment FROM runs INDEXED BY by_success WHERE state = 'COMPLETED' AND root = id "
-            "AND namespace = ? AND name = ? AND ended_ms <= ? ORDER BY ended_ms LIMIT ?"
+        due = (
+            "runs WHERE state = 'COMPLETED' AND top IS NULL AND namespace = ?1 AND name = ?2 "
+            "AND ended_ms <= ?3 AND first_end_ms <="
         )
+        # Any runs of that number end no earlier than the first ones.
+        some = f"SELECT ended_ms FROM {due} ?3 ORDER BY first_end_ms LIMIT ?4"
+        rows = f"SELECT segment FROM {due} (SELECT max(ended_ms) FROM ({some})) ORDER BY ended_ms LIMIT ?4"
         values = namespace, name, until_ms, limits.HISTORY_EXPIRING_RUNS_MAX
         found = summaries.at_once(self.db, "digest", f"segments WHERE segment IN ({rows})", values)
         return [digest for (digest,) in found]
 
 
-def _bounded(number: int) -> int:
-    return max(-_INT_MAX, min(number, _INT_MAX))
+def _sizes(parts: Iterable[Part]) -> list[int]:
+    return list(accumulate(part.bits.bit_count() for part in parts))
 
 
 def _bound(values: Iterable[Any]) -> tuple[Any, ...]:
-    return tuple(_bounded(one) if isinstance(one, int) else one for one in values)
+    return tuple(bounded(one) if isinstance(one, int) else one for one in values)
 
 
 def _among(parts: Iterable[Part], sieve: Sieve) -> Where:
     """The runs that the sieve selects in these parts of it."""
     rows = json.dumps(list(summaries.rows_of(parts)))
-    found = Where("n IN (SELECT value FROM json_each(?))", (rows,)) & _during(sieve.period)
+    found = Where("n IN (SELECT value FROM json_each(?))", (rows,), picks=True)
+    found &= _during(sieve.period)
     return found & sieve.rest if sieve.rest else found
 
 
-def _columns(head: Head) -> tuple[Any, ...]:
-    run = head.outline
-    return (
-        *(run.id, run.created_ms, head.seq, run.name, run.state.value, run.owner.casefold()),
-        *(run.pipeline_version, run.date, *origin_of(run)),
-        run.agent_run_id or run.id * head.is_agent,
-        f"{run.name}\n{run.agent_run_id}".casefold(),
-        *(head.root, head.group, head.ended_ms, sum(run.counts.values())),
-        *(span_of(run) or _ALL_DAY),
-        run.owner,
-        *(map(_bounded, msgspec.structs.astuple(head.usage)) if head.usage else [None] * 5),
-    )
-
-
-def _tags(run: Run) -> Iterator[tuple[str, int, str]]:
+def _tags(run: Run, call: Ending | None) -> Iterator[Tag]:
     """Parameters are compared as they are shown, and a long one also by its digest."""
     marks = [DEAD] * (JobState.DEAD in run.counts) + [TOLERANT] * bool(run.tolerated or run.partial)
     marks += [SERVICE + name for name in (run.rollout.revisions if run.rollout else ())]
+    marks += [FAILURE + call.failure.id] if call and call.failure else []
     yield from (("", MARK, mark) for mark in marks)
     for key, label in run.labels.items():
         yield key, LABEL, label
@@ -413,20 +419,33 @@ def _digest_of(text: str) -> str:
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()
 
 
-def _forms(value: str) -> tuple[str, str]:
+def _spellings(value: str) -> tuple[str, str]:
     return value, value if shortened(value) == value else _digest_of(value)
 
 
-def _tagged(kinds: str, key: str | None, value: str | None) -> Where:
+def _rows_with(tags: str) -> str:
+    """Return SQL for the rows of the tags that meet a condition."""
+    return f"SELECT n FROM tags CROSS JOIN entries ON n BETWEEN low AND high WHERE {tags}"
+
+
+def _tagged(kinds: str, key: str, value: str | None) -> Where:
     if value is None:
-        return Where(
-            f"EXISTS (SELECT 1 FROM tags WHERE n = runs.n AND key = ? AND {kinds})", (key,)
-        )
-    values = _forms(value)
-    if key is None:
-        return Where(f"+n IN (SELECT n FROM tags WHERE value IN (?, ?) AND {kinds})", values)
-    return Where(
-        f"+n IN (SELECT n FROM tags WHERE value IN (?, ?) AND key = ? AND {kinds})", (*values, key)
+        own = "tags.segment = runs.segment AND runs.n BETWEEN low AND high"
+        sql = f"EXISTS (SELECT 1 FROM tags WHERE key = ? AND value = {ANY} AND {kinds} AND {own})"
+        return Where(sql, (key,))
+    rows = _rows_with(f"key = ? AND value IN (?, ?) AND {kinds}")
+    return Where(f"+n IN ({rows})", (key, *_spellings(value)))
+
+
+def _picked(namespace: str, rows: str, *values: object) -> Where:
+    return Where(f"n IN ({rows}) AND +namespace = ?", (*values, namespace), picks=True)
+
+
+def _rows_ending_like(texts: str) -> str:
+    """Return SQL for the rows whose IDs may have the same short form as a `value` of a table."""
+    return (
+        f"SELECT n FROM {texts} AS given CROSS JOIN entries "
+        f"WHERE {tail_of('entries.id')} = {tail_of('given.value')}"
     )
 
 
@@ -437,37 +456,39 @@ def inside(namespace: str) -> Where:
 
 def with_id(namespace: str, run: str) -> Where:
     """One run."""
-    return Where("id = ? AND +namespace = ?", (run, namespace))
+    rows = f"{_rows_ending_like('(SELECT ? AS value)')} AND entries.id = given.value"
+    return _picked(namespace, rows, run)
 
 
 def marked(namespace: str, mark: str) -> Where:
     """The runs with `DEAD`, `TOLERANT`, `SERVICE` and a name, or `FAILURE` and a group."""
-    rows = f"SELECT n FROM tags WHERE value = ? AND kind = {MARK}"
-    return Where(f"n IN ({rows}) AND +namespace = ?", (mark, namespace))
+    return _picked(namespace, _rows_with(f"key = '' AND value = ? AND kind = {MARK}"), mark)
 
 
 def of_agent(namespace: str, agent: str) -> Where:
     """The stages of an agent run."""
-    return Where(
-        "n IN (SELECT n FROM runs WHERE agent != '' AND agent = ?) AND +namespace = ?",
-        (agent, namespace),
-    )
+    return _picked(namespace, "SELECT n FROM runs WHERE agent != '' AND agent = ?", agent)
 
 
 def of_families(namespace: str, roots: Iterable[str]) -> Where:
     """Top-level runs and their sub-runs."""
-    among, ids = "IN (SELECT value FROM json_each(?))", json.dumps(list(roots))
-    rows = f"SELECT n FROM runs WHERE id {among} UNION SELECT n FROM runs WHERE root {among} AND root != id"
-    return Where(f"n IN ({rows}) AND +namespace = ?", (ids, ids, namespace))
+    tops = f"{_rows_ending_like('json_each(?)')} AND entries.id = given.value"
+    below, ids = (
+        "SELECT n FROM runs WHERE top IN (SELECT value FROM json_each(?))",
+        json.dumps(list(roots)),
+    )
+    return _picked(namespace, f"{tops} UNION {below}", ids, ids)
 
 
 def rivals_of(run: Run) -> Where:
     """The runs of its name for some of the same time of its date."""
-    rows = (
-        "SELECT n FROM runs INDEXED BY by_date WHERE namespace = ? AND name = ? AND date != '' "
-        "AND date = ? AND to_ms > ? AND from_ms < ?"
+    forms = (
+        "SELECT first FROM forms INDEXED BY by_date WHERE namespace = ? AND name = ? AND date != '' "
+        "AND date = ? AND end_ms > ? AND begin_ms < ?"
     )
-    return Where(f"n IN ({rows})", (run.namespace, run.name, run.date, *(span_of(run) or _ALL_DAY)))
+    return Where(
+        f"first IN ({forms})", (run.namespace, run.name, run.date, *(span_of(run) or ALL_DAY))
+    )
 
 
 def with_files(segments: Iterable[Segment]) -> Where:
@@ -493,11 +514,13 @@ def abbreviated(namespace: str, text: str) -> Where:
     """What `abbreviates` decides."""
     if len(text) < SHORT_ID_CHARS:
         return with_id(namespace, text)
-    ends = f"substr(id, -{SHORT_ID_CHARS}) = ? AND substr(id, -?) = ?"
-    return Where(
-        f"+namespace = ? AND ({ends} OR id BETWEEN ? AND ? OR id BETWEEN ? AND ?)",
-        (namespace, text[-SHORT_ID_CHARS:], len(text), text, text, f"{text}~", f"r-{text}", f"r-{text}~"),
-    )  # fmt: skip
+    (bare, first), (whole, second) = map(id_starts.segments_with, (f"r-{text}", text))
+    begun = f"SELECT n FROM runs WHERE segment IN ({bare} UNION {whole})"
+    rows = f"{_rows_ending_like('(SELECT ? AS value)')} UNION {begun}"
+    return _picked(namespace, rows, text, *first, *second) & Where(
+        "substr(id, -?) = ? OR id BETWEEN ? AND ? OR id BETWEEN ? AND ?",
+        (len(text), text, text, f"{text}~", f"r-{text}", f"r-{text}~"),
+    )
 
 
 def matching(namespace: str, query: SearchRuns) -> Where:
@@ -520,7 +543,7 @@ def matching(namespace: str, query: SearchRuns) -> Where:
     tags = [
         *((f"kind = {LABEL}", *one) for one in wanted_labels(query.labels)),
         *((f"kind IN ({TEXT}, {OTHER})", *one) for one in wanted_parameters(query.parameters)),
-        *((f"kind < {MARK}", *one) for one in wanted_parameters(query.tags)),
+        *((f"kind IN ({LABEL}, {TEXT}, {OTHER})", *one) for one in wanted_parameters(query.tags)),
     ]
     found, terms = inside(namespace), list[Term]()
     for name, one in columns.items():
@@ -529,11 +552,11 @@ def matching(namespace: str, query: SearchRuns) -> Where:
         terms.append((sql, _bound(one.values)))
     for kinds, key, value in tags:
         found &= _tagged(kinds, key, value)
-        values = (ANY, ANY) if value is None else _forms(value)
+        values = (ANY, ANY) if value is None else _spellings(value)
         terms.append((f"key = ? AND value IN (?, ?) AND +{kinds}", (key, *values)))
-    period = range(_bounded(query.since_ms or -_INT_MAX), _bounded(query.until_ms or _INT_MAX))
+    period = range(bounded(query.since_ms or -INT_MAX), bounded(query.until_ms or INT_MAX))
     if query.since_ms or query.until_ms:
-        found &= _during(period)
+        found &= _during(period) & _reaching_into(namespace, period)
     for word in query.words:
         found &= _with_word(word)
     return found if query.words else found._replace(sieve=Sieve(namespace, terms, period))
@@ -543,13 +566,22 @@ def _during(period: range) -> Where:
     return Where("created_ms >= ? AND created_ms < ?", (period.start, period.stop))
 
 
+def _reaching_into(namespace: str, period: range) -> Where:
+    """Return a condition that all runs of a period meet, and that bounds a scan of the forms."""
+    newest = "SELECT max(newest_ms) FROM spans WHERE namespace = ? AND oldest_ms < ?"
+    sql = f"newest_ms BETWEEN ? AND ({newest}) AND oldest_ms < ?"
+    return Where(sql, (period.start, namespace, period.stop, period.stop))
+
+
 def listed(where: Where, *, before: Key | None) -> Where:
     """Those of these runs that are older than a key, and whose id no later archived run has."""
     rest = _UNIQUE if before is None else _UNIQUE & Where("(created_ms, seq) < (?, ?)", before)
     if (sieve := where.sieve) is None:
         return where & rest
-    until_ms = min(sieve.period.stop, _INT_MAX if before is None else before[0] + 1)
+    until_ms = min(sieve.period.stop, INT_MAX if before is None else before[0] + 1)
     sieve = sieve._replace(period=range(sieve.period.start, until_ms), rest=rest)
+    if before is not None:
+        where = _reaching_into(sieve.namespace, sieve.period) & where
     return (where & rest)._replace(sieve=sieve)
 
 
@@ -568,7 +600,7 @@ def on_dates(ranges: Sequence[tuple[str, str]], *, column: str = "date") -> Wher
 def with_values(key: str, values: Sequence[str]) -> Where:
     """The runs that have one of these short values as the parameter `key`, their date, or its end."""
     among, texts = "IN (SELECT value FROM json_each(?))", json.dumps(values)
-    rows = f"SELECT n FROM tags WHERE value {among} AND key = ? AND kind IN ({TEXT}, {OTHER})"
+    rows = _rows_with(f"value {among} AND key = ? AND kind IN ({TEXT}, {OTHER})")
     return Where(
         f"date {among} OR CAST(to_ms AS TEXT) {among} OR +n IN ({rows})", (texts, texts, texts, key)
     )
@@ -576,11 +608,13 @@ def with_values(key: str, values: Sequence[str]) -> Where:
 
 def _with_word(word: str) -> Where:
     part = word.casefold()
+    labels = _rows_with(f"key = ? AND value = {ANY} AND kind = {LABEL}")
+    texts = _rows_with(f"value IN (?, ?) AND kind = {TEXT}")
     options = [
         Where("instr(words, ?) OR (date != '' AND date = ?)", (part, word)),
         Where("instr(id, ?)", (part,)) if len(part) >= SHORT_ID_CHARS else Where("0"),
-        Where(f"+n IN (SELECT n FROM tags WHERE key = ? AND kind = {LABEL})", (word,)),
-        _tagged(f"kind = {TEXT}", None, word),
+        Where(f"+n IN ({labels})", (word,)),
+        Where(f"+n IN ({texts})", _spellings(word)),
     ]
     values = tuple(value for one in options for value in one.values)
     return Where(" OR ".join(one.sql for one in options), values)

@@ -1,7 +1,7 @@
 """What the index knows about whole segments, so that a query costs by segments and not by runs.
 
 The runs of a segment have consecutive rows. `spans` has their bounds, and `sets` a bit for each row that
-has a value. Both follow from the tables `runs` and `tags`. Everything here blocks.
+has a value. A set of a tag also has its rows as ranges, which SQL can read. Everything here blocks.
 
 Long results come as one JSON row: SQLite releases the interpreter's lock for each row, and getting it
 back from a busy event loop takes milliseconds.
@@ -11,38 +11,38 @@ from __future__ import annotations
 
 import json
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+import zlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 # Kinds of values: a label, a parameter by the type of its value, a mark, and a column of `runs`.
 LABEL, TEXT, OTHER, MARK, COLUMN = range(5)
 ANY: Final = 0  # the value of the set of all rows that have a key; those of tags are texts
-SCHEMA: Final = """
+SCHEMA: Final = f"""
 CREATE TABLE spans (
     segment INTEGER PRIMARY KEY, namespace TEXT, first INT, last INT, oldest_ms INT, newest_ms INT,
     begin_ms INT, end_ms INT
 );
 CREATE TABLE sets (
-    key TEXT, value, kind INT, first INT, segment INT, bits BLOB, PRIMARY KEY (key, value, kind, first)
+    key TEXT, value, kind INT, segment INT, first INT, bits BLOB, ranges TEXT,
+    PRIMARY KEY (key, value, kind, segment)
 ) WITHOUT ROWID;
+CREATE TABLE set_keys (segment INTEGER PRIMARY KEY, keys BLOB);
+CREATE INDEX by_value ON sets (value) WHERE kind = {TEXT};
+CREATE VIEW tags AS
+    SELECT sets.key, sets.value, kind, segment, first + one.key AS low, first + one.value AS high
+    FROM sets CROSS JOIN json_each(ranges) AS one;
 """
-_COLUMNS: Final = ("name", "state", "owner", "version", "date", "origin", "origin_name")
-_OWN: Final = "n BETWEEN :first AND :last"
-_VALUES: Final = " UNION ALL ".join(
-    [
-        f"SELECT key, value, kind, n FROM tags WHERE {_OWN} AND +kind != {MARK}",
-        f"SELECT key, {ANY}, kind, n FROM tags WHERE {_OWN} AND +kind != {MARK}",
-        *(f"SELECT '{one}', {one}, {COLUMN}, n FROM runs WHERE {_OWN}" for one in _COLUMNS),
-    ]
-)
 # A run without a record of its usage may have had some at any time.
 _SPAN: Final = f"""
-INSERT INTO spans SELECT segment, namespace, min(n), max(n), min(created_ms), max(created_ms),
-    min(CASE WHEN last_ms IS NULL THEN 0 WHEN last_ms THEN min(created_ms, first_ms) ELSE created_ms END),
-    max(max(created_ms, coalesce(last_ms, {2**63 - 1})))
-FROM runs WHERE segment = ?
+INSERT INTO spans SELECT segment, namespace, min(first), max(first + size - 1), min(oldest_ms),
+    max(newest_ms),
+    min(CASE WHEN last_ms IS NULL THEN 0 WHEN last_ms THEN min(oldest_ms, first_ms) ELSE oldest_ms END),
+    max(max(newest_ms, coalesce(last_ms, {2**63 - 1})))
+FROM forms WHERE segment = ?
 """
 
+Tag = tuple[str, int, str | int]  # a key, a kind and a value
 Term = tuple[str, tuple[Any, ...]]  # a condition on the table `sets`, and its values
 
 
@@ -55,31 +55,41 @@ class Part(NamedTuple):
     bits: int  # the lowest is the row `first`
 
 
-def add(db: sqlite3.Connection, segment: int) -> None:
-    """Once its runs and tags are there."""
+def add(db: sqlite3.Connection, segment: int, tagged: Mapping[Tag, Iterable[int]]) -> None:
+    """Insert a segment whose forms are there. `tagged` has the rows of each tag."""
     db.execute(_SPAN, (segment,))
-    sets = []
-    for (key, value, kind), rows in _sets(db, segment).items():
-        first = min(rows)
-        bits = sum(1 << n - first for n in rows)
-        sets.append((key, value, kind, first, segment, bits.to_bytes(bits.bit_length() // 8 + 1)))
-    db.executemany("INSERT INTO sets VALUES (?, ?, ?, ?, ?, ?)", sets)
+    sets = {tag: set(rows) for tag, rows in tagged.items()}
+    for (key, kind, _), rows in tagged.items():
+        if kind < MARK:
+            sets.setdefault((key, kind, ANY), set()).update(rows)
+    db.executemany(
+        "INSERT INTO sets (key, kind, value, segment, first, bits, ranges) VALUES (?, ?, ?, ?, ?, ?, ?)",
+        [(*tag, segment, *_set(rows, kind=tag[1])) for tag, rows in sets.items()],
+    )
+    # An index of the sets by segment would be as large as they are.
+    keys = zlib.compress(json.dumps(list(sets)).encode())
+    db.execute("INSERT INTO set_keys VALUES (?, ?)", (segment, keys))
+
+
+def _set(rows: set[int], *, kind: int) -> tuple[int, bytes, str | None]:
+    first = min(rows)
+    lows = sorted(n - first for n in rows if n - 1 not in rows)
+    highs = sorted(n - first for n in rows if n + 1 not in rows)
+    ranges = list(zip(lows, highs, strict=True))
+    bits = sum((2 << high) - (1 << low) for low, high in ranges)
+    text = None if kind == COLUMN else ",".join(f'"{low}":{high}' for low, high in ranges)
+    return first, bits.to_bytes(bits.bit_length() // 8 + 1), text and f"{{{text}}}"
 
 
 def remove(db: sqlite3.Connection, segment: int) -> None:
-    """While its runs and tags are still there."""
-    keys = [(*key, min(rows)) for key, rows in _sets(db, segment).items()]
-    db.executemany("DELETE FROM sets WHERE key = ? AND value = ? AND kind = ? AND first = ?", keys)
-    db.execute("DELETE FROM spans WHERE segment = ?", (segment,))
-
-
-def _sets(db: sqlite3.Connection, segment: int) -> dict[tuple[str, str | int, int], set[int]]:
-    found = {}
-    for first, last in db.execute("SELECT first, last FROM spans WHERE segment = ?", (segment,)):
-        sql = f"SELECT key, +value, kind, json_group_array(n) FROM ({_VALUES}) GROUP BY 1, 2, 3"
-        for key, value, kind, rows in db.execute(sql, {"first": first, "last": last}):
-            found[key, value, kind] = set(json.loads(rows))
-    return found
+    """Delete what `add` has inserted."""
+    for (keys,) in db.execute("SELECT keys FROM set_keys WHERE segment = ?", (segment,)).fetchall():
+        db.executemany(
+            f"DELETE FROM sets WHERE key = ? AND kind = ? AND value = ? AND segment = {segment}",
+            json.loads(zlib.decompress(keys)),
+        )
+    for table in ("set_keys", "spans"):
+        db.execute(f"DELETE FROM {table} WHERE segment = ?", (segment,))
 
 
 def at_once(db: sqlite3.Connection, columns: str, source: str, values: Sequence[Any] = ()) -> Any:

@@ -15,6 +15,7 @@ from titan.fsm.jobs.usage import ALWAYS, Meter, running
 from titan.fsm.state.model import Run
 from titan.master.history import deleted
 from titan.master.history.index import Found, Index
+from titan.master.history.segments import Head
 from titan.master.history.store import SegmentStore
 from titan.master.process.gc_tuning import copy_of
 from titan.master.process.slices import in_slices, next_turn
@@ -111,15 +112,25 @@ async def _add_archived(store: SegmentStore, sums: _Sums, names: set[str]) -> li
         return []
 
     def work(index: Index) -> list[Found]:
-        rows, partly = index.usage(names, sums.period)
+        rows, unclear = index.usage(names, sums.period)
         for row in rows:
             sums.add(row[: len(GROUPS)], row[len(GROUPS) :])
-        return index.found(partly)
+        return [one for one in index.each(unclear) if _add_head(sums, one.head)]
 
     seen = await store.ask(work, namespace=names, empty=list[Found]())
     if seen.gap:
         raise Unavailable(f"cannot add up the usage: {seen.gap}")
     return seen.value
+
+
+def _add_head(sums: _Sums, head: Head) -> bool:
+    """Add what a head tells of the period, and return whether the run's jobs have to be read."""
+    used, period = head.usage, sums.period
+    if used is None:
+        return True
+    is_whole = used.first_ms >= period.start and used.last_ms < period.stop
+    sums.add_run(head.outline, used if is_whole else Meter(first_ms=used.first_ms))
+    return not is_whole and used.first_ms < period.stop and used.last_ms >= period.start
 
 
 class _Pauses:
