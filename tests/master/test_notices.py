@@ -243,6 +243,19 @@ async def test_a_digest_is_one_message_and_what_is_urgent_does_not_wait_for_it()
     assert await told.look(45 * minute) == ["Jobs are no longer waiting for a matching worker"]
 
 
+async def test_a_receiver_that_answers_at_once_does_not_wait_for_the_next_period() -> None:
+    machine = MachineDriver()
+    told = Told(machine)
+    machine.do(SetChannel(name="ops", address="https://x/", on={"master-down": 0}))
+    for number in range(5):
+        machine.do(NoteTrouble(kind="master-down", about=f"m{number}"))
+    async with asyncio.timeout(60):
+        for _ in range(5):
+            await told.outbox.tick()
+            await told.outbox.pause(3600)
+    assert len({one.id for one in told.got}) == len(told.got) == 5
+
+
 async def test_trouble_of_machines_is_over_when_all_are_heard_and_none_sees_it() -> None:
     machine = MachineDriver()
     machine.do(SetChannel(name="ops", address="https://x/", on={"disk-full": 0}))

@@ -46,6 +46,7 @@ from titan.spec.version_gates import Since
 log = logging.getLogger(__name__)
 
 _BACKOFF_S: Final = Backoff(1.0, cap=300.0)
+_BETWEEN_MESSAGES_S: Final = 0.01  # Each tick reads the whole outbox.
 _Batch: TypeAlias = tuple[Notice, ...]  # one message, which goes by the number of the first
 
 
@@ -98,6 +99,12 @@ class Notifier(LeaderService):
                 overtaken.add((*topic, notice.is_over))
                 continue
             taken.add(lane)
+
+    async def pause(self, delay_s: float) -> None:
+        """End early when a delivery does, so that the receiver sets the pace of its channel."""
+        if deliveries := list(self.tasks.values()):
+            await asyncio.wait(deliveries, timeout=delay_s, return_when=asyncio.FIRST_COMPLETED)
+        await super().pause(_BETWEEN_MESSAGES_S if deliveries else delay_s)
 
     def _is_current(self, retry: _Retry) -> bool:
         is_pending = retry.notice.number in self.term.state.notices and not retry.notice.settled_ms
