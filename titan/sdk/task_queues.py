@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
+
 from titan.api.tasks import GetTask, ListTasks, TaskView
+from titan.errors import NotFound
 from titan.sdk.pauses import PausesApi
 from titan.spec.version_gates import Since
 
@@ -25,7 +28,11 @@ class TaskQueuesApi(PausesApi):
 
         Raises `NotFound` if the task has no detached calls.
         """
-        await self._get_task(name)
+        try:
+            await self._get_task(name)
+        except NotFound as error:
+            hint = f"to hold its future calls anyway: titan pause --pipeline {shlex.quote(name)}"
+            raise NotFound(str(error), hint=hint) from None
         return await self.pause(pipeline=name, reason=reason)
 
     async def _resume_task(self, name: str, *, reason: str = "") -> bool:

@@ -777,9 +777,7 @@ class Reading:
             raise Unavailable(f"cannot tell which runs to repair: {selection.gap}")
         plan = await _plan_repair(query, batches, current=lambda: self._seen(selection))
         if expired and not self.gap:
-            self.gap = (
-                f"{expired} more runs match, but cannot be repaired: their files have expired"
-            )
+            self.gap = f"{expired} matching runs cannot be repaired: their files have expired"
         return self._with_archive(query, selection, plan)
 
     def _with_archive(
