@@ -20,7 +20,7 @@ from titan.api.calls import KeepRunOpen
 from titan.api.commands import ENTRY_FORMAT, VERSION, Entry, encode_entry
 from titan.api.gates import DecideGate
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
-from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFailed
+from titan.api.mutations import ChangeEdit, Fields, MutateRun, Rerun, RerunFailed, Skip
 from titan.api.pauses import PauseRun
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.runs import CancelJob, RetryJob, SubmitRun
@@ -32,6 +32,7 @@ from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wa
 from titan.api.workers import ConfirmExits
 from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.kernel.outcomes import Applied
+from titan.fsm.results.callers import attempt_of
 from titan.fsm.state.model import is_ready
 from titan.pipeline_file.loader import parse_pipeline
 from titan.sdk.graph.pipeline import Pipeline
@@ -379,11 +380,22 @@ class Scenario:
     def rerun_callers(self):
         """A task may have caught the error of a call that failed while it ran."""
         for job in [one for one in self.run.jobs.values() if one.state in ("FAILED", "DEAD")]:
+            if self.is_stranded(job):
+                skip = MutateRun(run=self.run_id, edits=(Skip(job=job.id),))
+                self.counts["stranded call"] += self.order(skip)
+                continue
             top = job
             while top.added is not None:
                 top = self.run.jobs[top.added.by]
             if top is not job:
                 self.rerun(top.id)
+
+    def is_stranded(self, job):
+        """A failed call of a graph fails the run, and no rerun reaches it once its caller is replaced."""
+        caller = job.added and self.run.jobs[job.added.by]
+        is_done = caller and caller.state == "COMPLETED" and job.id not in self.run.tolerated
+        above = is_done and caller.added
+        return above and attempt_of(above) < self.run.jobs[above.by].attempts
 
     def cancelled(self):
         return [job.id for job in self.run.jobs.values() if job.state == "CANCELLED"]

@@ -36,6 +36,10 @@ def test_an_open_run_that_is_cancelled_between_two_calls_goes_on_after_a_rerun()
     assert play(6278093, CallScenario)["idle open run cancelled"]
 
 
+def test_a_failed_call_below_a_replaced_call_can_be_skipped():
+    assert play(189, CallScenario)["stranded call"]
+
+
 def test_the_scenarios_exercise_every_disturbance():
     counts = sum(map(play, range(12)), Counter())
     wanted = {"cache hit", "rerun", "retry", "pause", "preempted", "suspended", "failed", "sub-run"}
