@@ -73,7 +73,8 @@ class CallOrder:
     _history_class: type[History] = ContractHistory
 
     def __init__(self) -> None:
-        self._number, self._shared = identity().number, shared_by(identity().attempt)
+        me = identity()
+        self._number, self._shared = me.number, shared_by(me.attempt)
         self._lock = threading.RLock()
         self.history = self._history_class()
         self.blocking = Blocking()
@@ -565,8 +566,14 @@ def current_order() -> CallOrder | None:
 
 
 def used_order() -> CallOrder | None:
-    """Return `current_order`, but create none in a process that has never needed one."""
-    return current_order() if _current or OVERLAPPING.get() is not None else None
+    """Return `current_order`, but create none for an attempt that has not needed one."""
+    if OVERLAPPING.get() is not None:
+        return current_order()
+    if not _current:
+        return None
+    attempt = attempt_id(os.environ)
+    _forget_others(attempt)
+    return _current.get(attempt)
 
 
 _current: dict[int, CallOrder] = {}
@@ -581,6 +588,10 @@ def _of(attempt: int) -> CallOrder:
         return call.own(CallOrder, _new_order)
     if (order := _current.get(attempt)) is None:
         order = _current.setdefault(attempt, _new_order())  # atomic: threads must get the same one
-        for other in _current.keys() - {attempt}:
-            _current.pop(other, None)
+        _forget_others(attempt)
     return order
+
+
+def _forget_others(attempt: int) -> None:
+    for other in _current.keys() - {attempt}:
+        _current.pop(other, None)

@@ -50,17 +50,18 @@ class Identity(NamedTuple):
 
 def identity() -> Identity:
     """The attempt that this process is. Raises `UserError` when it is none."""
-    if not attempt_id(os.environ):
+    if not (attempt := attempt_id(os.environ)):
         raise UserError(
             "this code is not running inside a Titan task",
             hint="titan.sdk.current() works in jobs; in tests, use titan.testing.task_context()",
         )
+    variables = attempt_variables()
     return Identity(
-        run=attempt_variables().get("TITAN_RUN_ID", ""),
-        job=attempt_variables().get("TITAN_JOB_ID", ""),
-        attempt=attempt_id(os.environ),
-        number=_number(attempt_variables(), "TITAN_ATTEMPT_NUMBER"),
-        fence=_number(attempt_variables(), "TITAN_FENCE"),
+        run=variables.get("TITAN_RUN_ID", ""),
+        job=variables.get("TITAN_JOB_ID", ""),
+        attempt=attempt,
+        number=_number(variables, "TITAN_ATTEMPT_NUMBER"),
+        fence=_number(variables, "TITAN_FENCE"),
     )
 
 
