@@ -53,6 +53,7 @@ ROUND_DONE: Final = ROUND_CALLS * 2 // 3  # The calls of a task start in order.
 KNOWN_CALLS: Final = 100_000  # more than all rounds finish
 CALLS_PER_ENTRY: Final = 10
 LOOK_EVERY_S: Final = 0.2
+INDEXING_LOOKS: Final = 300
 Figures = dict[str, float]
 
 
@@ -148,8 +149,12 @@ class Queue:
         began_s = time.perf_counter()
         yield
         async with self.client() as client:
-            task = await client.tasks.get(TASK)
-        total, took_s = task.waiting + task.running + task.completed, time.perf_counter() - began_s
+            for _ in range(INDEXING_LOOKS):  # A master counts archived calls as it indexes them.
+                task = await client.tasks.get(TASK)
+                if (total := task.waiting + task.running + task.completed) >= self.calls:
+                    break
+                await asyncio.sleep(LOOK_EVERY_S)
+        took_s = time.perf_counter() - began_s
         self.is_exact &= total == self.calls
         verdict = "exact" if total == self.calls else f"WRONG: {self.calls:,} were submitted"
         counts = f"{task.waiting:,} waiting + {task.running + task.completed:,} done"
