@@ -355,7 +355,7 @@ class Scenario:
     def finish(self):
         """Without further trouble, and with reruns of what has failed, every run must complete."""
         self.order(PauseRun(run=self.run_id, is_paused=False))
-        reruns = 0
+        reruns, with_old_items = 0, set()
         for _ in range(TURNS_MAX):
             for worker in [one for one in self.machine.state.workers.values() if one.stopping]:
                 self.order(ConfirmExits(worker=worker.id, attempts=tuple(worker.stopping)))
@@ -364,11 +364,14 @@ class Scenario:
                 self.turn(trouble=0)
             elif self.owed:
                 name = self.owed.pop()
-                keeps_items = name in self.run.foreach and name in self.cancelled()
-                if self.rerun(name) and keeps_items and name not in self.cancelled():
-                    self.owed.insert(0, name)  # Only the next rerun includes its completed items.
+                if name in self.run.foreach and not self.has_completed(name):
+                    with_old_items.add(name)  # Only a later rerun includes its completed items.
+                self.rerun(name)
             elif self.run.state == "COMPLETED":
-                return
+                self.owed = [one for one in sorted(with_old_items) if self.has_completed(one)]
+                with_old_items.clear()
+                if not self.owed:
+                    return
             elif (cancelled := self.cancelled()) and reruns > RERUNS_BEFORE_CANCELLED:
                 self.rerun(cancelled[0])  # a job that needs its list fails again and again
             else:
@@ -396,6 +399,9 @@ class Scenario:
         is_done = caller and caller.state == "COMPLETED" and job.id not in self.run.tolerated
         above = is_done and caller.added
         return above and attempt_of(above) < self.run.jobs[above.by].attempts
+
+    def has_completed(self, name):
+        return self.run.jobs[name].state == "COMPLETED"
 
     def cancelled(self):
         return [job.id for job in self.run.jobs.values() if job.state == "CANCELLED"]
