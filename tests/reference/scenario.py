@@ -3,6 +3,7 @@ everything that people and workers can do happens in random order."""
 
 from __future__ import annotations
 
+import copy
 import json
 import random
 import zlib
@@ -238,6 +239,7 @@ class Scenario:
         """Unlike `new_code`, the latest version leaves no older result behind."""
         if not self.run.ended_ms or self.machine.state.unsettled:
             return
+        before, project = copy.deepcopy(job), dict(self.world.project)
         if "type" not in job and self.chance(0.6):
             self.generator.edit(job)
         if self.chance(0.5):
@@ -251,6 +253,10 @@ class Scenario:
                 self.run_id, self.owed = new_run, []
         else:
             assert outcome.code == "nothing_failed", outcome
+            job.clear()  # The run keeps its code, also for the jobs that people have skipped.
+            job.update(before)
+            self.world.project = project
+            self.save()
 
     def pause(self, _):
         self.counts["pause"] += self.order(PauseRun(run=self.run_id, is_paused=self.chance(0.6)))

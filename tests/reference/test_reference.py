@@ -36,6 +36,10 @@ def test_an_open_run_that_is_cancelled_between_two_calls_goes_on_after_a_rerun()
     assert play(6278093, CallScenario)["idle open run cancelled"]
 
 
+def test_skipped_jobs_keep_their_code_when_a_repair_finds_nothing_to_do():
+    assert play(731, TolerantScenario)["compared"]
+
+
 def test_items_that_a_rerun_of_a_failed_or_cancelled_job_has_kept_get_new_code_later():
     assert play(438, Scenario)["new code"]
     assert play(616, TolerantScenario)["new code"]
