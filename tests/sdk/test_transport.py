@@ -227,3 +227,23 @@ async def test_no_more_requests_are_outstanding_than_the_cluster_remembers(
     release.set()
     await asyncio.gather(*holders)
     assert sorted(drawn) == [1, 2, 3, 4]
+
+
+async def test_a_freed_number_goes_to_one_waiter_and_is_not_lost_when_that_is_cancelled(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("titan.wire.session.SESSION_RESULTS_MAX", 1)
+    session = ClientSession()
+
+    async def write() -> int:
+        async with session.request() as number:
+            return number
+
+    async with session.request():
+        early, late, *others = [asyncio.create_task(write()) for _ in range(5)]
+        await asyncio.sleep(0)
+        early.cancel()
+    assert len(session._waiting) == len(others)
+    late.cancel()
+    assert await asyncio.gather(*others) == [3, 4, 5]
+    assert session.floor == 6

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import deque
 from collections.abc import AsyncIterator
 
 from titan.ids import new_client_id
@@ -22,7 +23,7 @@ class ClientSession:
         self.client = new_client_id()
         self._next = 1
         self._outstanding: dict[int, None] = {}  # ascending, since numbers are drawn in order
-        self._waiting: list[asyncio.Future[None]] = []
+        self._waiting: deque[asyncio.Future[int]] = deque()
 
     @property
     def floor(self) -> int:
@@ -32,18 +33,34 @@ class ClientSession:
     @contextlib.asynccontextmanager
     async def request(self) -> AsyncIterator[int]:
         """A number for one write, outstanding inside the block; waits while too many are."""
-        while self._next - self.floor >= SESSION_RESULTS_MAX:
-            place: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-            self._waiting.append(place)
-            await place
-        number = self._next
-        self._next += 1
-        self._outstanding[number] = None
+        number = self._draw() if self._has_room else await self._draw_in_turn()
         try:
             yield number
         finally:
-            del self._outstanding[number]
-            waiting, self._waiting = self._waiting, []
-            for waiter in waiting:
-                if not waiter.done():
-                    waiter.set_result(None)
+            self._release(number)
+
+    @property
+    def _has_room(self) -> bool:
+        return self._next - self.floor < SESSION_RESULTS_MAX
+
+    def _draw(self) -> int:
+        number, self._next = self._next, self._next + 1
+        self._outstanding[number] = None
+        return number
+
+    async def _draw_in_turn(self) -> int:
+        place: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._waiting.append(place)
+        try:
+            return await place
+        except asyncio.CancelledError:
+            if place.done() and not place.cancelled():  # It had just got its number.
+                self._release(place.result())
+            raise
+
+    def _release(self, number: int) -> None:
+        """Wake only those who get a number. Waking all would make a long wait cost its square."""
+        del self._outstanding[number]
+        while self._waiting and self._has_room:
+            if not (place := self._waiting.popleft()).done():
+                place.set_result(self._draw())
