@@ -149,8 +149,10 @@ def state_with(state: State, archived: Sequence[Rows]) -> State:
         tables["packs_of"][run.id] = tuple(range(first, first + len(rows.packs)))
         tables["dead"].update(((run.id, job.id), None) for job in dead_jobs(run))
     runs = tables.pop("runs")
+    # These have a row for most runs in memory, so a read must not copy them.
+    long = {"runs": runs, "histories": tables.pop("histories"), "packs_of": tables.pop("packs_of")}
     merged = {name: getattr(state, name) | rows for name, rows in tables.items() if rows}
-    merged["runs"] = lookups.joined(runs, state.runs)
+    merged |= {name: lookups.joined(rows, getattr(state, name)) for name, rows in long.items()}
     merged["named_runs"] = lookups.with_older_runs(state.named_runs, runs.values())
     return replace(state, **merged)
 

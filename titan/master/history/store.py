@@ -95,6 +95,7 @@ class SegmentStore:
         self._advanced = asyncio.Event()
         self._loads = asyncio.Semaphore(_LOADS_AT_ONCE)
         self._cached: dict[tuple[Digest, RunId], Rows] = {}
+        self._cached_jobs = 0
         self._cached_s = 0.0
 
     def problems(self) -> list[tuple[str, str]]:
@@ -215,10 +216,11 @@ class SegmentStore:
                     offset=found.start,
                     length=found.end - found.start,
                 )
-        self._cached[key] = rows
-        jobs = sum(len(one.run.jobs) for one in self._cached.values())
-        while jobs > limits.HISTORY_CACHED_JOBS_MAX and len(self._cached) > 1:
-            jobs -= len(self._cached.pop(next(iter(self._cached))).run.jobs)
+        if key not in self._cached:
+            self._cached[key] = rows
+            self._cached_jobs += len(rows.run.jobs)
+        while self._cached_jobs > limits.HISTORY_CACHED_JOBS_MAX and len(self._cached) > 1:
+            self._cached_jobs -= len(self._cached.pop(next(iter(self._cached))).run.jobs)
         return rows
 
     async def load_together(self, found: Sequence[Found]) -> dict[RunId, Rows]:
@@ -264,7 +266,7 @@ class SegmentStore:
                 if (self.replica.state.segments or self._indexed) and (retries or not self._broken):
                     await self._update(retries=retries)
                 if loop.time() > self._cached_s + _CACHED_S:
-                    self._cached.clear()
+                    self._cached, self._cached_jobs = {}, 0
                 if patrol.done():
                     patrol.result()
                 with contextlib.suppress(TimeoutError):
