@@ -1,5 +1,7 @@
 """What masters answer about detached calls: in memory, archived and deleted."""
 
+import asyncio
+
 import pytest
 
 from tests.fsm.driver import MachineDriver, job
@@ -15,6 +17,7 @@ from titan.errors import NotFound
 from titan.fsm.activity.attention import open_failures
 from titan.fsm.queries.views import read
 from titan.ids import drawn_at_ms, run_id_of
+from titan.master.history.unused_ids import UnusedIds
 
 
 async def test_an_archived_call_is_found_and_filtered(archive: Archive) -> None:  # noqa: F811
@@ -24,6 +27,24 @@ async def test_an_archived_call_is_found_and_filtered(archive: Archive) -> None:
     assert (await archive.ask(GetCall(run=calls[0]))).result.state == "COMPLETED"
     for origin, runs in (("detached", calls), (NOT_DETACHED, others)):
         assert [run.id for run in await archive.listed(origin=origin)] == runs[::-1]
+
+
+async def test_ids_that_are_asked_together_share_a_query_and_only_new_ones_are_unused(
+    archive: Archive,  # noqa: F811
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    calls = finished(archive, 9, is_detached=True)
+    await archive.lead()
+    await archive.store.catch_up(None)
+    (live,), ask, queries = finished(archive, 1), archive.store.ask, []
+    monkeypatch.setattr(archive.store, "ask", lambda *a, **k: queries.append(a) or ask(*a, **k))
+    assert (calls[0] in archive.state.runs, live in archive.state.runs) == (False, True)
+    unused, new = UnusedIds(archive.store), run_id_of(2**99)
+    asked = (unused.includes(run, namespace="default") for run in (calls[0], new, live))
+    assert await asyncio.gather(*asked) == [False, True, False]
+    assert len(queries) == 1
+    archive.store._index.discard()
+    assert not await unused.includes(calls[0], namespace="default")
 
 
 async def test_an_expired_id_is_told_from_an_unknown_one(archive: Archive) -> None:  # noqa: F811

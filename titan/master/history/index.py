@@ -311,6 +311,12 @@ class Index:
         """The runs that match, newest first."""
         return self.found(n for _, _, n in self.keys(where, limit=limit))
 
+    def ids_among(self, ids: Iterable[str]) -> set[str]:
+        """Return those of the IDs that a run has, also in other namespaces and hidden segments."""
+        rows = f"{_rows_ending_like('json_each(?)')} AND entries.id = given.value"
+        source, values = f"entries WHERE n IN ({rows})", (json.dumps(list(ids)),)
+        return {run for (run,) in summaries.at_once(self.db, "id", source, values)}
+
     def names(self, namespace: str, *, limit: int) -> list[str]:
         """The names of its runs. Each is one step in an index."""
         sql = "SELECT min(name) FROM forms WHERE namespace = ? AND name {} ?"

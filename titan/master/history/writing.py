@@ -55,6 +55,7 @@ from titan.master.history.reading import Reading, closed_words
 from titan.master.history.revisions import archived_source
 from titan.master.history.segments import Head
 from titan.master.history.store import SegmentStore
+from titan.master.history.unused_ids import UnusedIds
 from titan.master.leader.elections import CurrentLeadership
 from titan.spec.version_gates import Since
 from titan.wire.messages import WriteDone
@@ -230,6 +231,7 @@ class SegmentWriter:
     def __post_init__(self) -> None:
         self._rewriting = asyncio.Lock()
         self._restored: dict[RunId, float] = {}
+        self._unused_ids = UnusedIds(self.store)
 
     async def commit(self, command: Command) -> None:
         """Propose a command that must take effect."""
@@ -280,7 +282,7 @@ class SegmentWriter:
         if isinstance(command, PruneRuns):
             return await self._prune(command, commit, namespace=namespace)
         old = self._old_id(command)
-        if await Reading(self.store, namespace).find(old):  # in doubt it raises: never run twice
+        if await self._is_archived(old, namespace=namespace):
             if not isinstance(command, SubmitRun | SubmitSaved):
                 raise Conflict(f"the id {old} belongs to an archived run", reason="run_exists")
             return WriteDone(index=self.store.replica.state.index, value=old)  # as for any repeat
@@ -307,6 +309,14 @@ class SegmentWriter:
                 hint = "start a new run with `titan run`"
                 raise Conflict(closed_words(run, why), hint=hint, reason="archived")
         return await commit()
+
+    async def _is_archived(self, run: str, *, namespace: str) -> bool:
+        """In doubt it raises, so that nothing runs twice."""
+        if not run or not self.store.has_archive(namespace):
+            return False
+        if await self._unused_ids.includes(run, namespace=namespace):
+            return False
+        return await Reading(self.store, namespace).find(run) is not None
 
     async def need(self, run: RunId, *, namespace: str) -> None:
         """Have a run in memory whose results or files are about to be used, if it is archived."""
