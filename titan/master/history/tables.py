@@ -151,7 +151,7 @@ def add(db: sqlite3.Connection, segment: int, namespace: str, runs: Iterable[Ind
         forms[_form_of(run.head)].append(run)
     first = db.execute("SELECT coalesce(max(n), 0) + 1 FROM entries").fetchone()[0]
     ordered, known = list[Indexed](), list[Known]()
-    rows, entries, sets = [], [], defaultdict[Tag, list[int]](list)
+    rows, entries, sets = [], list[tuple[int | str, ...]](), defaultdict[Tag, list[int]](list)
     for form, own in forms.items():
         own.sort(key=itemgetter(0))  # The rows of a tag then make few ranges.
         keys, n = [_known(run.head) for run in own], first + len(ordered)
