@@ -75,6 +75,7 @@ class Archive(MachineDriver):
     async def serving(self) -> AsyncIterator[Archive]:
         """One life of its master."""
         store = self.store = self.writer.store = self._store()
+        self.writer.__post_init__()  # It restarts with its store.
         task = asyncio.create_task(store.run())
         try:
             yield self

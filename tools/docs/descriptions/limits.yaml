@@ -363,6 +363,7 @@ Retention and storage:
   HISTORY_EXPIRING_RUNS_MAX: Archived successes of one pipeline that expire per minute
   HISTORY_SEGMENT_BYTES: Uncompressed size at which a history segment is full
   HISTORY_BLOCK_BYTES: Uncompressed size of a block of a history segment
+  HISTORY_HEADS_BYTES: Uncompressed size of the summaries of runs that the history index packs together
   RETENTION_RULES_MAX: Pipelines with their own retention limits
   USAGE_SPANS_MAX: Hours for which a run records the usage of its forgotten attempts
   USAGE_ROWS_MAX: Rows of a usage report
