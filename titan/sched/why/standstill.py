@@ -97,14 +97,15 @@ def _free_worker(
     """Return a suitable worker whose free slots the lane does not get, unless running jobs explain it."""
     need, pinned = lane.need, pinned_load(planner.fleet, lane)
     candidates = workers if pinned is None else {pinned: _is_busy(state, pinned)}
-    suitable = [
-        load
-        for load in candidates
-        if not filters.is_unfit(load, need) and not filters.too_small(load, need)
-    ]
-    is_waiting_its_turn = any(candidates[load] for load in suitable)
+
+    def is_suitable(load: WorkerLoad) -> bool:
+        return not filters.is_unfit(load, need) and not filters.too_small(load, need)
+
+    is_waiting_its_turn = any(is_suitable(load) for load, is_busy in candidates.items() if is_busy)
     is_cluster_busy = any(workers.values())
-    for load in suitable:
+    # Most lanes wait their turn, and only workers with waiting tasks can then hold them up.
+    suspects = [load for load in candidates if load.lenders or not is_waiting_its_turn]
+    for load in filter(is_suitable, suspects):
         if filters.lacks_slots(load, need):
             continue
         # A worker that no filter refuses may be reserved for a job that waits for other workers.
