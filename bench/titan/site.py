@@ -71,6 +71,7 @@ from titan.wire.room import make_room
 
 T = TypeVar("T")
 CROWD = 100  # so many connecting workers keep the leader busy, and leave it a core
+IDLE_S = 10
 HOME_PAGE = ("activity", "attention", "pauses", "activity/timeline")
 OTHER_PAGES = (
     "pipelines", "schedules", "triggers", "activity/pipelines", "pipelines/p0/history", "runs",
@@ -488,6 +489,9 @@ class Benchmark:
     async def _dashboards(self, site: Site) -> None:
         paths = [f"/api/v1/{name}" for name in HOME_PAGE]
         await report("9 idle seconds", asyncio.sleep(9))
+        began_s = time.process_time()
+        await asyncio.sleep(IDLE_S)  # The probe of `report` takes several percent itself.
+        print(f"the idle leader takes {(time.process_time() - began_s) / IDLE_S:.1%} of a core")
         for tabs in (1, 20):
             await asyncio.sleep(6)  # shared answers expire
             await report(f"9 seconds of Home in {tabs} tabs", site.get(*paths, tabs=tabs, rounds=4))

@@ -102,6 +102,18 @@ async def calls() -> Calls:
     return Calls()
 
 
+@pytest.mark.parametrize(("demands", "looks"), [(1, 16), (50, 4), (90, 2)])
+async def test_a_queue_of_many_demands_is_read_less_often(
+    machine: MachineDriver, calls: Calls, demands: int, looks: int
+) -> None:
+    machine.submit([job(f"j{n}", resources={"memory_mb": 1 + n}) for n in range(demands)])
+    leader, decided = Leader(machine, calls), []
+    for _ in range(16):
+        await leader.look()
+        decided.append(leader.scaler.decisions)
+    assert len(set(map(id, decided))) == looks
+
+
 async def test_a_queue_leads_to_a_launch_and_idleness_to_a_retirement(
     machine: MachineDriver, calls: Calls
 ) -> None:

@@ -466,28 +466,35 @@ async def test_results_of_several_entries_are_confirmed_together(monkeypatch) ->
 
 
 @pytest.mark.parametrize(
-    ("fleet", "reads", "has_job", "quiet_ms"),
+    ("fleet", "reads", "runs", "quiet_ms"),
     [
-        (199, 10, False, 0),
-        (200, 10, False, 2000),
-        (900, 10, False, 5000),
-        (900, 9, False, 0),
-        (900, 10, True, 0),
-        (1000, 10, True, 2000),
+        (199, 10, "", 0),
+        (200, 10, "", 2000),
+        (900, 10, "", 5000),
+        (900, 9, "", 0),
+        (199, 10, "job", 0),
+        (900, 10, "job", 5000),
+        (900, 10, "service", 0),
     ],
 )
-async def test_a_large_fleet_sends_fewer_heartbeats_when_idle_or_under_a_slow_leader(
-    fleet: int, reads: int, has_job: bool, quiet_ms: int, monkeypatch: pytest.MonkeyPatch
+async def test_a_large_fleet_sends_fewer_heartbeats_without_services_or_under_a_slow_leader(
+    fleet: int, reads: int, runs: str, quiet_ms: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(heartbeats, "until_slot_ms", lambda _, every_ms, **__: every_ms)
     log = Log()
     leadership, task = await begin(log, epoch=1)
-    log.commit(1, RaiseVersion(version=10), *assignment()[: 2 + has_job])
+    submit, join, assign = assignment()
+    if runs == "service":
+        jobs = (JobSpec(id=JOB, argv=(b"true",), type="service"),)
+        submit = SubmitRun(run=RUN, name="n", jobs=jobs)
+    ports = DescribeWorker(worker=WORKER, host="h", machine="m", ports=(7000, 7100), reads=reads)
+    log.commit(1, RaiseVersion(version=10), submit, join, ports, *[assign] * bool(runs))
+    assert len(leadership.state.attempts) == bool(runs)
     session, answers = Heard(leadership), []
     session.reads, session.answer_heartbeat = reads, answers.append
     leadership.leases = Leases((f"w{number}" for number in range(fleet)), now_ms=0)
     leadership.sessions.on_heartbeat(session, Heartbeat())
     leadership.sessions.is_leader_slow = lambda: True
     leadership.sessions.on_heartbeat(session, Heartbeat())
-    assert answers == [quiet_ms, 5000 if has_job else quiet_ms]
+    assert answers == [quiet_ms, 5000 if runs == "service" else quiet_ms]
     await end(task)

@@ -238,6 +238,32 @@ async def test_a_schedule_fires_on_time_though_the_sweep_is_elsewhere(monkeypatc
     assert len(log.state.runs) == 4
 
 
+async def test_the_sweep_rests_until_the_state_changes(monkeypatch) -> None:
+    log, looked_at = SlowLog(["@daily"] * 20), []
+    for _ in range(2):
+        await log.timetable.tick()
+    next_ms = log.timetable._next_ms
+    monkeypatch.setattr(
+        log.timetable, "_next_ms", lambda one: looked_at.append(one) or next_ms(one)
+    )
+    await log.timetable.tick()
+    assert not looked_at
+    log.must(SetSchedule(name="new", spec=ScheduleSpec(cron="@daily"), pipeline="p"))
+    await log.timetable.tick()
+    assert len(looked_at) == 21
+
+
+async def test_a_held_schedule_fires_when_its_hold_ends_without_a_log_entry() -> None:
+    log = SlowLog(["* * * * *"])
+    log.timetable.is_held = lambda _: True
+    for log.now_ms in range(MINUTE - 2000, MINUTE + 2000, 500):
+        await log.timetable.tick()
+    assert not log.state.runs
+    log.timetable.is_held = lambda _: False
+    await log.timetable.tick()
+    assert len(log.state.runs) == 1
+
+
 @pytest.mark.parametrize(("applying_ms", "outcome"), [(5 * MINUTE, "started"), (0, "missed")])
 async def test_a_long_entry_is_no_outage_but_a_frozen_leader_is(applying_ms, outcome) -> None:
     log = SlowLog(["1 * * * *", "2 * * * *"], commit_ms=5 * MINUTE)

@@ -9,24 +9,16 @@ from titan.sched.workers import heartbeats
 
 @pytest.mark.parametrize(
     ("workers", "wanted_ms"),
-    [
-        (199, [0, 0]),
-        (200, [2000, 0]),
-        (999, [5000, 0]),
-        (1000, [5000, 2000]),
-        (2500, [5000, 5000]),
-        (5000, [10_000, 10_000]),
-        (20_000, [10_000, 10_000]),
-    ],
+    [(199, 0), (200, 2000), (500, 5000), (2999, 5000), (5000, 10_000), (20_000, 10_000)],
 )
 def test_only_a_large_fleet_has_longer_intervals(workers, wanted_ms):
-    rates = heartbeats.IDLE_PER_S, heartbeats.BUSY_PER_S
-    assert [heartbeats.interval_ms(workers, per_s=rate) for rate in rates] == wanted_ms
+    assert heartbeats.interval_ms(workers) == wanted_ms
 
 
 def test_heartbeats_that_arrive_together_are_spread_again():
     pauses_ms = Counter(
-        heartbeats.until_slot_ms(f"w{number}", every_ms=5000, now_ms=1234) for number in range(5000)
+        heartbeats.until_slot_ms(f"w{number}", every_ms=5000, now_ms=1234, workers=1000)
+        for number in range(1000)
     )
     assert 0 < min(pauses_ms) < max(pauses_ms) <= 5000
     assert max(pauses_ms.values()) < 100

@@ -189,7 +189,7 @@ class Since:
     LARGE_SITES: Final = 10  # higher limits; versions share equal jobs, and old ones make room
     LARGE_SYNCS: Final = 10  # revisions are staged, and a changed trigger touches only its ledgers
     DETACHED_CALLS: Final = 10  # a run can be one detached call, and calls are found by their ID
-    IDLE_HEARTBEATS: Final = 10  # the idle workers of a large fleet send fewer heartbeats
+    IDLE_HEARTBEATS: Final = 10  # the workers of a large fleet send fewer heartbeats
     CONFINED_CALLS: Final = 10  # calls share processes of job users, sandboxes and containers
     QUEUED_CPUS: Final = 10  # a job that waits for a slot on its worker may wait for its CPUs too
     BLOB_PACKS: Final = 10  # after a rollback, an older master would not find packed blobs

@@ -4,7 +4,7 @@ Computes nominal times from the state and proposes them; the state machine takes
 everything here costs nothing: the next leader computes the same from the same state.
 
 A tick looks at the schedules whose time has come, at those with a queue or a backfill, and in turn at some
-of the others, which may have been added or changed.
+of the others, which may have been added or changed. That sweep rests while the state does not change.
 """
 
 from __future__ import annotations
@@ -86,6 +86,7 @@ class CronScheduler(LeaderService):
         ] = []  # a heap of the times in `_next`, and outdated ones
         self._busy: list[str] = []  # had something to do at the last tick
         self._unswept: list[str] = []
+        self._swept_index: int | None = None  # of the log, when the last sweep began
         self._last_tick: range | None = None  # from its start to its end, unless it failed
         self._noticed_ms = 0  # the time by which a firing is judged to be on time or missed
         self._scans: dict[str, _Scan] = {}
@@ -117,7 +118,7 @@ class CronScheduler(LeaderService):
         self._last_tick = range(now_ms, self.now_ms()) if is_steady else None
 
     def _names_to_check(self, now_ms: int) -> list[str]:
-        if not self._unswept:
+        if not self._unswept and self._swept_index != self.term.state.index:
             self._begin_sweep()
         names = self._unswept[:SCHEDULES_SWEPT_PER_TICK] + self._busy
         del self._unswept[:SCHEDULES_SWEPT_PER_TICK]
@@ -127,7 +128,7 @@ class CronScheduler(LeaderService):
 
     def _begin_sweep(self) -> None:
         schedules = self.term.state.schedules
-        self._unswept = list(schedules)
+        self._unswept, self._swept_index = list(schedules), self.term.state.index
         for name in self._next.keys() - schedules.keys():
             del self._next[name]
             self._scans.pop(name, None)
@@ -137,8 +138,12 @@ class CronScheduler(LeaderService):
 
     def _has_work(self, schedule: Schedule, *, now_ms: int) -> bool:
         is_due = not schedule.is_paused and self._next_ms(schedule) <= now_ms
-        has_more = bool(schedule.queue) or schedule.backfill is not None
-        return (is_due or has_more) and not self.is_held(schedule.revision)
+        if not (is_due or schedule.queue or schedule.backfill is not None):
+            return False
+        if self.is_held(schedule.revision):
+            self._swept_index = None  # A hold can end without a log entry.
+            return False
+        return True
 
     async def _next_batch(self, state: State, waiting: deque[_Firings]) -> list[FireSchedule]:
         """Take the firings of one log entry. A schedule has at most one, as its next depends on it."""

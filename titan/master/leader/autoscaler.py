@@ -25,6 +25,8 @@ from titan.sched.pools.autoscale_inputs import FleetObserver
 log = logging.getLogger(__name__)
 
 PERIOD_S: Final = 0.25
+_PAUSE_MS_PER_BACKLOG: Final = 20  # reading one takes 0.04 ms, so looks take 0.2 % of a core
+_PAUSE_MS_MAX: Final = 2000
 
 
 class Autoscaler:
@@ -58,6 +60,7 @@ class Autoscaler:
             )
         )
         self._next_look_ms = 0
+        self._pause_ms = int(PERIOD_S * 1000)
         self._slices: Iterator[object] = iter(())  # the rest of the current look
         self.decisions: Decisions | None = None  # the last ones, for `why`
 
@@ -78,17 +81,21 @@ class Autoscaler:
 
     def _look(self, planner: Planner) -> Iterator[object]:
         now_ms = self._now_ms()
-        if 0 < self._next_look_ms - now_ms <= PERIOD_S * 1000:
+        if 0 < self._next_look_ms - now_ms <= self._pause_ms:
             return
-        self._next_look_ms = now_ms + int(PERIOD_S * 1000)
+        self._pause_ms = int(PERIOD_S * 1000)
+        self._next_look_ms = now_ms + self._pause_ms
         state = self._state()
         if self._launcher is not None:
             self._launcher.look()
         if not state.pools and not any(worker.ephemeral for worker in state.workers.values()):
             self.decisions = None
             return
-        self.decisions = decide((yield from self._lookout.look(state, planner, now_ms=now_ms)))
-        self._next_look_ms += self._now_ms() - now_ms  # A long look still leaves a whole pause.
+        situation = yield from self._lookout.look(state, planner, now_ms=now_ms)
+        self.decisions = decide(situation)
+        long_ms = min(len(situation.backlogs) * _PAUSE_MS_PER_BACKLOG, _PAUSE_MS_MAX)
+        self._pause_ms = max(self._pause_ms, long_ms)
+        self._next_look_ms = self._now_ms() + self._pause_ms  # A long look leaves a whole pause.
         for launch in self.decisions.launches:
             self._record(launch)
         for retirement in self.decisions.retirements:

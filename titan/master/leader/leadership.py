@@ -68,6 +68,7 @@ LARGE_PLAN_LIMIT: Final = 16  # in both cases
 LARGE_PLAN_EFFORT: Final = 0.3
 PLAN_WAIT_S: Final = 2 * RESULTS_WAIT_S  # a busy worker tells of the next results by then
 WATCH_PERIOD_S: Final = 0.05  # how often leases, rests and overdue timers are looked at
+_CALM_MS: Final = 1000  # without a log entry, after which they are looked at half as often
 DISCONNECTED_CHECK_MS: Final = 2000  # a disconnected worker's jobs may be cancelled meanwhile
 TIMER_SLACK_MS: Final = 1  # a timer may fire this late, so that it never fires early
 
@@ -167,7 +168,7 @@ class Leadership:
         assert self.planner is not None
         scaling: asyncio.Future[None] | None = None
         while True:
-            is_idle = not self.state.attempts and self.planner.wake_at_ms is None
+            is_idle = self._is_idle()
             await asyncio.sleep(aligned_s(2 * WATCH_PERIOD_S) if is_idle else WATCH_PERIOD_S)
             self._expire_silent_workers()
             self._wake_planner()
@@ -183,6 +184,14 @@ class Leadership:
             for woken, is_dormant in self._resting.items():
                 if not is_dormant():
                     woken.set()
+
+    def _is_idle(self) -> bool:
+        """Return whether the watch can skip a turn: no plan is due, and no job has just moved."""
+        assert self.planner is not None
+        now_ms, wake_at_ms = self._now_ms(), self.planner.wake_at_ms
+        if wake_at_ms is not None and wake_at_ms - now_ms < 2000 * WATCH_PERIOD_S:
+            return False
+        return not self.state.attempts or now_ms - self.state.now_ms > _CALM_MS
 
     async def rest_while(self, is_dormant: Callable[[], bool]) -> None:
         """Wait without a timer. The watch checks the condition at least ten times a second."""

@@ -620,19 +620,17 @@ class WorkerSessions:
         state, leases = self._state, self._leadership.leases
         assert leases is not None
         # Workers that are still returning count, since their handshakes need the leader's time.
-        idle_ms = heartbeats.interval_ms(leases.count, per_s=heartbeats.IDLE_PER_S)
-        if not idle_ms or min(session.reads, state.version) < Since.IDLE_HEARTBEATS:
+        every_ms = heartbeats.interval_ms(leases.count)
+        if not every_ms or min(session.reads, state.version) < Since.IDLE_HEARTBEATS:
             return 0
         worker = state.workers.get(session.worker)
         if worker is None or worker.stopping or worker.unconfirmed or message.rest_ms:
             return 0
-        uses_services = session.watch and session.watch.keys
-        if not (worker.live or message.attempts or uses_services) or self.is_leader_slow():
-            return idle_ms
-        busy_ms = heartbeats.interval_ms(leases.count, per_s=heartbeats.BUSY_PER_S)
-        if uses_services or not busy_ms:
+        if self.is_leader_slow():
+            return every_ms
+        if session.watch and session.watch.keys:
             return 0
-        return busy_ms if heartbeats.are_plain_jobs(state, message.attempts or worker.live) else 0
+        return every_ms if heartbeats.are_plain_jobs(state, message.attempts or worker.live) else 0
 
     def _confirm_exits(self, worker: Worker, running: tuple[AttemptId, ...] | None) -> None:
         """An early heartbeat may have crossed the order to run. A worker that lists no attempts has

@@ -12,23 +12,24 @@ from typing import Final
 
 from titan.fsm.state.model import State
 from titan.ids import AttemptId, WorkerId
-from titan.limits import IDLE_HEARTBEAT_MS_MAX
+from titan.limits import QUIET_HEARTBEAT_MS
 
 HEARTBEAT_MS: Final = 1000
-IDLE_PER_S: Final = 100  # heartbeats of an idle fleet, until the longest interval is reached
-BUSY_PER_S: Final = 500  # the same for workers that run jobs
+_PER_S: Final = 100  # heartbeats of the whole fleet, until the interval is `QUIET_HEARTBEAT_MS`
+_PER_S_MAX: Final = 500  # the same beyond it, until the longest interval is reached
 _INTERVAL_MS_MAX: Final = 10_000  # a worker must notice a hung leader within the grace period
-_SLOT_MS: Final = 50  # waking an idle leader costs more than a heartbeat does
+_SLOT_MS: Final = 250  # waking an idle leader costs more than a heartbeat does
+_PAUSE_MS_MIN: Final = 50  # a nearer slot is the one for which the heartbeat came early
 _SLOT_WORKERS_MAX: Final = (
     1000  # a larger fleet has shorter slots, so that each stays brief to serve
 )
 _SHORT_SLOT_MS: Final = 10
 
 
-def interval_ms(workers: int, *, per_s: int) -> int:
-    """Return the interval that keeps a fleet near this rate, or 0 for the usual interval."""
-    busy_ms = min(workers // BUSY_PER_S * 1000, _INTERVAL_MS_MAX)
-    wanted_ms = max(busy_ms, min(workers // per_s * 1000, IDLE_HEARTBEAT_MS_MAX))
+def interval_ms(workers: int) -> int:
+    """Return the interval for a fleet of this size, or 0 for the usual interval."""
+    needed_ms = min(workers // _PER_S_MAX * 1000, _INTERVAL_MS_MAX)
+    wanted_ms = max(needed_ms, min(workers // _PER_S * 1000, QUIET_HEARTBEAT_MS))
     return wanted_ms if wanted_ms > HEARTBEAT_MS else 0
 
 
@@ -39,7 +40,7 @@ def until_slot_ms(worker: WorkerId, *, every_ms: int, now_ms: int, workers: int 
     """
     slot_ms = _SLOT_MS if workers <= _SLOT_WORKERS_MAX else _SHORT_SLOT_MS
     left_ms = (zlib.crc32(worker.encode()) * slot_ms - now_ms) % every_ms
-    return left_ms if left_ms >= _SLOT_MS else every_ms
+    return left_ms if left_ms >= _PAUSE_MS_MIN else every_ms
 
 
 def are_plain_jobs(state: State, attempts: Iterable[AttemptId]) -> bool:
