@@ -72,6 +72,8 @@ async def test_two_teams_use_the_same_names_through_a_failover(
     paused = (await titan("pause", "--all", *at))[1]
     assert paused.startswith("everything in research is paused")
     assert paused.endswith("titan resume --all --namespace research\n")
+    refused = (await titan("tasks", "pause", "mail", *at))[2]
+    assert refused.endswith("titan pause --pipeline mail --namespace research\n")
     listed = json.loads((await titan("namespaces", "--json", *at))[1])
     assert {one["name"]: one["holds"]["runs"] for one in listed} == {"default": 2, "research": 3}
 

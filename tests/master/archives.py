@@ -74,8 +74,8 @@ class Archive(MachineDriver):
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[Archive]:
         """One life of its master."""
-        store = self.store = self.writer.store = self._store()
-        self.writer.__post_init__()  # It restarts with its store.
+        store = self.store = self._store()
+        self.writer = SegmentWriter(store, _Term(self), lambda: self.now_ms)
         task = asyncio.create_task(store.run())
         try:
             yield self

@@ -84,6 +84,14 @@ def test_every_kind_has_words_for_its_beginning_and_its_end(kind: str) -> None:
     assert not over.next
 
 
+@pytest.mark.parametrize(("over", "is_unrecovered"), [(False, False), (True, False), (True, True)])
+def test_a_summary_says_how_many_runs_it_is_about(over: bool, is_unrecovered: bool) -> None:
+    notice = msgspec.structs.replace(FAILED, over=over, count=1200)
+    title = compose(notice, is_unrecovered=is_unrecovered).title
+    assert "1,200 runs" in title
+    assert title.startswith("1,200") == (over and not is_unrecovered)
+
+
 async def test_a_web_hook_gets_json_and_the_id_of_the_message(hook: Receiver) -> None:
     assert await WebHook().send(hook.url, MESSAGE, fill=str) == "200 OK"
     assert hook.got == [msgspec.json.decode(msgspec.json.encode(MESSAGE))]

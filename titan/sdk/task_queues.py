@@ -7,6 +7,7 @@ import shlex
 from titan.api.tasks import GetTask, ListTasks, TaskView
 from titan.errors import NotFound
 from titan.sdk.pauses import PausesApi
+from titan.spec.namespaces import as_option
 from titan.spec.version_gates import Since
 
 
@@ -31,8 +32,8 @@ class TaskQueuesApi(PausesApi):
         try:
             await self._get_task(name)
         except NotFound as error:
-            hint = f"to hold its future calls anyway: titan pause --pipeline {shlex.quote(name)}"
-            raise NotFound(str(error), hint=hint) from None
+            command = f"titan pause --pipeline {shlex.quote(name)}{as_option(self.namespace)}"
+            raise NotFound(str(error), hint=f"to hold its future calls anyway: {command}") from None
         return await self.pause(pipeline=name, reason=reason)
 
     async def _resume_task(self, name: str, *, reason: str = "") -> bool:

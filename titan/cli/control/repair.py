@@ -123,6 +123,8 @@ def repair(
         )
         if is_brief and found.dry_run and tally.steps.repeated_steps:
             output.say(f"warning: in all, {tally.steps.warning()}", err=True)
+        if given["failure"] and not (found.runs or found.refused or output.wants_json()):
+            output.say("hint: `titan tasks get TASK` lists the groups of failures", err=True)
         if is_brief or given["code"]:
             return code
         is_default = found.action == "rerun" and not (runs or given["state"])

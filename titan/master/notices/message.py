@@ -57,7 +57,9 @@ class Message(msgspec.Struct, frozen=True, kw_only=True):
 def compose(notice: NoticeView, *, pages: str = "", is_unrecovered: bool = False) -> Message:
     """`pages`: the address of the dashboard with a slash at its end, "" when nobody knows it."""
     title = _title(notice, is_unrecovered=is_unrecovered)
-    if notice.count > 1:
+    if notice.count > 1 and notice.over and not is_unrecovered:
+        title = f"{notice.count:,} runs of {notice.name} have recovered"  # Others may not have.
+    elif notice.count > 1:
         title += f" ({notice.count:,} runs)"
     command = "" if notice.over else _COMMANDS[notice.kind](notice) + as_option(notice.namespace)
     link = "" if not pages else f"{pages}runs/{notice.run}" if notice.run else pages
