@@ -121,6 +121,10 @@ async def test_the_runs_of_any_log_look_the_same_in_the_archive_and_back_in_memo
     pytest.fail("no log has enough finished runs")
 
 
+async def test_a_run_that_ends_while_a_payment_is_due_waits_for_it(archive: Archive) -> None:
+    assert await archive_each_change(archive, 4)
+
+
 async def archive_each_change(archive: Archive, seed: int) -> int:
     """Tried on a copy of the state after each change of a finished run, which its stamp must show."""
     machine, known = Machine(), {}

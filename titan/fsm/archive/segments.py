@@ -33,6 +33,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.packed import packed
 from titan.fsm.state.watched import read_only
 from titan.ids import Digest, JobId, RunId
+from titan.spec.version_gates import Since
 
 
 def family_of(state: State, root: RunId) -> list[Run] | None:
@@ -45,6 +46,8 @@ def family_of(state: State, root: RunId) -> list[Run] | None:
     if any(one.may_be_read for name in names for one in state.held_results.get(name, {}).values()):
         return None  # The leader is storing them.
     runs = read_only(state.runs)
+    if state.version >= Since.SETTLED_PAYMENTS and any(runs[name].pay_due_ms for name in names):
+        return None  # A restored run would wait for a timer that no longer exists.
     jobs = (job for name in names for job in read_only(runs[name].jobs).values() if job.history)
     if state.cleanups and any(job.history[-1].attempt in state.cleanups for job in jobs):
         return None
