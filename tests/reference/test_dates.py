@@ -26,6 +26,11 @@ def unvalidated(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("unvalidated")
+def test_an_outdated_result_without_an_interval_is_replaced_only_once() -> None:
+    DateScenario(182).play()
+
+
+@pytest.mark.usefixtures("unvalidated")
 @pytest.mark.parametrize("seed", range(60 if LONG else 5))
 def test_each_row_is_counted_once_whatever_the_calendars(seed: int) -> None:
     IntervalScenario(seed).play()

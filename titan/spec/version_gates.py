@@ -215,6 +215,7 @@ class Since:
     TRANSIENT_FUTURES: Final = 11  # the result of a future can stay on its worker until it is read
     PACKED_CALLS: Final = 11  # the waiting calls of a long queue are packed, also in snapshots
     STEP_MESSAGES: Final = 11  # a step can hold its part of a conversation
+    WHOLE_REPLACEMENTS: Final = 11  # an outdated result without an interval is replaced only once
     SETTLED_PAYMENTS: Final = 11  # a run is not archived while its budget's timer is due
 
 

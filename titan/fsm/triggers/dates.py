@@ -23,6 +23,7 @@ from titan.limits import TRIGGER_HOPS_MAX
 from titan.spec.messages import msg
 from titan.spec.model import SCHEDULED_TIME
 from titan.spec.triggers import DATE, FAILED, STARTED
+from titan.spec.version_gates import Since
 
 
 @handles(AdvanceDate)
@@ -75,6 +76,9 @@ def _start(
     why = cmd.why or _why_not_started(turn, trigger, cmd, run, replaced=replaced)
     if not why:
         record.active[-1].schedule, record.active[-1].authors = replaced.schedule, replaced.authors
+    if not why and turn.state.version >= Since.WHOLE_REPLACEMENTS:
+        # Without an interval, a part of the outdated result would remain, and be replaced for ever.
+        replaced.interval = replaced.interval or record.active[-1].interval
     what = f"{cmd.date}, in place of the outdated {replaced.run}" if replaced.run else cmd.date
     outcome = FAILED if why else STARTED
     found = events.settled(
