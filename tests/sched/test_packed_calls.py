@@ -40,12 +40,20 @@ def catch_up(world: World) -> None:
         assert not world.propose(limit=0)
 
 
-def step(world: World, dice: random.Random, *, names: list[str]) -> object:
-    """Do something at random, and return what the planner then does and says."""
+def step(world: World, dice: random.Random, *, names: list[str]) -> tuple[object, object]:
+    """Do something at random. Return what the planner then does and says, and what it wants of pools.
+
+    The tasks never have the same priority. Between equals, the moment at which fair share has opened
+    an account decides, and a packed call reaches the queue a little later.
+    """
     live = [run.id for run in world.state.runs.values() if not run.ended_ms]
     some = dice.choice(live) if live else submit(world, names[0])
     attempts, name = list(world.state.attempts), dice.choice(names)
-    fields = dice.choice([{}, {}, {"delay_ms": 900}, {"priority": 1}, {"rates": RATES}])
+    # A retry under a rate waits for the call that the rate has let through, if there is one.
+    limited = {"rates": RATES, "retries": 0}
+    fields = dice.choice([{}, {}, {"delay_ms": 900}, {"priority": 2}, limited])
+    if name != names[0]:
+        fields["priority"] = fields.get("priority", 1) + 2
     code = UseCode(bundle=Digest(dice.choice(["ab", "cd"]) * 32))
     moves: list[Callable[[], object]] = [
         *[lambda: [submit(world, name, **fields) for _ in range(6)]] * 3,
@@ -65,19 +73,16 @@ def step(world: World, dice: random.Random, *, names: list[str]) -> object:
     state, planner, totals = world.state, world.planner, Totals.at_once(world.state)
     wanted = [(one.count, one.urgency) for one in at_once(backlogs(planner))]
     if planner.queue.throttled:  # How many jobs a rate has let through depends on when they came.
-        wanted = []
+        wanted = None
     run = state.runs[some]
     (call,) = run.jobs.values()
     found = why(state, planner, run, call, now_ms=world.now_ms) if is_ready(call) else None
     return (
         [one.run for one in placed],
-        (
-            wanted,
-            queues(state, planner, totals=totals, named=()),
-            teams(state, planner, totals=totals),
-        ),
+        queues(state, planner, totals=totals, named=()),
+        teams(state, planner, totals=totals),
         found and (found.code, found.ahead if len(names) == 1 else 0),
-    )
+    ), wanted
 
 
 @pytest.mark.parametrize("seed", range(100 if LONG else 2))
@@ -85,16 +90,36 @@ def test_the_planner_decides_and_counts_as_if_it_held_every_call(seed: int, monk
     monkeypatch.setattr(limits, "QUEUED_PACKED_MAX", 0)
     monkeypatch.setattr(limits, "QUEUED_PACKED_MIN", 2)
     monkeypatch.setattr(packed_heads, "_OFFERS_PER_PLAN", 3)
-    seen, longest = [], []
+    seen, queued = [], []
     for threshold in (1 << 40, 2):
         monkeypatch.setattr(limits, "UNPACKED_RUNS_MAX", threshold)
         world, dice, names = World(), random.Random(seed), ["mail", "sms"][: 1 + seed % 2]
         world.join("w", slots=5)
-        seen.append([step(world, dice, names=names) for _ in range(120)])
-        longest.append(len(world.planner.queue))
-    for number, (plain, packing) in enumerate(zip(*seen, strict=True)):
+        steps = [(step(world, dice, names=names), len(world.planner.queue)) for _ in range(120)]
+        seen.append([result for result, _ in steps])
+        queued.append(sum(length for _, length in steps))
+    for number, ((plain, wanted), (packing, also)) in enumerate(zip(*seen, strict=True)):
         assert packing == plain, number
-    assert longest[1] < longest[0] or not longest[0]
+        assert wanted == also or None in (wanted, also), number
+    assert queued[1] < queued[0]
+
+
+def test_packed_backlogs_of_equal_priority_take_turns(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "UNPACKED_RUNS_MAX", 0)
+    monkeypatch.setattr(limits, "QUEUED_PACKED_MAX", 0)
+    monkeypatch.setattr(limits, "QUEUED_PACKED_MIN", 2)
+    world, lead = World(), 0
+    names = {submit(world, name): name for name in ("mail", "sms") for _ in range(50)}
+    world.join("w", slots=5)
+    for _ in range(20):
+        catch_up(world)
+        world.commit(placed := world.propose())
+        lead += sum(1 if names[one.run] == "mail" else -1 for one in placed)
+        assert len(placed) == 5
+        assert abs(lead) <= 5  # one job's length on each slot
+        world.sleep(600)
+        for attempt in list(world.state.attempts):
+            world.finish(attempt, exit_code=0)
 
 
 def test_a_new_leader_reads_only_the_head_of_a_backlog(monkeypatch) -> None:
