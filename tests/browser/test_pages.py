@@ -205,13 +205,13 @@ async def a_secret_is_set_replaced_and_removed_and_never_shown(
 
     page.on("response", hear)
     await visit(page, cluster, "/secrets")
-    await page.get_by_label("Name").fill("PG")
+    await page.get_by_label("Name", exact=True).fill("PG")
     await page.get_by_label("Value").fill("hunter2-and-more")
     await page.get_by_label("Allowed pipelines").fill("etl-*, night")
     await page.get_by_role("button", name="Set").click()
     await shown(page, "table.rows", "etl-*, night")
     assert await page.get_by_label("Value").input_value() == ""
-    await page.get_by_label("Name").fill("PG")
+    await page.get_by_label("Name", exact=True).fill("PG")
     await page.get_by_label("Value").fill("hunter3-and-more")
     await page.get_by_role("button", name="Replace").click()
     await page.get_by_role("button", name="Delete").click()
@@ -270,7 +270,7 @@ async def a_channel_is_tried_and_says_what_came_back(cluster: Cluster, page: Pag
     async with receiving() as hook:
         hook.answer = refusing
         await visit(page, cluster, "/channels")
-        await page.get_by_label("Name").fill("ops")
+        await page.get_by_label("Name", exact=True).fill("ops")
         await page.get_by_label("Address").fill(hook.url)
         await page.get_by_label("Quiet hours").fill("22:00-07:00")
         await page.get_by_role("button", name="Set").click()
