@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.sim.noticing import is_noticed
 from tests.sim.runner import Report, as_json, reexec, run_apart, run_many, search, summary
 
 SECONDS = 8.0
@@ -61,11 +62,9 @@ def _simulate(given: argparse.Namespace, broken: str, faults: tuple[str, ...]) -
         ):
             reports.append(report)
             _show(report, given, broken)
-            if report.violations:
-                # A break may merely raise an error with one seed, and reach its invariant with the next.
-                is_error = broken and all("unhandled in" in one for one in report.violations)
-                if given.until_violated and not is_error:
-                    break
+            is_violated = is_noticed(broken, report.violations) if broken else report.violations
+            if given.until_violated and is_violated:
+                break
     for report in search(reports, seconds=given.seconds) if given.see_all else ():
         reports.append(report)
         _show(report, given, broken)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +13,7 @@ import pytest
 
 from tests.sim import __main__ as command
 from tests.sim import runner, sometimes
+from tests.sim.noticing import NOTICED_BY, is_noticed
 from tests.sizes import LONG
 
 ROOT = Path(__file__).resolve().parent.parent.parent
@@ -86,28 +86,6 @@ def test_an_event_that_no_seed_shows_fails_the_search(monkeypatch, event: str, c
     assert command.main() == code
 
 
-# The breaks that a few seeds find, and the invariant that notices each; `make mutants` tries all.
-NOTICED_BY = {
-    "early-answers": "I1",
-    "stale-reads": "I1",
-    "files-once": "I7",
-    "runs-again": "I[34]",  # I3 when both of them commit
-    "results-once": "I7",
-    "masters-differ": "I8",
-    "unfenced-writes": "I4",
-    "shared-names": "I12",
-    "crowded-locks": "I4",
-    "repeated-tokens": "I4",
-    "partial-commits": "I3",
-    "unfenced-commits": "I4",
-    "foreign-dispatch": "I5",
-    "stale-results": "I3",
-    "blamed-workers": "I26",
-    "hasty-sleep": "I28",
-    "lost-futures": "unexpected TypeError",
-    "unsynced-packs": r"I\d+",
-    "no-sync": r"(I\d+|ended by itself)",  # it depends on what the power cut took
-}
 # These test the simulation, not the product. The short list has a check that runs during a seed, and
 # one that runs at its end.
 TRIED = list(NOTICED_BY) if LONG else ["masters-differ", "lost-futures"]
@@ -117,7 +95,8 @@ FIRST_SEED = {
     "runs-again": 3,
     "unfenced-writes": 3,
     "crowded-locks": 7,
-    "unfenced-commits": 3,
+    "unfenced-commits": 5,
+    "unsynced-packs": 3,
     "foreign-dispatch": 3,
     "no-sync": 2,
     "lost-futures": 41,
@@ -138,4 +117,4 @@ def last_violations() -> dict[str, list[str]]:
 def test_a_product_broken_on_purpose_is_noticed(last_violations, name: str) -> None:
     violations = last_violations[name]
     # A break that merely raises an error would prove nothing about the invariants.
-    assert any(re.search(rf"\b{NOTICED_BY[name]}\b", one) for one in violations), violations
+    assert is_noticed(name, violations), violations
