@@ -5,8 +5,9 @@ from dataclasses import dataclass
 
 import pytest
 
+from titan.compat.agents.call_journal import Journal
 from titan.compat.agents.object_changes import View
-from titan.compat.agents.outside_state import view_of_code
+from titan.compat.agents.outside_state import OutsideState, view_of_code
 from titan.compat.agents.unchanged import Reuse
 
 
@@ -59,3 +60,18 @@ def test_an_unchanged_index_is_not_visited_again():
     View(index, reuse=reuse)
     View(index, reuse=reuse, special=visited.append)
     assert len(visited) < 50
+
+
+def test_code_whose_module_is_no_string_is_viewed_too():
+    class Compiled(type):  # like the metaclass of Cython's functions
+        __module__ = property(lambda _: "compiled")
+
+    def generated(): ...
+
+    generated.__module__ = None
+    held = [Compiled("Function", (), {}), generated, pages := [1]]
+    outside = OutsideState(inside=Journal(lambda: View(None)), packages=())
+    before = view_of_code(held, special=outside.states_of_framework)
+    pages.append(2)
+    changes = before.changes(view_of_code(held, special=outside.states_of_framework))
+    assert [owner for owner, _, _ in changes] == [pages]

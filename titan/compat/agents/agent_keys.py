@@ -56,7 +56,7 @@ def comparable(value: Any) -> Any:
     if isinstance(value, dict):
         return {key: comparable(one) for key, one in value.items()}
     if dataclasses.is_dataclass(value) and (
-        type(value).__module__.startswith("pydantic_ai.") or hasattr(value, "part_kind")
+        str(type(value).__module__).startswith("pydantic_ai.") or hasattr(value, "part_kind")
     ):
         names = (one.name for one in dataclasses.fields(value) if one.name[0] != "_")
         return {it: _field(getattr(value, it)) for it in names if it not in _VOLATILE_FIELDS}

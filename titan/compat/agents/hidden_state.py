@@ -45,7 +45,7 @@ class Digest(NamedTuple):
 
 def fingerprint(value: Any) -> object:
     """For `has_changed`. None if the object has no such state, as far as Titan can tell."""
-    classes = {(one.__module__.partition(".")[0], one.__name__) for one in type(value).__mro__}
+    classes = {(str(one.__module__).partition(".")[0], one.__name__) for one in type(value).__mro__}
     if ("sqlite3", "Cursor") in classes:
         return _database(value.connection)
     if is_database(value):

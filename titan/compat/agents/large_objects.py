@@ -69,7 +69,7 @@ class Digests:
         shape, found = tuple(table.shape), list[object]()
         if type(table).__name__ == "memmap":
             return Digest(shape, b"")
-        if type(table).__module__.partition(".")[0] not in ("numpy", "pandas"):
+        if str(type(table).__module__).partition(".")[0] not in ("numpy", "pandas"):
             return Digest(shape, None)
         every = 1 + table.size // _CHECKED_ITEMS_MAX
         has_columns = hasattr(type(table), "columns")

@@ -325,13 +325,13 @@ def note_loss(step: str, refusal: Conflict) -> None:
 
 def _is_of_framework(value: object) -> bool:
     """Messages and usage are data."""
-    module = type(value).__module__
+    module = str(type(value).__module__)  # It is a descriptor on Cython's metaclass.
     return module.startswith(_FRAMEWORK) and not module.endswith((".messages", ".usage"))
 
 
 def _is_of_httpx(value: object, name: str) -> bool:
     kinds = type(value).__mro__
-    return any(one.__name__ == name and one.__module__.startswith("httpx") for one in kinds)
+    return any(one.__name__ == name and str(one.__module__).startswith("httpx") for one in kinds)
 
 
 def _parts_of_client(value: Any) -> list[object]:
@@ -351,16 +351,17 @@ def _parts_of(value: Any) -> list[object]:
         return [value.func, value.args, value.keywords]
     if isinstance(value, MethodType):
         return [value.__self__]
-    if isinstance(value, FunctionType) and value.__module__.startswith(_FRAMEWORK):
+    if isinstance(value, FunctionType) and str(value.__module__).startswith(_FRAMEWORK):
         with contextlib.suppress(ValueError):  # not assigned yet
             return [cell.cell_contents for cell in value.__closure__ or ()]
-    is_holder = _is_of_framework(value) or type(value).__module__.startswith(("fastmcp.", "mcp."))
+    is_of_mcp = str(type(value).__module__).startswith(("fastmcp.", "mcp."))
+    is_holder = is_of_mcp or _is_of_framework(value)
     return [*getattr(value, "__dict__", {}).values()] if is_holder else _parts_of_client(value)
 
 
 def _is_large(value: Any, packages: Collection[str]) -> bool:
     """A library's object counts as large unless it is standard: it can be a model or a table."""
-    module = type(value).__module__
+    module = str(type(value).__module__)
     if isinstance(value, (*CONTAINERS, bytearray)):
         return len(value) > OUTSIDE_ITEMS_MAX
     is_standard = module.partition(".")[0] in sys.stdlib_module_names or is_numpy_generator(
