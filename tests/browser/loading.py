@@ -11,11 +11,12 @@ from tests.cluster.cluster import Cluster
 if TYPE_CHECKING:
     from playwright.async_api import Page
 
+# The pattern of answered requests is in the tab's storage, because `visit` can load the page anew.
 _HOLD_REQUESTS: Final = """{
   const real = window.fetch;
-  window.answered = "/session";
+  sessionStorage.answered ??= "/session";
   window.fetch = (url, init) =>
-    new RegExp(window.answered).test(url) ? real(url, init) : new Promise(() => {});
+    new RegExp(sessionStorage.answered).test(url) ? real(url, init) : new Promise(() => {});
 }"""
 _CLAIM: Final = re.compile(
     r"\b(?:No|None|Nothing|Unavailable|appear)\b.*|(?<![\w.:])0 [a-z]{3,}|\(0\)"
@@ -39,7 +40,7 @@ async def no_page_claims_to_be_empty(
     }
     claims = {}
     for place, (answered, text) in places.items():
-        await page.evaluate("pattern => window.answered = pattern", answered)
+        await page.evaluate("pattern => sessionStorage.answered = `/session|${pattern}`", answered)
         await visit(page, cluster, place)
         if place not in ("/services", "/secrets", "/channels"):  # these have no frame of their own
             await page.locator("#main h1").wait_for()
