@@ -617,7 +617,7 @@ Consensus and protocol internals:
   STALL_MEMORY_S: Time for which stalls extend election timeouts
   OVERLOAD_WAIT_S: Wait of a request at an overloaded master
   OVERLOAD_WAITING_MAX: Submissions, and reads, that wait at an overloaded master
-  IDLE_HEARTBEAT_MS_MAX: Time between the heartbeats of an idle worker in a fleet of 500 to 3,000
+  QUIET_HEARTBEAT_MS: Time between the heartbeats of a worker without services in a fleet of 500 to 3,000
   RTT_BUDGET_MEASURED_MS_MAX: Round-trip budget that masters choose by themselves
   PEER_UNSENT_BYTES: Unsent data per peer
   APPLY_ROUND_S: Time slice for applying entries
