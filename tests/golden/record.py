@@ -21,11 +21,12 @@ from typing import Any, Final
 import msgpack
 
 from tests.fsm.driver import MachineDriver, job
-from tests.fsm.logs import encoded, long_log, shared_log
+from tests.fsm.logs import backlog_log, encoded, long_log, shared_log
 from tests.fsm.test_nested_calls import adds, records_a_step
 from tests.fsm.test_replicas import service
 from tests.fsm.test_transient import Case, call, value
 from tests.fsm.volume_logs import volume_log
+from tests.golden import daily_use
 from tests.golden.pythons import recent_unicode
 from tests.golden.replay import FOLDER, member_node, replay_entries, took_effect
 from tests.master.archives import Archive
@@ -73,6 +74,7 @@ def _logs_of_everything() -> list[list[bytes]]:
         asyncio.run(_log_of_history()),
     ]
     logs += [encoded(volume_log(seed)) for seed in range(3)]
+    logs += [*daily_use.logs(), encoded(backlog_log(1))]
     missing = set(KINDS).difference(*map(took_effect, logs))
     for seed in SEEDS:
         log = long_log(seed, steps=STEPS)
@@ -286,7 +288,12 @@ def main() -> int:
         path.write_bytes(zlib.compress(msgpack.packb(log), 9))
         expected[name] = replay_entries(path)
     log = long_log(MEMBER_LOG[0], steps=MEMBER_LOG[1])
-    for name, entries, at in (("member", log, len(log) // 2), ("member-wide", wide, middle)):
+    members = {
+        "member": (log, len(log) // 2),
+        "member-wide": (wide, middle),
+        "member-backlog": daily_use.backlog(),
+    }
+    for name, (entries, at) in members.items():
         work = _record_member(folder / f"{name}.tar.z", entries, snapshot_after=at)
         expected[name] = asyncio.run(work)
     (folder / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
