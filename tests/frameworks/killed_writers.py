@@ -196,6 +196,15 @@ def unnoticed(case):
     return len(Path(read).read_bytes())
 
 
+def linked(case):
+    """A step replaces or rewrites a file with a second name, in the job's folder or outside it."""
+    Path("report").write_text("old")
+    os.link("report", twin := Path("../twin" if case.endswith("outside") else "twin"))
+    write = replace if case.startswith("replaces") else Path("report").write_text
+    step("write", key=0)(lambda: write("new"))
+    return [Path("report").read_text(), twin.read_text()] if is_retry() else die()
+
+
 def absolute(_case):
     """Steps pass absolute paths, write in temporary folders, stream, and change the directory."""
 
@@ -348,6 +357,9 @@ def main(agents):
     found = {key: [attempt(*key, number) for number in (1, 2)] for key in sampled(right)}
     wrong = {key[1]: one for key, one in found.items() if one != ["killed", right[key]]}
     assert not wrong, wrong
+    for way, texts in ("replaces", ["newold", "old"]), ("rewrites", ["new", "new"]):
+        for case in f"{way}-inside", f"{way}-outside":
+            assert [attempt(linked, case, number) for number in (1, 2)] == ["killed", texts], case
     check(absolute)
     for seed in () if LONG else range(1):
         check_program(seed)

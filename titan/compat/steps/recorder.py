@@ -301,7 +301,10 @@ class Recorder:
             self._give(name, claim, now, spare=spare)
 
     def _find_twins(self, found: list[tuple[str, _Claim, Entry | None]]) -> None:
-        """A hard link refers to a name that a replay has before it."""
+        """A hard link refers to a name that a replay has before it.
+
+        If its other names are all outside the folder, it refers to itself.
+        """
         linked: dict[str, tuple[_Claim, int]] = {}
         for name, claim, now in found:
             with contextlib.suppress(OSError):
@@ -310,8 +313,9 @@ class Recorder:
                     linked[name] = claim, now.inode
         entries = self._folder.changes.entries.items() if linked else ()
         first = {one.inode: name for name, one in entries if name not in linked}
+        counts = Counter(inode for _, inode in linked.values())
         for name, (claim, inode) in linked.items():
-            claim.twin, claim.offset = first.get(inode, ""), None
+            claim.twin, claim.offset = first.get(inode, "" if counts[inode] > 1 else name), None
             first.setdefault(inode, name)
 
     def _is_left_out(self, name: str, claim: _Claim, now: Entry | None) -> bool:

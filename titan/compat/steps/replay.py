@@ -78,10 +78,13 @@ class Replay:
             del waiting[0 if replaces else at : at + 1]
             if is_append and name not in marks and file.has_appended(change):
                 return True
+            twin = self._handles.file(change.twin) if change.twin else None
             try:
+                if stat.S_ISREG(change.mode) and not is_append and name not in self._handles.held:
+                    file.leave_links(unless=twin)
                 file.apply(whole)
-                if change.twin:
-                    file.link_to(self._handles.file(change.twin))
+                if twin:
+                    file.link_to(twin)
             except OSError as error:
                 waiting.append(change._replace(loss=f"it cannot be written ({error.strerror})"))
             marks[name] = file.mark()
