@@ -23,9 +23,11 @@ from titan.api.coordination import AcquireLock, KvPut, ReleaseLock, RenewLock
 from titan.api.files import PublishBlob, PublishCheckpoint
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.mutations import MutateRun
+from titan.api.pauses import PauseRun
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
 from titan.api.secrets import KeepSecret, RemoveSecret
 from titan.api.states import JobState
+from titan.api.storage import PruneRuns
 from titan.api.teams import SetTeam
 from titan.api.workers import ExpireWorker, JoinWorker
 from titan.fsm.graph import revisions
@@ -110,6 +112,12 @@ class Twins:
             if isinstance(command, OpenEpoch) and self.slow.state.unsettled:
                 # The grace after downtime goes by the runs that had been settled before it.
                 self.has_raced |= self.slow.state.retention != self.fast.state.retention
+            if isinstance(command, PruneRuns) and self.slow.state.unsettled:
+                # A run cannot be pruned before it has been settled.
+                self.has_raced |= self.slow.state.runs.keys() != self.fast.state.runs.keys()
+            if isinstance(command, PauseRun) and command.run in self.slow.state.unsettled:
+                # A run can be paused until its end has been settled.
+                self.has_raced |= bool(self.fast.state.runs[command.run].ended_ms)
             self.has_raced |= self._outlives_its_command(proposal.attempt)
             if self.has_raced:
                 return
@@ -153,6 +161,8 @@ class Twins:
             for trigger in state.triggers.values():  # `at` is the index of the entry that had room
                 for subject, waiting in trigger.waiting.items():
                     trigger.waiting[subject] = msgspec.structs.replace(waiting, at=0)
+            for pause in state.pauses.values():  # `seq` counts the timers that there were
+                pause.parked[:] = [timer._replace(seq=0) for timer in pause.parked]
             for run in state.runs.values():
                 if run.depth or run.budget_gates or run.foreach:
                     run.revision = 0  # sub-runs, gates, instances begin by the entry that has room
@@ -226,6 +236,19 @@ def test_an_attempt_that_replaces_its_own_code_ends_in_small_steps_too() -> None
     twins = _compare(grow([2132998, 0, 0, 0, 1, 1, 1, 9391, 0, 149], steps=7), steps=7)
     assert not twins.slow.state.attempts
     assert not twins.slow.state.unsettled
+
+
+@pytest.mark.parametrize(
+    ("numbers", "steps"),
+    [
+        ([0] * 8 + [83, 48], 2),
+        ([811053, *[1] * 7, 71318, 2**32 - 1], 1),
+        ([159, 0, 0, 0, 524287, 1, 197013, 0, 0, 0], 2),
+    ],
+    ids=["prune", "parked timers", "late pause"],
+)
+def test_a_prune_or_pause_meets_unsettled_runs(numbers: list[int], steps: int) -> None:
+    assert _compare(grow(numbers, steps=steps), steps=steps).unsettled
 
 
 @pytest.mark.timeout(180)
