@@ -11,6 +11,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from tests.sdk.fake_cluster import FakeCluster
 from titan.cli import ask
@@ -102,6 +103,26 @@ async def test_one_master_is_enough_to_learn_all_and_to_survive_its_loss(
 
 async def _address(connection: Connection, _left_s: float) -> str:
     return connection.remote
+
+
+@pytest.mark.parametrize("cluster_id", ["k", ""], ids=["cut off", "wiped"])
+async def test_a_master_without_a_quorum_does_not_hold_up_a_new_client(
+    make_cluster: Make, monkeypatch: pytest.MonkeyPatch, cluster_id: str
+) -> None:
+    cluster = await make_cluster(masters=3)
+    cluster.leader, (alone, *others) = 2, cluster.addresses.split(",")
+
+    async def greeted(address: str, *rest: Any, **options: Any) -> Connection:
+        connection = await dial(address, *rest, **options)
+        if address == alone:
+            connection.welcome = replace(
+                connection.welcome, cluster_id=cluster_id, leader="", unreached=tuple(others)
+            )
+        return connection
+
+    monkeypatch.setattr(retry, "dial", greeted)
+    async with AsyncClient(cluster.addresses) as client:
+        assert await client._transport.retry(_address) == cluster.masters[2].address
 
 
 async def test_the_leader_is_dialled_while_a_follower_is_slow_to_answer(

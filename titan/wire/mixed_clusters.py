@@ -33,22 +33,19 @@ def unlisted(addresses: Iterable[str], *, address: str, welcome: Welcome) -> lis
     return [one for one in dict.fromkeys(addresses) if one not in known]
 
 
-async def copies_among_members(
-    addresses: Iterable[str],
-    *,
-    welcome: Welcome,
-    hello: Hello,
-    tls: ssl.SSLContext | None,
-    took_s: float = 0,
-) -> dict[str, Welcome]:
+def later_copies(welcome: Welcome, *, members: Mapping[str, Welcome]) -> dict[str, Welcome]:
     """Later restored copies at the addresses of members, as when a lost majority has returned."""
-    unreached = (one for one in addresses if one in welcome.unreached)
-    found = await greetings(unreached, beside=welcome, hello=hello, tls=tls, took_s=took_s)
     return {
         address: theirs
-        for address, theirs in found.items()
+        for address, theirs in members.items()
         if theirs.cluster_id == welcome.cluster_id and theirs.age > welcome.age
     }
+
+
+def leader_among(members: Iterable[Welcome], *, beside: Welcome) -> str:
+    """Return the leader that another member names, or "". A wiped master has no cluster ID."""
+    same = (one for one in members if beside.cluster_id in ("", one.cluster_id))
+    return next((one.leader for one in same if one.leader), "")
 
 
 async def greetings(

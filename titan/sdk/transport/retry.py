@@ -500,7 +500,7 @@ class Transport:
             connection.hang_up()  # it was opened early, perhaps before the cluster's ID was known
             connection = await dials.take(address)
         try:
-            await self._check_cluster(
+            named_leader = await self._check_cluster(
                 address, connection.welcome, failed=failed, took_s=dials.took_s
             )
         except BaseException:
@@ -509,6 +509,7 @@ class Transport:
         self._home = self._home or connection.welcome.namespace
         self._address = address
         self.learn(connection.welcome)
+        self._leader = self._leader or named_leader  # This master may be cut off from the others.
         if self._credentials is not None and "TITAN_CREDENTIALS" not in os.environ:
             named = [master.address for master in connection.welcome.masters if master.address]
             self._note_masters(self._credentials, [address, *named])
@@ -517,16 +518,19 @@ class Transport:
 
     async def _check_cluster(
         self, address: str, welcome: Welcome, *, failed: Collection[str], took_s: float
-    ) -> None:
+    ) -> str:
         """Refuse a list that names several clusters, and a master that lost its disk and founded an
-        empty cluster, which needs no login. Addresses that have just `failed` are not asked again."""
+        empty cluster, which needs no login. Addresses that have just `failed` are not asked again.
+
+        Returns the leader according to the members that this master cannot reach, or ""."""
         if mixed_clusters.identity_of(welcome) == self._checked:
-            return
+            return ""
         hello = Hello(role=ROLE_CLIENT, id=self._client_id, token=self._token)
-        alive = [one for one in self._masters if one not in failed]
-        copies = await mixed_clusters.copies_among_members(
-            alive, welcome=welcome, hello=hello, tls=self._tls, took_s=took_s
+        unreached = [one for one in self._masters if one in welcome.unreached and one not in failed]
+        members = await mixed_clusters.greetings(
+            unreached, beside=welcome, hello=hello, tls=self._tls, took_s=took_s
         )
+        copies = mixed_clusters.later_copies(welcome, members=members)
         mixed_clusters.refuse_mixed(address, welcome, others=copies)
         if unlisted := mixed_clusters.unlisted(self._masters, address=address, welcome=welcome):
             others = await mixed_clusters.greetings(
@@ -547,6 +551,7 @@ class Transport:
                     "and is not one of its masters",
                 )
         self._checked = mixed_clusters.identity_of(welcome)
+        return mixed_clusters.leader_among(members.values(), beside=welcome)
 
     async def _recognise(self, address: str) -> bool:
         """Whether the master there is of a cluster in which this person is known, by other addresses."""
