@@ -28,6 +28,10 @@ def _spoil_and_await_healing(trial: Trial, name: str) -> None:
 
     until(is_whole, what="three copies of the files", every_s=1)
     blobs = trial.site.home / name / "blobs"
+    if not trial.is_short:
+        # The scrub of a large store rests for many minutes. After a start, a whole round is due.
+        trial.kill(name)
+        (blobs / "scrub-position").unlink(missing_ok=True)
     deleted, unreadable, damaged, packed = filter(
         None, (_holder(blobs, *one) for one in contents.items())
     )
