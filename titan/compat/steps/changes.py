@@ -43,12 +43,13 @@ class File:
         return None
 
     def leave_links(self, *, unless: File | None) -> None:
-        """Removes this name of a file with several, so that a write does not change the others."""
-        with contextlib.suppress(OSError):
-            is_behind_link = self.path.parent.resolve() != self.path.parent
-            is_twin = unless and unless.path.is_file() and self.path.samefile(unless.path)
-            if self.path.lstat().st_nlink > 1 and not (is_behind_link or is_twin):
-                self.path.unlink()
+        """Remove this name of a file with several, so that a write spares them. Raises `OSError`."""
+        if not self.path.is_file() or self.path.lstat().st_nlink == 1:
+            return
+        is_behind_link = self.path.parent.resolve() != self.path.parent
+        is_twin = unless and unless.path.is_file() and self.path.samefile(unless.path)
+        if not (is_behind_link or is_twin):
+            self.path.unlink()
 
     def link_to(self, twin: File) -> None:
         """Makes it another name of that file. Raises `OSError`."""

@@ -303,19 +303,22 @@ class Recorder:
     def _find_twins(self, found: list[tuple[str, _Claim, Entry | None]]) -> None:
         """A hard link refers to a name that a replay has before it.
 
-        If its other names are all outside the folder, it refers to itself.
+        A file without such a name refers to itself, so that a replay separates it from its earlier
+        links. One whose other names are all outside the folder refers to nothing, and keeps them.
         """
         linked: dict[str, tuple[_Claim, int]] = {}
         for name, claim, now in found:
             with contextlib.suppress(OSError):
                 path = Path(self._folder.root, name)
-                if now and stat.S_ISREG(now.mode) and path.lstat().st_nlink > 1:
-                    linked[name] = claim, now.inode
+                if now and stat.S_ISREG(now.mode):
+                    claim.twin = name
+                    if path.lstat().st_nlink > 1:
+                        linked[name] = claim, now.inode
         entries = self._folder.changes.entries.items() if linked else ()
         first = {one.inode: name for name, one in entries if name not in linked}
         counts = Counter(inode for _, inode in linked.values())
         for name, (claim, inode) in linked.items():
-            claim.twin, claim.offset = first.get(inode, "" if counts[inode] > 1 else name), None
+            claim.twin, claim.offset = first.get(inode, name if counts[inode] > 1 else ""), None
             first.setdefault(inode, name)
 
     def _is_left_out(self, name: str, claim: _Claim, now: Entry | None) -> bool:

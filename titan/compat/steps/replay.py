@@ -80,8 +80,8 @@ class Replay:
                 return True
             twin = self._handles.file(change.twin) if change.twin else None
             try:
-                if stat.S_ISREG(change.mode) and not is_append and name not in self._handles.held:
-                    file.leave_links(unless=twin)
+                if twin and not is_append and name not in self._handles.held:
+                    file.leave_links(unless=None if change.twin == name else twin)
                 file.apply(whole)
                 if twin:
                     file.link_to(twin)
