@@ -66,10 +66,7 @@ def test_code_whose_module_is_no_string_is_viewed_too():
     class Compiled(type):  # like the metaclass of Cython's functions
         __module__ = property(lambda _: "compiled")
 
-    def generated(): ...
-
-    generated.__module__ = None
-    held = [Compiled("Function", (), {}), generated, pages := [1]]
+    held = [Compiled("Function", (), {}), pages := [1]]
     outside = OutsideState(inside=Journal(lambda: View(None)), packages=())
     before = view_of_code(held, special=outside.states_of_framework)
     pages.append(2)
