@@ -239,10 +239,14 @@ wheel: $(TITAN)
 	@$(BIN)/python -m tools.try_wheel
 
 LOWEST := build/lowest
+# Before msgspec 0.20, the metaclass of structs has no public name, so pickle cannot refer to it.
+LOWEST_LACKS := --deselect tests/spec/test_call_lazy_annotations.py
 lowest: $(STAMP)
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(LOWEST)
 	$(BIN)/uv pip install --quiet --python $(LOWEST) --resolution lowest-direct -e '.[notify,sftp]'
-	$(BIN)/uv pip install --quiet --python $(LOWEST) -c constraints.txt pytest-asyncio pytest-timeout hypothesis
+	$(BIN)/uv pip install --quiet --python $(LOWEST) -c constraints.txt \
+		aiosmtpd hypothesis jsonschema numpy pip pytest-asyncio pytest-timeout pytest-xdist ruff
+	$(call pytest_in,$(LOWEST)) --tier quick $(LOWEST_LACKS) $(PYTEST_ARGS)
 	PYTHONDONTWRITEBYTECODE= $(LOWEST)/bin/python -m pytest -p no:cacheprovider \
 		tests/cluster/test_integrations.py tests/security/test_provider_dialects.py \
 		tests/extras/test_stores.py tests/master/test_file_triggers.py

@@ -99,10 +99,11 @@ async def bodies_mean_what_they_say(client: Client) -> None:
         (b'{"value": "\xff"}', "not UTF-8"),
     ):
         assert said in await client.refused("PUT", "/api/v1/store/k", 400, data=body)
-    said = await client.refused("PUT", "/api/v1/store/k", 400, data=text, Content_Encoding="gzip")
-    assert "'gzip'" in said
     large = io.BytesIO(b" " * (HTTP_BODY_BYTES_MAX + 1))
     assert "16 MiB" in await client.refused("PUT", "/api/v1/store/k", 413, data=large)
+    # This closes the connection. An older aiohttp would then resend only the rest of a stream.
+    said = await client.refused("PUT", "/api/v1/store/k", 400, data=text, Content_Encoding="gzip")
+    assert "'gzip'" in said
 
 
 async def what_nothing_could_keep_is_refused_by_its_place(client: Client) -> None:

@@ -51,7 +51,7 @@ class Seals:
                 sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], _about(key_id, kind)
             )
             return msgspec.msgpack.decode(plain, type=kind)
-        except (ValueError, InvalidTag, KeyringMissing):
+        except (ValueError, InvalidTag, KeyringMissing, msgspec.DecodeError):
             raise NotSignedIn(
                 "the session does not belong to this cluster", hint="sign in"
             ) from None

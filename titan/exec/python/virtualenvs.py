@@ -326,7 +326,7 @@ class Virtualenvs:
                 built = Virtualenv(about["digest"], root, about["seal"], contents, size_bytes)
                 _lend_titan(root, contents.pip)  # it may lie elsewhere since an upgrade
                 found.append((mark.stat().st_mtime, built))
-            except (OSError, ValueError, KeyError):
+            except (OSError, ValueError, KeyError, msgspec.ValidationError):
                 shutil.rmtree(root, ignore_errors=True)
         for _used, built in sorted(found, key=lambda one: one[0]):
             self._order.add(built.digest)

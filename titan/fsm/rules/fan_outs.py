@@ -83,7 +83,7 @@ def _group(job: Job, spec: _Declared) -> str:
 def _element(json: str) -> str:
     try:
         return _text(msgspec.json.decode(json))
-    except (ValueError, RecursionError):  # such as a number that is out of range
+    except (ValueError, RecursionError, msgspec.DecodeError):  # such as a number out of range
         return ""
 
 
@@ -92,8 +92,8 @@ def _arguments(call: _Call) -> str:
         return ""  # a pickle is never opened here
     try:
         positional, named = _arguments_decoder.decode(call.args)
-    except (ValueError, TypeError, RecursionError):  # any client may have written them
-        return ""
+    except (ValueError, TypeError, RecursionError, msgspec.DecodeError):
+        return ""  # Any client may have written them.
     return ", ".join([*map(_text, positional), *([_text(named)] if named else [])])
 
 

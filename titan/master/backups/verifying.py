@@ -55,7 +55,7 @@ def bad_files(place: BackupPlace, files: Sequence[Digest]) -> frozenset[Digest]:
 def _record(place: BackupPlace) -> _Record:
     try:
         return msgspec.json.decode(place.verified(), type=_Record)
-    except ValueError:
+    except (ValueError, msgspec.DecodeError):
         return _Record()
 
 
