@@ -133,7 +133,8 @@ from titan.integrations.pydantic_ai import TitanDurability
 
 number = os.environ["TITAN_ATTEMPT_NUMBER"]
 
-def stop(ctx: RunContext[None]) -> None:
+# In a thread, the cancellation could overtake the tool's record, and the tool would be unfinished.
+async def stop(ctx: RunContext[None]) -> None:
     if number == "1" and os.environ["EFFECTS"].endswith("unfinished"):
         os.kill(os.getpid(), 9)
     open(os.environ["EFFECTS"], "a").write(number)
