@@ -102,7 +102,8 @@ async def _a_pending_job_outlives_the_registration_timeout(cluster: TlsCluster, 
         "--time-limit", "1h", "--register-timeout", "15", "--idle", "3",
     )  # fmt: skip
     await until_message(cluster, "p", "PENDING (PartitionTimeLimit)")
-    assert "PartitionTimeLimit" in await cluster.titan("why", run, "a")
+    # This shows the message only after the autoscaler's next decision.
+    await until(lambda: cluster.titan("why", run, "a"), lambda text: "PartitionTimeLimit" in text)
     (name,) = await queue()
     return name
 
