@@ -9,6 +9,7 @@ import pytest
 from tests.consensus.sim_disk import SimDisk
 from titan.consensus.snapshots import DamagedSnapshot, Place, SnapshotFiles
 from titan.errors import Fatal
+from titan.limits import ENTRY_BYTES_MAX
 
 HERE = Path("/d")
 
@@ -28,6 +29,13 @@ def test_the_state_comes_back_as_it_was_written() -> None:
     files = files_with(SimDisk(), 10)
     assert files.newest_good() == place(10)
     assert b"".join(files.state_blocks(10)) == b"state 10more"
+
+
+def test_a_snapshot_at_the_largest_entries_is_readable() -> None:
+    files, entry = SnapshotFiles(SimDisk(), directory=HERE), bytes(ENTRY_BYTES_MAX)
+    largest = Place((entry, 9, 1), (entry, 10, 1))
+    files.write(largest, blocks=[b"state"])
+    assert files.newest_good() == largest
 
 
 def test_two_generations_are_kept_and_an_older_one_never_replaces_a_newer() -> None:

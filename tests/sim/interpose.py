@@ -12,13 +12,14 @@ import itertools
 import os
 import random
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
 
 import titan.consensus.raft
+import titan.consensus.snapshots
 import titan.exec.app
 import titan.exec.handover.wardens
 import titan.exec.host.resources
@@ -46,11 +47,12 @@ from titan.wire.connection import Connection
 from titan.wire.messages import Heartbeat
 
 _SNAPSHOT_S = 0.03
+_BLOCK_BYTES = 4_096  # of the state in a snapshot
 
 SMALL = {
     "SEGMENT_PREALLOCATE_BYTES": 16_384, "SEGMENT_BYTES": 65_536, "APPEND_BATCH_BYTES": 8_192,
     "APPEND_BATCH_ENTRIES": 16, "PEER_WINDOW_BYTES": 65_536, "SNAPSHOT_CHUNK_BYTES": 2_048,
-    "SNAPSHOT_BLOCK_BYTES": 4_096, "SNAPSHOT_STEP_BYTES": 256, "DIGEST_EVERY_ENTRIES": 16,
+    "SNAPSHOT_STEP_BYTES": 256, "DIGEST_EVERY_ENTRIES": 16,
 }  # fmt: skip
 
 
@@ -125,8 +127,24 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
         kind.__hash__ = _by_number(itertools.count(1))  # type: ignore[method-assign, assignment]
     Path.stat = _without_real_time(Path.stat)  # type: ignore[method-assign]
     titan.master.dispatch.last_inputs.LAST_INPUT_BYTES_MIN = limits.OUTPUT_BYTES_MAX
+    snapshots = titan.consensus.snapshots
+    snapshots._write_blocks = _in_small_blocks(snapshots._write_blocks)
     for name, value in SMALL.items():
         setattr(limits, name, value)
+
+
+def _in_small_blocks(write: Callable[..., None]) -> Callable[..., None]:
+    """The limit of a block cannot be lowered instead: the first block holds two whole entries."""
+
+    def write_small(file: Any, *, place: Any, blocks: Iterable[bytes]) -> None:
+        small = (
+            block[at : at + _BLOCK_BYTES]
+            for block in blocks
+            for at in range(0, len(block), _BLOCK_BYTES)
+        )
+        write(file, place=place, blocks=small)
+
+    return write_small
 
 
 def _without_machine(heartbeat: Callable[..., Heartbeat]) -> Callable[..., Heartbeat]:
