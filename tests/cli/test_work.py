@@ -80,7 +80,7 @@ def test_options_before_a_script_are_titans(
         ("--with-requirements r.txt train.py", "--environment FILE"),
         ("--gpus 1 p.yaml", "--gpus is for a script"),
         ("--param a=1 train.py", "--param is for pipelines"),
-        ("--worker-tag x train.py", "--worker-tags"),
+        ("--worker-tag x train.py", "'--worker-tags'"),
         ("--memory lots train.py", "e.g. 4G"),
         ("--env HOMME train.py", "did you mean HOME"),
         ("--array 5-x -- true", "1-100"),
