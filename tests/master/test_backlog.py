@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from unittest.mock import patch
 
 import pytest
@@ -28,6 +27,7 @@ from titan.fsm.activity.totals import Totals
 from titan.fsm.state.packed import PackedCall
 from titan.ids import WorkerId
 from titan.master.duties import deadlock_monitor
+from titan.master.duties.storage_budgets import StorageEnforcer
 from titan.master.history import reading
 from titan.master.process import slices
 from titan.master.storage.usage import Usage, measure
@@ -109,7 +109,14 @@ async def test_a_backlog_that_fills_the_budget_refuses_calls_and_drains(tmp_path
         await site.commit((0, call_of(number)) for number in range(300))
         for name in "abcd":
             await client.store_put(name, "x" * 115_000)
-        await site.master.storage.refresh()
+        enforcer = StorageEnforcer(site.term, site.master.member.peers, site.master.storage)
+
+        async def enforce() -> None:
+            """Commit baselines and holds now. All calls could end before the leader's next tick."""
+            await site.master.storage.refresh()
+            await enforcer.tick()
+
+        await enforce()
         with pytest.raises(LimitExceeded, match="budget"):
             await client._write(call_of(0))
         await site.commit(
@@ -125,11 +132,10 @@ async def test_a_backlog_that_fills_the_budget_refuses_calls_and_drains(tmp_path
         await site.admit_workers()
 
         async def finish_some() -> int:
+            await enforce()
             await site.commit(
                 [(0, FinishAttempt(attempt=one, exit_code=0)) for one in state.attempts]
             )
-            await site.master.storage.refresh()
-            await asyncio.sleep(0)
             return (await client.tasks.get("mail")).completed
 
         await wait_until(finish_some, lambda completed: completed == 300, timeout_s=60)
