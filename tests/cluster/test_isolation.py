@@ -11,6 +11,7 @@ from tests.cluster.cluster import Cluster
 from tests.cluster.pipelines import write_pipeline
 from tests.exec.engines import needs_bubblewrap
 from titan.exec.isolation.cgroups import open_cgroups
+from titan.ids import new_worker_id
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
@@ -38,9 +39,7 @@ async def test_a_project_with_limits_and_a_sandbox(shared: Cluster, tmp_path: Pa
     assert found["plain"].state == found["fenced"].state == "COMPLETED", found
     assert (await shared.client.fetch_logs("fenced", run)) == "/job/cwd\n"
     assert found["hog"].state == "FAILED"
-    groups = open_cgroups("w-probe")
-    groups.close()
-    if groups.has("memory"):
+    if open_cgroups(new_worker_id()).has("memory"):
         assert found["hog"].reason.startswith("ran out of memory: its limit is 64 MiB"), found
     assert found["elsewhere"].state == "PENDING"
     assert "sandbox" in found["elsewhere"].reason

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import resource
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -11,15 +12,18 @@ from tests.exec.engines import needs_bubblewrap
 from tests.exec.fake_master import FakeMaster
 from tests.exec.running import Running, StartWorker, bundle, log_text, result
 from tests.exec.support import order, until
+from titan.exec.config import WorkerConfig
+from titan.exec.isolation import cgroups
 from titan.exec.isolation.cgroups import open_cgroups
+from titan.exec.isolation.detect import report
 from titan.exec.isolation.limits import Limits
 from titan.exec.lifecycle.execution import Stage
+from titan.ids import new_worker_id
 from titan.limits import MIB
 
 pytestmark = pytest.mark.timeout(60)
 
-_PROBE = open_cgroups("w-probe")
-_PROBE.close()
+_PROBE = open_cgroups(new_worker_id())
 
 
 def needs(controller: str) -> pytest.MarkDecorator:
@@ -186,6 +190,23 @@ async def test_control_groups_go_with_their_jobs_and_their_worker(
         await result(master, attempt)
     await until(lambda: not [p for f in folders for p in f.iterdir() if p.is_dir()])
     await running.stop()
+    assert not any(folder.exists() for folder in folders)
+
+
+@needs("memory")
+def test_a_report_is_not_disturbed_by_another_that_runs_meanwhile(tmp_path: Path) -> None:
+    config = WorkerConfig(masters=("127.0.0.1:9090",), data_dir=tmp_path, container_engine="none")
+    alone, make_parent, folders = report(config), cgroups._make_parent, []
+
+    def interrupted(place, controller):
+        make_parent(place, controller)
+        folders.append(place.folder)
+        with patch.object(cgroups, "_make_parent", make_parent):
+            assert report(config) == alone
+
+    with patch.object(cgroups, "_make_parent", interrupted):
+        assert report(config) == alone
+    assert folders
     assert not any(folder.exists() for folder in folders)
 
 

@@ -169,15 +169,14 @@ def _engines(workers: list[Process], chosen: str) -> Iterator[Finding]:
 
 def _for_jobs(engine: str) -> Iterator[Finding]:
     from titan.exec.config import WorkerConfig
-    from titan.exec.isolation.detect import detect, report
+    from titan.exec.isolation.detect import report
 
     with tempfile.TemporaryDirectory() as folder:
         config = WorkerConfig(
             masters=("127.0.0.1:9090",), data_dir=Path(folder), container_engine=engine
         )
-        techniques = detect(config, worker="doctor", data_dir=config.data_dir)
-        techniques.cgroups.close()
-    for name, available, how in report(techniques):
+        rows = report(config)
+    for name, available, how in rows:
         is_there = available == "yes"
         yield Finding(
             f"for jobs: {name}",

@@ -357,18 +357,17 @@ def _tell_launcher(folder: Path) -> None:
 def _show_what_it_can(config: WorkerConfig) -> None:
     from titan.exec.host import site
     from titan.exec.host.job_user import JobUser
-    from titan.exec.isolation.detect import detect, report
+    from titan.exec.isolation.detect import report
     from titan.exec.launch import env_vars
     from titan.exec.python import interpreters
 
-    techniques = detect(config, worker="check", data_dir=config.data_dir)
-    techniques.cgroups.close()
+    of_isolation = report(config)
     user = JobUser.find(config.run_as) if config.run_as else None
     env = env_vars.of_helpers(os.environ, data_dir=config.data_dir, user=user.env if user else {})
     of_python = interpreters.problem_of(config.python, env=env, user=user)
     of_site, is_usable = site.report(config.data_dir)
     rows = [
-        *report(techniques),
+        *of_isolation,
         *of_site,
         ("python", "no" if of_python else "yes", of_python or config.python),
     ]

@@ -12,6 +12,7 @@ from titan.exec.config import WorkerConfig
 from titan.exec.isolation.cgroups import Cgroups, open_cgroups
 from titan.exec.isolation.container import Engine, find_engine
 from titan.exec.isolation.sandbox import Sandbox, find_sandbox
+from titan.ids import new_worker_id
 
 _LIMIT_OF: Final = {"cpu": "cpus", "memory": "memory_mb", "pids": "processes"}
 
@@ -47,8 +48,10 @@ def detect(
     return IsolationCapabilities(cgroups, sandbox, engine, missing)
 
 
-def report(techniques: IsolationCapabilities) -> list[tuple[str, str, str]]:
-    """For people: what, whether, and why not or how."""
+def report(config: WorkerConfig) -> list[tuple[str, str, str]]:
+    """Return what a worker could do here. Each row has a feature, "yes" or "no", and the details."""
+    # Probing creates and removes a control group, so concurrent probes must not share a worker ID.
+    techniques = detect(config, worker=new_worker_id(), data_dir=config.data_dir)
     rows = [("isolation process", "yes", "")]
     for name in ("sandbox", "container"):
         why = techniques.missing.get(name, "")
