@@ -25,6 +25,7 @@ def happen(trial: Trial) -> None:
     refused.clear()
     with (trial.project / "shop" / "sagas.py").open("a") as source:
         source.write("# A new release.\n")
+    trial.restart_shop()  # Otherwise, a web worker that has imported the module keeps the old release.
     for call in unshipped, unbilled:
         trial.titan("rerun", call.run, "--code", ".", "--keep-steps")
     trial.maybe_kill()
