@@ -9,17 +9,19 @@ import venv
 
 import cloudpickle
 import pytest
+from msgspec.structs import replace
 
 from tests.exec.forked_libraries import Scripts
 from tests.exec.other_users import needs_open_checkout
 from tests.exec.running import bundle
-from tests.exec.support import is_alive, until
+from tests.exec.support import is_alive, order, until
 from tests.exec.test_confined_calls import tmp_path
-from tests.exec.test_functions import Caller
+from tests.exec.test_functions import Caller, call, result
 from tests.exec.wheels import make_wheel, offline
 from titan.calls.values import decode_result
 from titan.exec.lifecycle.leading_imports import LeadingImports, modules_in
 from titan.exec.workspaces.projects import FOLDER, Item, Kind
+from titan.wire.messages import RunOver
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="--run-as needs root")
 WHO = "import os\nVALUE = os.getpid()"  # the server, or else the job
@@ -230,6 +232,44 @@ async def test_a_server_has_only_the_rights_of_its_jobs(
     adopted = await until(lambda: running.worker._parts.executions.by_id.get(waiting))
     assert [adopted.user.group_for(waiting)] == second[1]
     await running.stop()
+
+
+@needs_root
+@needs_open_checkout
+async def test_the_server_of_a_run_passes_to_the_next_once_its_processes_are_gone(
+    master, start, monkeypatch
+):
+    monkeypatch.setenv("PATH", "/usr/bin:/bin")
+    code = (
+        "import gc, os\nimport iniconfig\n"
+        "def look():\n"
+        "    is_held = not any(one is vars(iniconfig) for one in gc.get_objects())\n"
+        "    return is_held, os.getgid(), os.getpid()"
+    )
+    running = await start(slots=1, run_as="nobody")
+    digest, attempts = bundle(master, mod_py=code), iter(range(1, 10))
+
+    async def look(run):
+        one = order(attempt := next(attempts), call=call("look"), bundle=digest)
+        master.say(replace(one, run=run, authority=b"ann"))
+        return decode_result((await result(master, attempt)).output)
+
+    _, first, beside = [await look(run) for run in ("r-cold", "r-first", "r-beside")]
+    assert (first[0], beside[0]) == (True, True)
+    assert first[1] != beside[1]
+    master.say(RunOver(run="r-first"))
+    await until(lambda: len(running.worker._parts.functions.processes) == 2)
+    assert not is_alive(first[2])
+    assert (await look("r-next"))[:2] == first[:2]
+    assert await look("r-beside") == beside
+
+
+async def test_the_end_of_a_run_spares_a_process_that_can_serve_others(master, start):
+    await start(slots=1)
+    do = Caller(master, bundle(master, mod_py="from os import getpid"))
+    pid = await do.value("getpid")
+    master.say(RunOver(run=order(1).run))
+    assert await do.value("getpid") == pid
 
 
 @pytest.mark.parametrize(

@@ -42,6 +42,7 @@ from titan.wire.messages import (
     Registered,
     Retract,
     RunAttempt,
+    RunOver,
     SecretsChanged,
     SlotsLent,
 )
@@ -226,6 +227,9 @@ class LeaderHandler:
             return
         if isinstance(message, EndObject):
             self._parts.functions.end_object(message.namespace, message.name)
+            return
+        if isinstance(message, RunOver):
+            self._parts.functions.end_run(message.run)
             return
         if isinstance(message, SecretsChanged):
             self._parts.functions.retire_holders(message.secrets)

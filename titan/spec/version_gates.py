@@ -250,6 +250,7 @@ class Since:
     CATALOGS: Final = 12  # an OpenLineage channel gets no alerts
     SNAPSHOT_EDITS: Final = 12  # the schedule of a volume has a revision
     SCOPED_ROLES: Final = 12  # a role that cannot have scopes is refused with a code of its own
+    ENDED_RUNS: Final = 12  # workers hear when a run whose calls they made has ended
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

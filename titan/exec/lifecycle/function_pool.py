@@ -43,7 +43,7 @@ from titan.exec.workspaces.pool import WorkspacePool
 from titan.exec.workspaces.projects import FOLDER, Project
 from titan.exec.workspaces.working_copy import Tenant
 from titan.files.inotify import FolderEvents
-from titan.ids import DEFAULT_NAMESPACE, AttemptId
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, RunId
 from titan.limits import WAITING_KINDS_MAX
 from titan.project import import_roots
 from titan.spec import namespaces
@@ -384,6 +384,12 @@ class FunctionPool(Resource[Execution]):
             names = [one.name for one in process.order.held_secrets if one in changed]
             if names:
                 self._outdate(process, f"the secret {names[0]} was changed or deleted")
+
+    def end_run(self, run: RunId) -> None:
+        """Let the processes exit that can make the calls of no other run."""
+        for process in list(self.processes.values()):
+            if process.run == run and self._idle.is_bound(process.order):
+                self._outdate(process, "its run has ended")
 
     def end_object(self, namespace: str, name: str) -> None:
         """Let the process of a closed object exit."""

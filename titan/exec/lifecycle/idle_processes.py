@@ -142,6 +142,10 @@ class IdleProcesses:
         self._failures: dict[int, tuple[str, int]] = {}  # equal ones of a setup in a row, likewise
         self._leaving: list[FunctionProcess] = []  # retired ones that may still hold a GPU
 
+    def is_bound(self, order: RunAttempt) -> bool:
+        """Tell whether the process of this order serves only its run."""
+        return self.key_of(order) != self.key_of(replace(order, run=""))
+
     def put(self, process: FunctionProcess) -> None:
         """It waits for a call."""
         process.kind = process.kind or self._kind(process.order, dict(process.gpus))

@@ -65,7 +65,8 @@ class _Seat:
     """The group of a server, which without privileges can give its forks no other one."""
 
     number: int  # of the attempt that had the group first
-    is_taken: bool = False
+    holders: int = 0
+    sharing: Hashable = None  # what its holders have in common
 
 
 @dataclass(slots=True)
@@ -73,15 +74,19 @@ class _Kind:
     """Processes with the same rights, variables and leading imports."""
 
     count: int = 0
-    gains: bool = False  # from a server
     seats: list[_Seat] = field(default_factory=list)
+
+    def seat_for(self, sharing: Hashable) -> _Seat | None:
+        """Return the seat of the processes that have this in common, or else a free one."""
+        usable = (one for one in self.seats if not one.holders or one.sharing == sharing)
+        return max(usable, key=lambda one: one.holders, default=None)
 
 
 class WarmForks(Resource[Holder]):
     """Notes the leading imports of a process that is like an earlier one, and gives it a seat.
 
-    A seat passes from one job to the next with equal rights. Function processes have one together,
-    but only if their calls could share a single process anyway.
+    A seat passes from one job to the next with equal rights. Function processes hold one together if
+    their calls could share a single process anyway, and it passes on when the last has exited.
     """
 
     def __init__(self, idle: IdleProcesses) -> None:
@@ -103,25 +108,22 @@ class WarmForks(Resource[Holder]):
         declared = [one for one in {**order.env, **spec.env}.items() if _is_steady(one[0])]
         secrets = hashlib.sha256(repr((spec.secrets, order.secrets)).encode()).digest()
         key = (_rights(holder), imports, bool(spec.call), is_shared, frozenset(declared), secrets)
-        kind = own = self._kind(key)
-        if user is not None and is_shared:
-            own = self._kind((key, hash(self._idle.key_of(order))))
-        own.count += 1
-        # A server must save imports. One that serves a single run comes too late for its second process.
-        kind.gains |= own.count > (1 if own is kind else 2)
-        if not kind.gains:
+        _remember(self._kinds, key, kind := self._kinds.pop(key, _Kind()))
+        kind.count += 1
+        if kind.count == 1:  # A server would save it nothing.
             return None
         if user is not None:
-            seat = next((one for one in own.seats if not one.is_taken), None)
-            if seat is None and len(own.seats) == WARM_SEATS_MAX:
+            sharing = self._idle.key_of(order) if is_shared else order.attempt
+            seat = kind.seat_for(sharing)
+            if seat is None and len(kind.seats) == WARM_SEATS_MAX:
                 return None
             if isinstance(holder, Execution) and holder.is_standby:
                 return asyncio.sleep(0)  # This refuses the standby, in which it would block a seat.
             if seat is None:
-                own.seats.append(seat := _Seat(order.attempt))
+                kind.seats.append(seat := _Seat(order.attempt))
             holder.user = user._replace(seat=seat.number)
-            if not is_shared:
-                self._seats[holder], seat.is_taken = seat, True
+            self._seats[holder], seat.sharing = seat, sharing
+            seat.holders += 1
         holder.imports = imports
         return None
 
@@ -131,11 +133,8 @@ class WarmForks(Resource[Holder]):
 
     def release(self, holder: Holder) -> None:
         if (seat := self._seats.pop(holder, None)) is not None:
-            seat.is_taken = False
-
-    def _kind(self, key: Hashable) -> _Kind:
-        _remember(self._kinds, key, kind := self._kinds.pop(key, _Kind()))
-        return kind
+            seat.holders -= 1
+            seat.sharing = seat.sharing if seat.holders else None
 
     def _imports_of(self, holder: Holder) -> tuple[Import, ...]:
         order = holder.order
@@ -156,9 +155,7 @@ def _runs_as_sent(holder: Holder) -> bool:
     spec = holder.order.spec
     is_plain = spec.isolation == "process" and spec.type == "run" and not spec.interactive
     is_added_to = spec.artifacts_in or spec.setup or spec.volumes
-    # The digest of another call's rights leaves out the labels of its run.
-    is_exact = spec.call is None or spec.call.isolated or not isinstance(holder, Execution)
-    has_rights = holder.user is None or (is_exact and bool(holder.order.authority))
+    has_rights = holder.user is None or bool(holder.order.authority)
     return is_plain and has_rights and not is_added_to and fast_paths.WARM_PYTHON.allows(spec)
 
 

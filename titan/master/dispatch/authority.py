@@ -22,20 +22,16 @@ from titan.fsm.security import former
 from titan.fsm.state.model import Attempt, Run, State
 from titan.fsm.state.records import Authors
 from titan.limits import RESTRICTED_NAMES_MAX
-from titan.spec.call_marks import GROUP_VARIABLE
-from titan.spec.model import JobSpec
 from titan.spec.namespaces import namespace_of
 from titan.spec.scopes import EXEC, KEYS, Scope
 from titan.wire.messages import RunAttempt
 
 
-def authority_of(state: State, run: Run, attempt: Attempt, *, spec: JobSpec) -> bytes:
+def authority_of(state: State, run: Run, attempt: Attempt) -> bytes:
     """Return `RunAttempt.authority`."""
     own = attempt.authors or authors.of_run(run)
     # Runs of one name can differ in their labels, and so in their rights.
-    is_forked = spec.call is None or spec.call.isolated  # Its group passes to jobs of other runs.
-    spans_runs = run.is_detached or GROUP_VARIABLE in spec.env or is_forked
-    name = "" if run.is_detached else run.name, _admitting(state, run, own) if spans_runs else None
+    name = "" if run.is_detached else run.name, _admitting(state, run, own)
     people = msgspec.msgpack.encode(own)
     whole = people + msgspec.msgpack.encode((name, run.pipeline))
     verified = people if state.trust.issuer else b""  # On an open cluster, names are only claims.

@@ -248,7 +248,7 @@ def _order(
         may_sleep=job.id in run.services and may_sleep(run.services[job.id]),
         outdated=remark_on_outdated(state, run, job, spec),
         renews_setup=run.no_cache and spec.setup is not None,
-        authority=authority_of(state, run, attempt, spec=spec)
+        authority=authority_of(state, run, attempt)
         if spec.call or spec.file.endswith(".py")
         else b"",
         queued=_queued(state, job, attempt) if spec.call and spec.call.setup else (0, 0),

@@ -289,6 +289,7 @@ class Leadership:
         self._arm_timer()
 
     def _note_end(self, ended: RunId) -> None:
+        self.sessions.tell_of_end(ended)
         run = self.state.runs.get(ended)
         schedule = self.state.schedules.get(run.schedule) if run else None
         if schedule is not None and (schedule.backfill or schedule.queue):

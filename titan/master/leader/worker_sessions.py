@@ -44,7 +44,7 @@ from titan.fsm.runs.debugging import original_of
 from titan.fsm.secrets.uses import names_of
 from titan.fsm.services.handlers import has_leaving
 from titan.fsm.state.model import Attempt, Exiting, Job, Run, State, UnconfirmedJob, Worker
-from titan.ids import AttemptId, WorkerId
+from titan.ids import AttemptId, RunId, WorkerId
 from titan.limits import (
     BUILD_TEXT_CHARS_MAX,
     CARRIED_NEAR_BYTES_MAX,
@@ -73,6 +73,7 @@ from titan.spec import sealed, traceparent
 from titan.spec.fast_paths import LATEST_WORKER
 from titan.spec.manifest import Manifest
 from titan.spec.operations import ExpressionError
+from titan.spec.version_gates import Since
 from titan.spec.versions import known_to
 from titan.wire import floor
 from titan.wire.channel import Channel
@@ -94,6 +95,7 @@ from titan.wire.messages import (
     Registered,
     Restarting,
     RunAttempt,
+    RunOver,
     SecretsChanged,
     ServiceHealth,
     SlotsLent,
@@ -296,6 +298,7 @@ class WorkerSessions:
         self.volumes = volumes.VolumeIndex()
         self.rank_reports = RankReports(leadership)
         self._preparing: set[asyncio.Task[None]] = set()
+        self._calling: dict[RunId, set[WorkerId]] = {}  # that may keep processes for a live run
 
     def get(self, worker: WorkerId) -> WorkerSession | None:
         """The worker's open session."""
@@ -441,6 +444,8 @@ class WorkerSessions:
         order = self._order(session, attempt)
         if order is None:
             return
+        if order.spec.call is not None and not run.is_detached:
+            self._calling.setdefault(attempt.run, set()).add(session.worker)
         is_sealed = has_sealed_files(state, order.bundle) or bool(sealed.names_in(order.spec.env))
         if not (is_sealed or names_of(job)):
             session.tell(order)
@@ -833,6 +838,12 @@ class WorkerSessions:
         session, live = self._by_worker.get(worker), self._state.attempts.get(attempt)
         if session is not None and session.is_open and live is not None:
             self._tell_to_run(session, live)
+
+    def tell_of_end(self, run: RunId) -> None:
+        """Tell the workers that have made calls of the run that it has ended."""
+        for worker in self._calling.pop(run, ()):
+            if (session := self._by_worker.get(worker)) and session.reads >= Since.ENDED_RUNS:
+                self.tell(worker, RunOver(run=run))
 
     def tell_of_loan(self, attempt: AttemptId) -> None:
         """Tell the worker whether the attempt takes its slots."""

@@ -151,6 +151,7 @@ from titan.wire.messages.worker import (
     Restarting,
     Retract,
     RunAttempt,
+    RunOver,
     SecretsChanged,
     ServiceHealth,
     SlotsLent,

@@ -296,6 +296,12 @@ class EndObject(Message, frozen=True, kw_only=True, tag="worker.end_object"):
     name: str
 
 
+class RunOver(Message, frozen=True, kw_only=True, tag="worker.run_over"):
+    """Note. The run has ended, so the function processes that serve no other one must exit."""
+
+    run: RunId
+
+
 class SecretsChanged(Message, frozen=True, kw_only=True, tag="worker.secrets_changed"):
     """Note, in answer to a `Heartbeat` that names them. These were set again or deleted."""
 
