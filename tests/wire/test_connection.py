@@ -447,7 +447,9 @@ async def test_greetings_of_tls_that_stop_half_way_leave_room_for_others(
     await listener.wait_closed()
 
 
-async def test_a_closed_connection_leaves_no_socket_behind(tmp_path: Path) -> None:
+async def test_a_closed_connection_leaves_no_socket_behind(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     now = datetime.datetime.now(datetime.UTC)
     key, authority = certificates.new_key(), certificates.Authority.found("c", now=now)
     made = authority.issue(
@@ -469,7 +471,11 @@ async def test_a_closed_connection_leaves_no_socket_behind(tmp_path: Path) -> No
 
     connection = await dial(listener.address, HELLO, Refusing(), tls=here.client)
     socket = connection._transport.get_extra_info("socket")
+    connection.write_at_once()
     connection._transport.close()  # as asyncio does just before it reports a lost connection
+    for _ in range(10):
+        connection.note(Goodbye())
+    assert not caplog.records
     connection.hang_up()
     await connection.wait_closed()
     assert socket.fileno() == -1

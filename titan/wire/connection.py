@@ -322,6 +322,8 @@ class Connection(asyncio.Protocol):
 
     def _write(self, data: bytes) -> None:
         assert self._transport is not None, "not connected"
+        if self._transport.is_closing():  # With TLS, the loop would log a warning for each write.
+            return
         self._transport.write(data)
         if self._transport.get_write_buffer_size() > SEND_BUFFER_BYTES_MAX:
             self.close(ConnectionLost(f"{self.remote} is not reading from the connection"))
