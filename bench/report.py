@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import statistics
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from bench.cases import CASES, Case, Figure
 from bench.preparing import OUT, PEERS, TITAN, TITAN_DURABILITY
@@ -53,11 +53,11 @@ def _result(found: Mapping[str, object]) -> CaseResult:
 # --- text -------------------------------------------------------------------------------------
 
 
-def durability(sides: Container[str] = PEERS) -> Iterator[str]:
-    """The table of what Titan and these peers promise."""
+def durability() -> Iterator[str]:
+    """The table of what Titan and its peers promise."""
     yield "| System | Where accepted work is stored |\n|---|---|"
     yield f"| Titan | {TITAN_DURABILITY} |"
-    for peer in (one for one in PEERS.values() if one.name in sides):
+    for peer in PEERS.values():
         yield f"| {peer.title} | {peer.durability} |"
 
 

@@ -27,29 +27,22 @@ def _results(names: str) -> dict[str, CaseResult]:
 
 
 def test_results_are_written_into_the_manual_with_their_version() -> None:
-    page = summary.rewritten(summary.PAGE.read_text(), _results("B1,B2,B3,B4,B5,B6,B7,B10,TLS"))
-    assert "| No-op processes | 90,000 per second | 1.50× Celery, " in page
-    assert "| No-op functions | 0.67× |" in page
-    assert page.count("Versions: titan 9.9") == 3
-
-
-def test_data_workloads_are_written_with_every_side() -> None:
-    page = summary.rewritten(summary.PAGE.read_text(), _results("W1,W2,W3,W4"))
-    assert "| Titan | Ray | Dask | Baseline | Without put | Shell |" in page
-    assert "| A 200 MiB file through five jobs | 90000.00 (90,000) | – | – | 60000.00 " in page
+    results = _results("durable,programs,D1,D2,D3,D4,installed-calls")
+    page = summary.rewritten(summary.PAGE.read_text(), results)
+    assert "| 30 calls that each wait for ten | 90,000.00 s | 0.67× Ray |" in page
+    assert page.count("Versions: titan 9.9") == page.count("<!-- make bench: ") == 5
 
 
 def test_a_median_is_written_with_its_range() -> None:
-    results = _results("A1,A2,A3,D1,D2,D3,D4")
-    results["A1"].sides["titan"].figures["per_s_30"] += [30_000, 120_000]
+    results = _results("installed-calls")
+    results["installed-calls"].sides["titan"].figures["silent"] += [30_000, 120_000]
     page = summary.rewritten(summary.PAGE.read_text(), results)
-    assert "| Kinds of task: 30 | 90,000 (30,000–120,000) per second | 1.50× Celery |" in page
-    assert "| 30 calls that each wait for ten | 90,000.00 s | 0.67× Ray |" in page
+    assert "| Silent calls | 90,000 (30,000–120,000) per second | 1.50× Ray |" in page
 
 
 def test_a_partial_run_keeps_the_published_tables() -> None:
     page = summary.PAGE.read_text()
-    assert summary.rewritten(page, _results("B1")) == page
+    assert summary.rewritten(page, _results("B1,D2")) == page
 
 
 def test_checkouts_that_share_the_environments_do_not_share_that_of_titan(
