@@ -122,7 +122,7 @@ def test_a_copy_stays_while_a_process_holds_it(live: Path) -> None:
 
 def test_coverage_does_not_measure_the_copy(live: Path, tmp_path: Path, monkeypatch, extra) -> None:
     copy = copied(live)
-    copies._remove_unused(copy.parent, own=str(copy))
+    assert not copies._remove_unused(copy.parent, own=str(copy))
     monkeypatch.setattr(own_release, "copy", lambda: str(copy))
     (tmp_path / "mine.py").write_text("import some_lib")
     program = (

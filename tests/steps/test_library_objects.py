@@ -130,6 +130,16 @@ def test_what_steps_change_in_a_value_does_not_count(case):
     assert SENT[0] == SENT[1]
 
 
+def test_new_code_gets_no_draw_of_another_seed(case):
+    def draw(seed):
+        return lambda: SENT.append(step("draw", random.Random(seed).random))
+
+    attempt(case, draw(1), cause="call_failed")
+    give_new_code(case)
+    attempt(case, draw(2), raises=REFUSED)
+    assert [random.Random(1).random()] == SENT
+
+
 def test_concurrent_steps_may_share_a_value_that_differs_in_each_attempt(case):
     async def draw(dice):
         return step("draw", dice.random)
