@@ -76,7 +76,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     disk_full, building,
     affinity, lent, lock, returning, suspended, lenders, circle, disconnected,
     attempts, resources, slots, behind, unread, reserved, concurrency, quota, rate, volume, time_limit,
-    rollout, held.
+    rollout, held, budget, paused, date, object_storage.
     """
 
     run: RunId

@@ -82,7 +82,7 @@ class RunEdits:
         return self._take(Reroute, job, restart=restart, **where)
 
     def rerun(self, job: str) -> RunEdits:
-        """Reruns a finished job and the descendants that ended because of it."""
+        """Reruns a finished job and its descendants."""
         from titan.api.mutations import Rerun
 
         return self._take(Rerun, job)

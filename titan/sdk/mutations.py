@@ -93,9 +93,7 @@ class MutationsApi(CodeApi):
     async def rerun_from(
         self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
     ) -> int:
-        """Reruns a finished job and the descendants that ended because of it. Returns the new
-        revision. See `rerun` for `code`.
-        """
+        """Reruns a finished job and its descendants. Returns the new revision. See `rerun` for `code`."""
         new = [] if code is None else [await self._use_code(run, code)]
         return await self.runs.mutate(run, [*new, rerun_edit(job)], reason=reason)
 

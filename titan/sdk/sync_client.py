@@ -527,9 +527,7 @@ class TitanClient(ClientBase):
     def rerun_from(
         self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
     ) -> int:
-        """Reruns a finished job and the descendants that ended because of it. Returns the new
-        revision. See `rerun` for `code`.
-        """
+        """Reruns a finished job and its descendants. Returns the new revision. See `rerun` for `code`."""
         return self._call(self._there().rerun_from(run, job, code=code, reason=reason))
 
     # --- runs.py ----------------------------------------------------------------------------------

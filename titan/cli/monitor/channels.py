@@ -37,7 +37,7 @@ def channels() -> None:
 @click.argument("address", default="")
 @click.option("--on", "rules", metavar="KIND,…",
               help=f"Cluster-wide events to notify about: {', '.join(KINDS)}, or none. Add a "
-              "delay with late=30m.  [default: all]")  # fmt: skip
+              "delay with late=30m.  [default: all but late and backlog]")  # fmt: skip
 @click.option(
     "--quiet-hours",
     "quiet",

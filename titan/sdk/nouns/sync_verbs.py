@@ -844,7 +844,7 @@ class Jobs(NounBase):
         old_code: bool = False,
         reason: str = "",
     ) -> builtins.list[str]:
-        """Reruns a finished job and the descendants that ended because of it. Returns their IDs.
+        """Reruns a finished job and its descendants. Returns their IDs.
 
         See `runs.rerun` for `code`, `keep_steps`, `start_over` and `old_code`.
         """
