@@ -19,7 +19,6 @@ pytestmark = pytest.mark.timeout(60)
 
 BUSY = "import time; end = time.process_time() + 0.3\nwhile time.process_time() < end: pass\n"
 HOLDS = "held = bytearray(150 << 20)\n"
-SLEEP = "import time; time.sleep(0.5)"
 CALLS = f"""
 def work() -> None:
     import time
@@ -86,8 +85,13 @@ async def test_a_control_group_counts_processes_together_and_no_files_that_they_
     tmp_path: Path, master: FakeMaster, start: StartWorker
 ) -> None:
     await start()
-    two = f"{python(HOLDS + SLEEP)} & " * 2
-    line = f"head -c 300000000 /dev/zero > big; cat big > /dev/null; {two} wait"
+    meet = (
+        "import os, time\n"
+        'os.mkdir(f"full/{os.getpid()}")\n'
+        'while len(os.listdir("full")) < 2: time.sleep(0.01)'
+    )
+    two = f"{python(HOLDS + meet)} & " * 2
+    line = f"mkdir full; head -c 300000000 /dev/zero > big; cat big > /dev/null; {two} wait"
     master.say(order(1, shell=line.encode(), resources={"memory_mb": 2000}))
     ended = await result(master, 1)
     assert ended.exit_code == 0, ended
