@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+import sys
+from collections.abc import Generator, Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -10,6 +12,21 @@ import pytest
 if TYPE_CHECKING:
     from titan.testing.calls import LocalCalls
     from titan.testing.cluster import SharedCluster, TitanCluster
+
+
+class _PlainImports:
+    """Keeps pytest from rewriting the asserts of all of Titan, as it does with any plug-in's package.
+
+    That takes seconds, and Python 3.11 can fail with `SystemError` when two threads parse modules at once.
+    """
+
+    @staticmethod
+    def find_spec(name: str, path: Sequence[str] | None, _: object = None, /) -> ModuleSpec | None:
+        """Find a module of Titan before pytest's finder is asked."""
+        return PathFinder.find_spec(name, path) if name.startswith("titan.") else None
+
+
+sys.meta_path.insert(0, _PlainImports())
 
 
 @pytest.fixture(scope="session")

@@ -135,3 +135,15 @@ def test_the_report_of_a_failed_test_shows_the_failed_jobs(titan_cluster, tmp_pa
 def test_pytest_finds_the_plugin_by_itself():
     (entry,) = importlib.metadata.entry_points(group="pytest11", name="titan")
     assert entry.load() is pytest_plugin
+
+
+def test_pytest_rewrites_the_asserts_of_a_project_but_not_titan(tmp_path):
+    (tmp_path / "test_it.py").write_text(
+        "import titan.sdk.runs\n"
+        "def test_it():\n"
+        "    assert '@pytest_ar' in globals().keys() - vars(titan.sdk.runs).keys()\n"
+    )
+    # pytest marks the whole package of an installed plug-in.
+    (tmp_path / "conftest.py").write_text("import pytest\npytest.register_assert_rewrite('titan')")
+    options = "--disable-plugin-autoload", "-p", "titan.pytest_plugin"
+    subprocess.run([sys.executable, "-m", "pytest", *options], cwd=tmp_path, check=True)
