@@ -249,8 +249,8 @@ async def test_the_server_of_a_run_passes_to_the_next_once_its_processes_are_gon
     running = await start(slots=1, run_as="nobody")
     digest, attempts = bundle(master, mod_py=code), iter(range(1, 10))
 
-    async def look(run):
-        one = order(attempt := next(attempts), call=call("look"), bundle=digest)
+    async def look(run, **fields):
+        one = order(attempt := next(attempts), call=call("look"), bundle=digest, **fields)
         master.say(replace(one, run=run, authority=b"ann"))
         return decode_result((await result(master, attempt)).output)
 
@@ -262,6 +262,9 @@ async def test_the_server_of_a_run_passes_to_the_next_once_its_processes_are_gon
     assert not is_alive(first[2])
     assert (await look("r-next"))[:2] == first[:2]
     assert await look("r-beside") == beside
+    # These keep their groups after their runs, so a server for each would only delay them.
+    loops = [await look("r-loop", env={"TITAN_PROCESS_GROUP": group}) for group in "ab"]
+    assert [is_held for is_held, _, _ in loops] == [False, False]
 
 
 async def test_the_end_of_a_run_spares_a_process_that_can_serve_others(master, start):

@@ -108,12 +108,15 @@ class WarmForks(Resource[Holder]):
         declared = [one for one in {**order.env, **spec.env}.items() if _is_steady(one[0])]
         secrets = hashlib.sha256(repr((spec.secrets, order.secrets)).encode()).digest()
         key = (_rights(holder), imports, bool(spec.call), is_shared, frozenset(declared), secrets)
-        _remember(self._kinds, key, kind := self._kinds.pop(key, _Kind()))
+        sharing = self._idle.key_of(order) if is_shared else order.attempt
+        # Processes that outlast their run keep their seat, so their server helps only their like.
+        keeps_seat = user is not None and is_shared and not self._idle.is_bound(order)
+        own = key, keeps_seat and hash(sharing)
+        _remember(self._kinds, own, kind := self._kinds.pop(own, _Kind()))
         kind.count += 1
-        if kind.count == 1:  # A server would save it nothing.
+        if kind.count <= 1 + keeps_seat:  # A server would save less than its start costs.
             return None
         if user is not None:
-            sharing = self._idle.key_of(order) if is_shared else order.attempt
             seat = kind.seat_for(sharing)
             if seat is None and len(kind.seats) == WARM_SEATS_MAX:
                 return None
