@@ -23,6 +23,8 @@ from titan.api.base import ClientCommand
 from titan.api.runs import SubmitRun
 from titan.api.volumes import AdoptFolder, DeleteFolder, RestoreVolume, SnapshotVolume
 from titan.errors import NotFound, TitanError, UserError
+from titan.fsm.state.model import State
+from titan.fsm.volumes.folders import kept_of
 from titan.ids import JobId, RunId, new_run_id
 from titan.sdk.async_client import AsyncClient
 from titan.spec.model import VolumeSpec
@@ -117,13 +119,14 @@ class Volumes:
             os.utime(path, (1, 1))  # snapshots carry modification times
 
     async def finish(self, client: AsyncClient) -> None:
-        """After the heal: jobs wait for a volume whose folder is lost, until somebody decides."""
+        """After the heal: jobs wait for a volume with a lost or unknown folder, until somebody decides."""
         for _ in range(_SETTLE_S * 4 if self.runs else 0):
             await asyncio.sleep(0.25)
             leader = self._world.leader()
             if leader is None or leader.master is None or self._world.workload.busy:
                 continue
-            runs = leader.master.replica.state.runs
+            state = leader.master.replica.state
+            runs = state.runs
             waiting = [run for run in self.runs if run in runs and not runs[run].ended_ms]
             if not waiting:
                 return
@@ -131,6 +134,16 @@ class Volumes:
                 self._world.happened("volume missing")
                 for run in waiting:
                     await client._handle(run).cancel()
+            elif folder := self._hidden_by_a_double(state):
+                self._deleted.add(folder)
+                await client._write(DeleteFolder(name=_NAME, folder=folder))
+
+    def _hidden_by_a_double(self, state: State) -> str:
+        """A worker's double lacks its replaced folders, so they are unknown when the worker returns."""
+        if not self._world.faults.count["double_worker"]:
+            return ""
+        undecided = (one for one in kept_of(state, _NAME) if one.needs_decision)
+        return next((one.folder.name for one in undecided), "")
 
     def judge(self) -> Iterator[str]:
         """What is wrong at the end. A process that died with its worker has no end."""
