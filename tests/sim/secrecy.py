@@ -70,7 +70,7 @@ class Secrecy:
             ):
                 continue
             submission = self._world.workload.submissions[execution.run]  # type: ignore[index]
-            jobs = {**submission.jobs, **submission.added}
+            jobs = {**submission.jobs, **submission.offered}
             wants = execution.job in jobs and bool(jobs[execution.job].secrets)
             if wants != bool(execution.secret) or execution.secret not in ("", *self._values):
                 yield f"{execution.run}/{execution.job} was given the secret {execution.secret!r}"

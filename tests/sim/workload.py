@@ -72,6 +72,7 @@ class Submission:
     jobs: dict[str, JobSpec]
     is_acked: bool = False
     added: dict[str, JobSpec] = field(default_factory=dict)
+    offered: dict[str, JobSpec] = field(default_factory=dict)  # also those without an answer
     notes: int = 0  # that somebody tried to write
     is_disturbed: bool = False  # a job was retried by hand: parents may succeed twice
     marked_s: dict[str, float] = field(default_factory=dict)  # when a mark was first asked for
@@ -416,6 +417,7 @@ class Workload:
         jobs = self._draw_jobs(
             prefix, count=self.rng.choice((1, 2)), parents=tuple(submission.jobs)
         )
+        submission.offered.update({job.id: job for job in jobs})
         await client._write(AddJobs(run=submission.run, jobs=jobs))
         submission.added.update({job.id: job for job in jobs})
 
