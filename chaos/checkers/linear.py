@@ -66,8 +66,12 @@ def _search(ops: Sequence[Op], initial: Any, model: Step, budget: int) -> Verdic
         taken, state = stack.pop()
         if taken & wanted == wanted:
             return Verdict.YES
+        candidates = _candidates(ops, taken)
+        # A read that fits now changes nothing for the others, so no other choice needs to be tried.
+        reads = (at for at in candidates if ops[at].verb in READS)
+        fitting = [at for at in reads if model(state, ops[at]) is not IMPOSSIBLE]
         # Pushed in reverse: the oldest candidate is tried first, which is nearly always right.
-        for at in reversed(_candidates(ops, taken)):
+        for at in reversed(fitting[:1] or candidates):
             after = model(state, ops[at])
             if after is IMPOSSIBLE or (after == state and not ops[at].known):
                 continue  # taking an unknown operation that changes nothing explains nothing

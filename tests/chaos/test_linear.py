@@ -92,6 +92,14 @@ def test_concurrent_writes_may_be_seen_in_either_order() -> None:
     assert not check_keys(history)
 
 
+@pytest.mark.parametrize(("last", "verdict"), [("a", Verdict.YES), ("never", Verdict.NO)])
+def test_many_concurrent_reads_do_not_enlarge_the_search(last, verdict):
+    ops = [op("put", "k", "a", at=(0, 2)), op("put", "k", "b", at=(1, 2))]
+    ops += [op("get", "k", at=(1, 5), answer="a") for _ in range(30)]
+    ops.append(op("get", "k", at=(6, 7), answer=last))
+    assert linearizable(ops, budget=1_000) is verdict
+
+
 def test_a_search_that_is_too_large_says_so() -> None:
     ops = [op("put", "k", str(n), at=(0, 10)) for n in range(12)]
     ops.append(op("get", "k", at=(11, 12), answer="never"))
