@@ -228,10 +228,8 @@ wheel: $(TITAN)
 	@$(BIN)/python -m tools.try_wheel
 
 LOWEST := build/lowest
-# Before msgspec 0.20, the metaclass of structs has no public name, so pickle cannot refer to it.
-LOWEST_LACKS := --deselect tests/spec/test_call_lazy_annotations.py
 # Click 8.2 does not quote the option that it suggests.
-LOWEST_LACKS += --deselect 'tests/cli/test_work.py::test_what_cannot_be_meant_is_told_with_what_was[--worker-tag'
+LOWEST_LACKS := --deselect 'tests/cli/test_work.py::test_what_cannot_be_meant_is_told_with_what_was[--worker-tag'
 lowest: $(STAMP)
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(LOWEST)
 	$(BIN)/uv pip install --quiet --python $(LOWEST) --resolution lowest-direct -e '.[notify,sftp]'
