@@ -16,6 +16,8 @@ from pathlib import Path
 
 import uvloop
 
+from titan import __version__
+from titan.api.commands import VERSION
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.ids import AttemptId, WorkerId, new_worker_id
@@ -61,7 +63,8 @@ class AnsweringWorker:
             resources={},
             holds=tuple(self._told),
             epoch_seen=self._epoch,
-            version="1",
+            version=__version__,
+            reads=VERSION,
         )
 
     def heartbeat(self) -> Heartbeat:

@@ -19,17 +19,15 @@ from pathlib import Path
 
 import click
 import uvloop
-from msgspec.structs import replace
 
 from bench.titan.answering import AnsweringWorker
 from bench.titan.cluster import BenchCluster, bench_cluster, own_tls
-from titan.api.commands import VERSION
 from titan.common.polling import Poll
 from titan.exec.config import WorkerConfig
 from titan.exec.leader.session import LeaderSession
 from titan.master.process.gc_tuning import THRESHOLDS
 from titan.sdk import AsyncClient, TitanJob
-from titan.wire.messages import ROLE_WORKER, Hello, Register
+from titan.wire.messages import ROLE_WORKER, Hello
 from titan.wire.room import make_room
 
 PERIOD_S = 0.1
@@ -38,15 +36,12 @@ IDLE_S = 10
 
 
 class HoldingWorker(AnsweringWorker):
-    """A worker of this release whose jobs never end."""
+    """A worker whose jobs never end."""
 
     def __init__(self, masters: tuple[str, ...], *, config: WorkerConfig, number: int) -> None:
         super().__init__(masters, slots=1, number=number, holds=True)
         hello = Hello(role=ROLE_WORKER, id=self._id, incarnation=1)
         self.session = LeaderSession(config, hello=hello)
-
-    def registration(self) -> Register:
-        return replace(super().registration(), reads=VERSION)
 
     @property
     def starts(self) -> int:
