@@ -2,7 +2,6 @@
 // and reports what people do; it keeps nothing but where things stand while they are being dragged.
 
 import {
-  applyNodeChanges,
   Background,
   Controls,
   Handle,
@@ -12,7 +11,7 @@ import {
   SelectionMode,
   type Edge,
   type Node,
-  type NodeChange,
+  type NodeChangeset,
   type ReactFlowInstance,
 } from "@xyflow/react";
 import { droppedOn } from "../graph/dropped";
@@ -105,11 +104,11 @@ export function Canvas(props: Props) {
     [jobs, chosenEdges],
   );
 
-  function change(changes: NodeChange<BuildNode>[]) {
-    const kept = changes.filter((each) => each.type !== "remove");
-    const next = applyNodeChanges(kept, nodes);
+  function change(changes: NodeChangeset<BuildNode>) {
+    for (const each of changes.getByType("remove")) changes.remove(each);
+    const next = changes.applyTo(nodes);
     setNodes(next);
-    if (kept.some((each) => each.type === "select")) {
+    if (changes.getByType("select").length > 0) {
       onChosen(new Set(next.filter((node) => node.selected).map((node) => node.id)));
     }
   }
@@ -143,7 +142,7 @@ export function Canvas(props: Props) {
         onNodesChange={change}
         onEdgesChange={(changes) => {
           const next = new Set(chosenEdges);
-          for (const each of changes) if (each.type === "select") each.selected ? next.add(each.id) : next.delete(each.id);
+          for (const each of changes.getByType("select")) each.selected ? next.add(each.id) : next.delete(each.id);
           setChosenEdges(next);
         }}
         onNodeDragStop={(_, __, dragged) => moved(dragged)}
@@ -218,5 +217,5 @@ const BuildBox = memo(function BuildBox({ data, selected }: { data: BuildNode["d
 
 const DELETE = ["Delete", "Backspace"];
 const NODE_TYPES = { build: BuildBox };
-const FIT = { maxZoom: 1, padding: 0.12 };
+const FIT = { maxZoom: 1, padding: "5%" } as const;
 const MAP = { width: 96, height: 64 };

@@ -1,6 +1,6 @@
 // A job as a box. Each looks at its own job in the store: a change of state repaints its box and no other.
 
-import { Handle, Position, useStore, type MiniMapNodeProps } from "@xyflow/react";
+import { Handle, Position, useViewportStore, type MiniMapNodeProps } from "@xyflow/react";
 import { createContext, memo, useContext, useMemo } from "react";
 import type { JobView } from "../api/types";
 import { begun } from "../run/attempts";
@@ -59,7 +59,7 @@ function useLook(id: string, isChosen: boolean): Looked {
 
 /** From far away nobody can read, and boxes are plain. */
 export function useFar(): boolean {
-  return useStore((flow) => flow.transform[2] < FAR);
+  return useViewportStore((flow) => flow.transform[2] < FAR);
 }
 
 export const JobBox = memo(function JobBox({ id, selected }: { id: string; selected?: boolean }) {

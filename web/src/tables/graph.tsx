@@ -81,6 +81,6 @@ function TableBox({ id }: NodeProps) {
   );
 }
 
-const FIT = { maxZoom: 1, padding: 0.05 };
+const FIT = { maxZoom: 1, padding: "2%" } as const;
 const NO_ATTRIBUTION = { hideAttribution: true };
 const NODE_TYPES = { table: TableBox };

@@ -1,1 +1,0 @@
-import{r as e}from"./json-D6gxNyLH.js";function t(t,n){let r=new Map(Object.entries(t));return Object.fromEntries(Object.entries(n).filter(([t,n])=>!r.has(t)||e(r.get(t))!==e(n)))}export{t};

@@ -1,1 +1,0 @@
-import{Q as e}from"./index-D22aQgWn.js";import{t}from"./jsx-runtime-Wy9s6hX0.js";var n=t();function r({of:{problem:t,last_error:r=``,last_error_ms:i=0}}){return t===``?r===``?(0,n.jsx)(n.Fragment,{children:`–`}):(0,n.jsxs)(`span`,{className:`last-error`,children:[(0,n.jsx)(e,{ms:i}),`: `,r]}):(0,n.jsx)(`span`,{className:`last-error is-current`,children:t})}export{r as t};

@@ -1,1 +1,0 @@
-import{ot as e}from"./index-D22aQgWn.js";import{t}from"./jsx-runtime-Wy9s6hX0.js";var n=t(),r={fresh:`COMPLETED`,good:`COMPLETED`,updating:`RUNNING`,running:`RUNNING`,outdated:`WAITING`,failed:`FAILED`,behind:`CANCELLED`,missing:`CANCELLED`},i=e=>r[e]??`PENDING`;function a({state:t}){return(0,n.jsx)(e,{state:i(t),label:t})}export{i as n,a as t};
