@@ -291,6 +291,7 @@ async def test_the_end_of_a_run_spares_a_process_that_can_serve_others(master, s
         ({"job.py": "import time, a", "time.py": "import b"}, ""),
         ({"job.py": "import titan\nx()\nfrom gevent import monkey"}, ""),
         ({"job.py": "import a\ndef ("}, ""),
+        ({"job.py": "import a\nlazy import b\nlazy from c import d\nimport e"}, "a"),
     ],
 )  # fmt: skip
 def test_only_imports_that_nothing_precedes_are_leading(tmp_path, files, expected):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from titan.sdk import pipeline, task
+from titan.sdk import fingerprint, pipeline, task
 
 
 @dataclass
@@ -34,3 +34,12 @@ def test_the_files_at_an_absolute_path_count_in_the_key(serializer, kind, tmp_pa
             cached(buried(Box(kind(tmp_path / "*.csv"))))
     first, same, changed = (spec.call.key for spec in graph.specs())
     assert first == same != changed
+
+
+def test_a_path_counts_alike_however_it_was_joined():
+    paths = (
+        Path("/data") / "day" / "a.csv",
+        Path("/data/day/a.csv"),
+        Path("/other", "/data//day/a.csv"),
+    )
+    assert len(set(map(fingerprint.of_content, paths))) == 1

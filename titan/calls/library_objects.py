@@ -42,6 +42,8 @@ def by_name(value: Any) -> Any:
     kind = type(value)
     if markers.is_bare(value) and (marker := _of_marker(value)):
         return marker
+    if kind is markers.SENTINEL:
+        return markers.reduced_sentinel(value)
     if is_graph_with_memory(value):
         raise TypeError(
             "each call would get its own copy of the graph's memory; compile it inside the function"

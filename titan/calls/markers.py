@@ -6,6 +6,7 @@ object for each of its markers, as cloudpickle does for classes. Any other unpic
 
 from __future__ import annotations
 
+import builtins
 import copyreg
 import functools
 import importlib
@@ -22,6 +23,7 @@ _OF_A_MARKER: Final = frozenset((
     *CLASS_ATTRIBUTES, "__firstlineno__", "__static_attributes__", "__repr__", "__str__", "__bool__",
 ))  # fmt: skip
 _reconstructor: Final = vars(copyreg)["_reconstructor"]
+SENTINEL: Final[Any] = getattr(builtins, "sentinel", None)  # from Python 3.15
 
 Token = tuple[str, int]  # a global of the script, and how many other markers it has held before
 _of_script: Final[dict[Token, object]] = {}
@@ -100,16 +102,34 @@ def reduced(value: object, token: Token) -> Any:
     return _reconstructor, (type(value), object, token)
 
 
+def reduced_sentinel(value: Any) -> Any:
+    """Reduce a `sentinel` of the script. Any other has a pickle that finds it by its name."""
+    token = in_script(value) if value.__module__ in ("__main__", SCRIPT_MODULE) else None
+    return token and (script_sentinel, (token, value.__name__, repr(value)))
+
+
+def script_sentinel(token: Token, name: str, text: str) -> object:
+    new = SENTINEL(name, repr=text)
+    new.__module__ = "__main__"
+    return _known_or(new, token)
+
+
 def reconstruct(kind: type, base: type, state: Any) -> Any:
     """In place of the function of `copyreg`, which ignores the state of an `object`."""
     if base is not object or state is None:
         return _reconstructor(kind, base, state)
+    return _known_or(object.__new__(kind), state)
+
+
+def _known_or(new: object, state: Token) -> Any:
+    """Return this process's object for the marker. If it has none yet, `new` becomes that."""
+    kind = type(new)
     imported = vars(sys.modules.get(SCRIPT_MODULE, sys)).get(state[0]) if not state[1] else None
     own = _script_globals().get(state[0]) if state not in _of_script and not state[1] else None
     for one in (imported, _of_script.get(state), own):
-        if type(one) is kind and is_bare(one):
+        if type(one) is kind and (kind is SENTINEL or is_bare(one)):
             break
     else:
-        one = object.__new__(kind)
+        one = new
     _of_script[state] = one
     return one

@@ -38,6 +38,7 @@ from titan.calls import (
     class_copies,
     class_ids,
     class_loading,
+    lazy_imports,
     libraries,
     markers,
     object_copies,
@@ -54,7 +55,7 @@ from titan.calls.object_copies import Calling
 from titan.calls.python_version import PYTHON, OtherPython, other_caller
 from titan.calls.setup import undo_assignments
 from titan.calls.values import MARK, PICKLED
-from titan.calls.variables import further_globals, without_task
+from titan.calls.variables import further_globals, names_in, without_task
 from titan.common.lazy_annotations import cloud_pickler
 from titan.common.shared_memory import (
     KINDS,
@@ -252,6 +253,8 @@ class _Pickler(pickle.Pickler):
             return struct_pickles.for_pickle(value)
         if corrected := object_copies.corrected(value):
             return corrected
+        if joined := reductions.of_path(value):
+            return joined
         if issubclass(type(value), type) and (task := _task_in_place_of(value)):
             return getattr, (task, "__wrapped__")
         inherited = getattr(super(), "reducer_override", None)
@@ -360,6 +363,8 @@ def _code_pickler() -> type[_Pickler]:
                         return cloudpickle.cloudpickle._make_cell, (stream,)
             elif type(value) is types.FunctionType:
                 self.contents.sources.append(value.__globals__.get("__file__"))
+            elif type(value) is lazy_imports.PLACEHOLDER:
+                value.resolve()  # raises what has kept it from being imported
             elif issubclass(type(value), type):
                 class_ids.id_of(value)
             reduced = by_name(value) or of_dispatcher(value) or type_parameters.reduced(value)
@@ -371,6 +376,12 @@ def _code_pickler() -> type[_Pickler]:
                 if value.__closure__:
                     return _with_shared_cells(value, reduced, self._cells)
             return reduced
+
+        def _dynamic_function_reduce(self, function: types.FunctionType) -> Any:
+            names = names_in(function.__code__)
+            lazy_imports.resolve(function.__globals__, names=names)
+            lazy_imports.resolve_submodules(function.__globals__, names=names)
+            return super()._dynamic_function_reduce(function)
 
         def _revise_globals(self, function: types.FunctionType, reduced: Any) -> None:
             """cloudpickle takes along only the globals that functions write as names."""

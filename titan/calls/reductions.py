@@ -1,4 +1,4 @@
-"""Asks each object for its state once per call, as a process pool does.
+"""Asks each object for its state once per call, as a process pool does, and gives paths one form.
 
 Arguments are pickled again to split them into blobs or to add globals, and `__getstate__` can have an
 effect, such as advancing a counter.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copyreg
 from contextvars import ContextVar
+from pathlib import PosixPath, PurePosixPath
 from types import FunctionType
 from typing import Any, Final
 
@@ -26,6 +27,12 @@ def once(value: Any) -> Any:
     if id(value) not in known:
         known[id(value)] = value, _with_items_as(list, value.__reduce_ex__(5))
     return _with_items_as(iter, known[id(value)][1])
+
+
+def of_path(value: Any) -> Any:
+    """Reduce equal paths alike. From Python 3.13, their own pickle holds the texts that were joined."""
+    is_path = type(value) is PosixPath or type(value) is PurePosixPath
+    return (type(value), value.parts) if is_path else None
 
 
 def _with_items_as(form: Any, reduced: Any) -> Any:

@@ -7,6 +7,8 @@ from collections.abc import Callable
 from types import CodeType
 from typing import Any, Final
 
+from titan.calls import lazy_imports
+
 SCRIPT_MODULE: Final = "__titan_main__"  # what a script that is run is called where it is imported
 IMPORTING: Final = (
     "TITAN_IMPORTING"  # set while a function's module is imported: nothing is submitted
@@ -53,6 +55,16 @@ def _read_by_class(body: CodeType) -> tuple[str, ...]:
     return tuple(names)
 
 
+@functools.lru_cache(maxsize=1024)
+def names_in(code: CodeType) -> tuple[str, ...]:
+    """Return the globals and attributes that the code and the functions inside it name.
+
+    Stored digests depend on their order.
+    """
+    inner = [names_in(one) for one in code.co_consts if isinstance(one, CodeType)]
+    return tuple(dict.fromkeys(sum(reversed(inner), code.co_names)))
+
+
 def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
     """Return the global and enclosing variables that a function uses, also in functions inside of it."""
     import contextlib
@@ -60,13 +72,9 @@ def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
 
     if not isinstance(function, types.FunctionType):
         return {}
-    found: dict[str, Any] = {}
-    codes, known = [function.__code__], function.__globals__
-    while codes:
-        code = codes.pop()
-        found |= {name: known[name] for name in code.co_names if name in known}
-        codes += [one for one in code.co_consts if isinstance(one, types.CodeType)]
-    found |= {name: known[name] for name in further_globals(function.__code__) if name in known}
+    names, known = names_in(function.__code__), function.__globals__
+    lazy_imports.resolve(known, names=names)
+    found = {name: known[name] for name in names if name in known}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         with contextlib.suppress(ValueError):  # not assigned yet
             found[name] = cell.cell_contents

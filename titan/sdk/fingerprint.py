@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from titan.calls.data_classes import fields_of
+from titan.calls.reductions import of_path
 from titan.calls.variables import variables_of
 from titan.spec import struct_pickles
 from titan.spec.call_values import CannotTravel
@@ -164,7 +165,7 @@ def _reduced(value: Any) -> list[Any] | None:
         return list(struct_pickles.for_fingerprint(value))
     reduce = copyreg.dispatch_table.get(type(value))
     try:
-        parts = reduce(value) if reduce else value.__reduce_ex__(_PROTOCOL)
+        parts = reduce(value) if reduce else of_path(value) or value.__reduce_ex__(_PROTOCOL)
     except Exception:  # each class refuses in its own way
         return None
     return [list(one) if isinstance(one, Iterator) else one for one in parts]

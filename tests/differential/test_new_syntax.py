@@ -1,0 +1,72 @@
+"""A script that uses Python 3.15's lazy imports and sentinels gets its local results in calls."""
+
+import pytest
+
+from tests.differential.test_sessions import HEAD, python
+
+pytestmark = pytest.mark.cluster
+
+LAZY = """
+lazy import email.mime.text
+lazy import email.utils
+lazy import statistics
+lazy import nobody_has_this
+lazy from fractions import Fraction
+lazy from factors import triple
+
+@task(cache="1h")
+def facts():
+    class Third:
+        value = Fraction(1, 3)
+    text = email.mime.text.MIMEText("a").get_content_type()
+    return [statistics.mean([1, 3]), str(Third.value), text, email.utils.quote('"'), triple(2)]
+
+@task
+def lacking():
+    return nobody_has_this.value
+
+found = [facts.submit().result(), facts()]
+try:
+    lacking.submit()
+except Exception as error:
+    found.append(str(error))
+print(json.dumps(found))
+"""
+SENTINELS = """
+import dataclasses
+from titan.sdk import step
+from factors import NONE
+
+UNSET = sentinel("UNSET", repr="<unset>")
+
+def facts(given, default=UNSET):
+    return [given is UNSET, default is UNSET, repr(given), UNSET.__name__]
+
+@task
+def echo(value):
+    return step("echo", lambda: value)
+
+found = [facts(UNSET), task(facts).submit(UNSET).result()]
+with TitanExecutor() as pool:
+    found.append(pool.submit(facts, UNSET).result())
+for one in (UNSET, NONE, dataclasses.MISSING):
+    assert echo.submit(frozendict(a=one)).result()["a"] is one
+print(json.dumps(found))
+"""
+FACTORS = 'NONE = sentinel("NONE")\ndef triple(x):\n    return 3 * x\n'
+
+
+async def run(cluster, folder, program):
+    (folder / "factors.py").write_text(FACTORS)
+    (folder / "main.py").write_text(HEAD + program)
+    return (await python(cluster, folder, "main.py"))[0]
+
+
+async def test_lazy_imports_of_a_script_travel(shared, tmp_path):
+    there, here, refusal = await run(shared, tmp_path, LAZY)
+    assert there == here == [2, "1/3", "text/plain", '\\"', 6]
+    assert "No module named 'nobody_has_this'" in refusal
+
+
+async def test_sentinels_keep_their_identity(shared, tmp_path):
+    assert await run(shared, tmp_path, SENTINELS) == [[True, True, "<unset>", "UNSET"]] * 3
